@@ -7,13 +7,13 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_checker::{Asked, ModelKind, RunOptions, Source, read, run};
+use quorate_checker::{ModelKind, RequestedLevel, RunOptions, Source, read, run};
 
 fn main() {
     let mut options = RunOptions::default();
     let (mut sources, mut json, mut quiet, mut read_only, mut floor) = (Vec::new(), false, false, false, false);
-    let mut given = std::env::args().skip(1);
-    while let Some(argument) = given.next() {
+    let mut args = std::env::args().skip(1);
+    while let Some(argument) = args.next() {
         match argument.as_str() {
             "--stream" => options.stream = true,
             "--verify" => options.verify = true,
@@ -21,14 +21,14 @@ fn main() {
             "--certificates" => options.options.certificates = true,
             "--versions-grow" => options.options.versions_grow = true,
             "--model" => {
-                let model = given.next().unwrap_or_default();
+                let model = args.next().unwrap_or_default();
                 options.options.model = ModelKind::from_name(&model).unwrap_or_else(|| {
                     eprintln!("check: unknown model {model}");
                     std::process::exit(2);
                 });
             }
             "--seconds" => {
-                let seconds = given.next().and_then(|seconds| seconds.parse().ok());
+                let seconds = args.next().and_then(|seconds| seconds.parse().ok());
                 options.options.budget.time = seconds.map(Duration::from_secs_f64);
             }
             "--one-thread" => options.options.parallel = false,
@@ -37,15 +37,15 @@ fn main() {
             "--read-only" => read_only = true,
             "--floor" => floor = true,
             "--bytes" => {
-                let bytes = given.next().and_then(|bytes| bytes.parse().ok());
+                let bytes = args.next().and_then(|bytes| bytes.parse().ok());
                 options.options.budget.bytes = bytes.unwrap_or_else(|| {
                     eprintln!("check: --bytes needs a number");
                     std::process::exit(2);
                 });
             }
             "--level" => {
-                let level = given.next().unwrap_or_default();
-                options.asked = Asked::from_name(&level).unwrap_or_else(|| {
+                let level = args.next().unwrap_or_default();
+                options.asked = RequestedLevel::from_name(&level).unwrap_or_else(|| {
                     eprintln!("check: unknown level {level}");
                     std::process::exit(2);
                 });
@@ -59,9 +59,9 @@ fn main() {
     if floor {
         return sort_all(&sources);
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     let report = run(&sources, &options, &|_| {});
-    let took = begun.elapsed();
+    let took = started.elapsed();
     if json {
         print!("{}", report.json());
     } else if !quiet {
@@ -82,9 +82,9 @@ fn read_all(sources: &[Source]) {
     for source in sources {
         let Source::File(path) = source else { continue };
         let bytes = std::fs::read(path).expect("the file should be readable");
-        let begun = Instant::now();
+        let started = Instant::now();
         let recorded = read(bytes.as_slice(), None, None).expect("the file should be a valid history");
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started.elapsed().as_secs_f64();
         let speed = bytes.len() as f64 / seconds / 1e6;
         eprintln!("{} operations read in {seconds:.3} s, {speed:.0} MB/s", recorded.history.len());
     }
@@ -94,7 +94,7 @@ fn read_all(sources: &[Source]) {
 fn sort_all(sources: &[Source]) {
     for source in sources {
         let Source::File(path) = source else { continue };
-        let begun = Instant::now();
+        let started = Instant::now();
         let bytes = std::fs::read(path).expect("the file should be readable");
         let number = |line: &[u8]| {
             let digits =
@@ -107,7 +107,7 @@ fn sort_all(sources: &[Source]) {
         };
         let mut numbers: Vec<u64> = bytes.split(|byte| *byte == b'\n').map(number).collect();
         numbers.sort_unstable();
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started.elapsed().as_secs_f64();
         eprintln!("{} lines sorted in {seconds:.3} s, peak {} MB", numbers.len(), peak_mb());
     }
 }

@@ -7,18 +7,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rayon::prelude::*;
 
-use crate::certificate::{Key, Refusal};
+use crate::certificate::{CertificateError, KeyVerifier};
 use crate::history::{History, KeyId, Kind, OperationId, Outcome, Time};
-use crate::linearizable::direct::{Broken, Ruling};
-use crate::linearizable::write_inference::{self, Swept};
+use crate::linearizable::direct::{Counterexample, DirectOutcome};
+use crate::linearizable::write_inference::{self, Inference};
 use crate::linearizable::{direct, inequality, register, search};
 use crate::model::ModelKind;
-use crate::model::read_groups::{Clusters, Trouble};
+use crate::model::read_groups::{AttributionError, ReadGroups};
 use crate::model::rules::{Identity, Role, Rules, role};
 use crate::options::{Budget, Options};
 use crate::report::{Anomaly, Blocked, Conflict, KeyReport, Method, Report, Verdict, Violation};
-use crate::workloads::Named;
-use crate::workloads::total_queue::{self, Total};
+use crate::workloads::WorkloadResult;
+use crate::workloads::total_queue::{self, TotalQueueOutcome};
 use crate::{explain, workloads};
 
 /// Checks every key of a history.
@@ -35,22 +35,25 @@ pub fn check_history_with(history: &History, options: &Options, done: &(dyn Fn(u
     let by_key = history.by_key();
     let count = by_key.keys() as u32;
     // Keys that are checked concurrently share the memory budget.
-    let at_once = if parallel { rayon::current_num_threads().clamp(1, by_key.keys().max(1)) } else { 1 };
-    let budget = Budget { bytes: options.budget.bytes / at_once, ..options.budget };
-    let clock = search::Clock::start(budget).stopped_by(&options.stop);
+    let concurrency = if parallel { rayon::current_num_threads().clamp(1, by_key.keys().max(1)) } else { 1 };
+    let budget = Budget { bytes: options.budget.bytes / concurrency, ..options.budget };
+    let clock = search::Clock::start(budget).with_stop(&options.stop);
     let finished = AtomicUsize::new(0);
-    let judge = |key: u32| {
-        let report = judge_key(history, KeyId(key), by_key.of(KeyId(key)), &rules, options, &clock);
+    let check_one = |key: u32| {
+        let report = check_key(history, KeyId(key), by_key.of(KeyId(key)), &rules, options, &clock);
         done(finished.fetch_add(1, Ordering::Relaxed) + 1, count as usize);
         report
     };
-    let keys: Vec<KeyReport> =
-        if parallel { (0..count).into_par_iter().map(judge).collect() } else { (0..count).map(judge).collect() };
+    let keys: Vec<KeyReport> = if parallel {
+        (0..count).into_par_iter().map(check_one).collect()
+    } else {
+        (0..count).map(check_one).collect()
+    };
     let verdict = keys.iter().map(|key| key.verdict).max().unwrap_or(Verdict::Ok);
     Report { verdict, keys, operations: history.len() }
 }
 
-fn judge_key(
+fn check_key(
     history: &History,
     key: KeyId,
     ids: &[OperationId],
@@ -75,45 +78,50 @@ fn judge_key(
     let kind = options.model.resolved(history, ids);
     report.model = kind;
     if options.stop.is_set() {
-        report.end("a signal");
-    } else if let Some(id) = ids.iter().find(|id| !kind.knows(history.operation(**id).kind)) {
+        report.mark_unknown("a signal");
+    } else if let Some(id) = ids.iter().find(|id| !kind.supports(history.operation(**id).kind)) {
         report.verdict = Verdict::Unknown;
-        report.blocked = Some(not_known(*id));
+        report.blocked = Some(unsupported_operation(*id));
     } else if kind == ModelKind::TotalQueue {
-        judge_total(history, ids, rules, &mut report);
+        check_total_queue(history, ids, rules, &mut report);
     } else if kind == ModelKind::Register {
-        judge_register(history, ids, rules, options, clock, &mut report);
-    } else if let Some(named) = workloads::judge(history, ids, rules, kind, options.strict) {
+        check_register(history, ids, rules, options, clock, &mut report);
+    } else if let Some(named) = workloads::check_workload(history, ids, rules, kind, options.strict) {
         report.method = Method::Direct;
-        report.settle(named);
-    } else if !judge_directly(history, ids, rules, options, clock, &mut report) {
+        report.apply_findings(named);
+    } else if !check_directly(history, ids, rules, options, clock, &mut report) {
         search_key(history, ids, rules, options, clock, &mut report);
     }
     if options.versions_grow
         && report.verdict != Verdict::Violation
-        && let Some(broken) = workloads::versions::judge(history, ids)
+        && let Some(broken) = workloads::versions::check_monotonic_versions(history, ids)
     {
         (report.witness, report.blocked) = (None, None);
-        report.break_by(broken);
+        report.record_violation(broken);
     }
     report
 }
 
 /// Checks only the final accounting of a queue (the `total-queue` model), not the order of its elements.
-fn judge_total(history: &History, ids: &[OperationId], rules: &Rules, report: &mut KeyReport) {
+fn check_total_queue(history: &History, ids: &[OperationId], rules: &Rules, report: &mut KeyReport) {
     report.method = Method::Direct;
-    match total_queue::judge(history, ids, rules) {
-        Total::Whole => {}
-        Total::Broken(Conflict { anomaly, operations }, words) => {
-            report.break_by(Broken { anomaly, operations, about: Vec::new(), words });
+    match total_queue::check(history, ids, rules) {
+        TotalQueueOutcome::Complete => {}
+        TotalQueueOutcome::Violation(Conflict { anomaly, operations }, description) => {
+            report.record_violation(Counterexample {
+                anomaly,
+                operations,
+                elements: Vec::new(),
+                explanation: description,
+            });
         }
-        Total::Unknown(budget) => report.end(budget),
+        TotalQueueOutcome::Unknown(budget) => report.mark_unknown(budget),
     }
 }
 
 /// Checks a key with a direct method. Returns `false` if the model has none or its precondition fails; a search must
 /// then decide.
-fn judge_directly(
+fn check_directly(
     history: &History,
     ids: &[OperationId],
     rules: &Rules,
@@ -122,24 +130,24 @@ fn judge_directly(
     report: &mut KeyReport,
 ) -> bool {
     report.method = Method::Direct;
-    match direct::judge(history, ids, rules, report.model, clock) {
+    match direct::check(history, ids, rules, report.model, clock) {
         None => return false,
-        Some(Ruling::Open(premise)) => {
+        Some(DirectOutcome::Inconclusive(premise)) => {
             report.premise = Some(premise);
             return false;
         }
-        Some(Ruling::Order(order)) => report.witness = options.certificates.then_some(order),
-        Some(Ruling::Broken(broken)) => report.break_by(broken),
-        Some(Ruling::Ended(budget)) => report.end(budget),
+        Some(DirectOutcome::Witness(order)) => report.witness = options.certificates.then_some(order),
+        Some(DirectOutcome::Violation(broken)) => report.record_violation(broken),
+        Some(DirectOutcome::Exhausted(budget)) => report.mark_unknown(budget),
     }
     true
 }
 
-fn not_known(call: OperationId) -> Blocked {
+fn unsupported_operation(call: OperationId) -> Blocked {
     Blocked { budget: "a call that the model does not know", proven_until: Time::MIN, window: vec![call] }
 }
 
-fn judge_register(
+fn check_register(
     history: &History,
     ids: &[OperationId],
     rules: &Rules,
@@ -147,62 +155,64 @@ fn judge_register(
     clock: &search::Clock,
     report: &mut KeyReport,
 ) {
-    match Clusters::of_key(history, ids, rules) {
-        Ok(clusters) => {
-            report.identity = clusters.identity;
-            match judge_zones(history, ids, &clusters, rules, options, report) {
+    match ReadGroups::of_key(history, ids, rules) {
+        Ok(groups) => {
+            report.identity = groups.identity;
+            match check_zones(history, ids, &groups, rules, options, report) {
                 Ok(true) => return,
                 Ok(false) => return search_key(history, ids, rules, options, clock, report),
-                Err(_) if clusters.is_guessed => {}
+                Err(_) if groups.is_guessed => {}
                 Err(conflict) => {
-                    let key = Key::new(history, ids, rules, ModelKind::Register, clusters.identity);
-                    return report.fail(history, shrunk(history, conflict, rules, &key));
+                    let key = KeyVerifier::new(history, ids, rules, ModelKind::Register, groups.identity);
+                    return report.record_conflict(history, shrink_conflict(history, conflict, rules, &key));
                 }
             }
         }
-        Err(Trouble::NeverWritten(path)) => return report.fail(history, never_written(history, ids, path, rules)),
-        Err(Trouble::Ambiguous(_)) => {}
+        Err(AttributionError::NeverWritten(path)) => {
+            return report.record_conflict(history, never_written_conflict(history, ids, path, rules));
+        }
+        Err(AttributionError::Ambiguous(_)) => {}
     }
-    if let Some(ended) = clock.ended(0, 0) {
-        return report.end(ended);
+    if let Some(reason) = clock.exhausted_limit(0, 0) {
+        return report.mark_unknown(reason);
     }
     // Some value was written more than once, but perhaps never concurrently, so a sweep may still match reads to
     // writes. The sweep needs no more memory than a search.
     let fits = ids.len().saturating_mul(search::CALL_BYTES) <= clock.budget.bytes;
-    let swept = if fits { write_inference::attribute(history, ids, rules) } else { Swept::Undecided };
-    if let Swept::Clusters(clusters) = &swept {
-        report.identity = clusters.identity;
-        if let Ok(true) = judge_zones(history, ids, clusters, rules, options, report) {
+    let swept = if fits { write_inference::attribute(history, ids, rules) } else { Inference::Undecided };
+    if let Inference::Attributed(groups) = &swept {
+        report.identity = groups.identity;
+        if let Ok(true) = check_zones(history, ids, groups, rules, options, report) {
             return;
         }
     }
     search_key(history, ids, rules, options, clock, report);
     let versions = || ids.iter().any(|id| history.operation(*id).version().is_some());
-    if let (Verdict::Unknown, Swept::Illegal(id, stop)) = (report.verdict, swept)
+    if let (Verdict::Unknown, Inference::Illegal(id, stop)) = (report.verdict, swept)
         && !versions()
     {
         let others = stop.others.into_iter().filter(|other| *other != u64::MAX).map(|other| other as OperationId);
         let mut operations = vec![id];
         operations.extend(others.filter(|other| *other != id));
         report.blocked = None;
-        report.fail(history, Conflict { anomaly: stop.anomaly, operations });
+        report.record_conflict(history, Conflict { anomaly: stop.anomaly, operations });
     }
 }
 
 /// Checks a register key with the zones algorithm. Returns `false` if the zones are consistent but a failed operation
 /// fits nowhere in the order; a search must then decide.
-fn judge_zones(
+fn check_zones(
     history: &History,
     ids: &[OperationId],
-    clusters: &Clusters,
+    groups: &ReadGroups,
     rules: &Rules,
     options: &Options,
     report: &mut KeyReport,
 ) -> Result<bool, Conflict> {
-    let wanted = options.certificates || !clusters.inequalities.is_empty();
-    let mut order = register::judge(history, ids, clusters, wanted)?;
-    if !clusters.inequalities.is_empty() {
-        match inequality::insert(history, &order, &clusters.inequalities, rules) {
+    let needs_order = options.certificates || !groups.inequalities.is_empty();
+    let mut order = register::check(history, ids, groups, needs_order)?;
+    if !groups.inequalities.is_empty() {
+        match inequality::insert(history, &order, &groups.inequalities, rules) {
             Some(fitted) => order = fitted,
             None => return Ok(false),
         }
@@ -213,7 +223,7 @@ fn judge_zones(
 
 /// Removes unnecessary operations from a conflict. Every write that a remaining operation observed is kept, so a subset
 /// without a valid order is still a counterexample for the whole key.
-fn shrunk(history: &History, mut conflict: Conflict, rules: &Rules, key: &Key<'_>) -> Conflict {
+fn shrink_conflict(history: &History, mut conflict: Conflict, rules: &Rules, key: &KeyVerifier<'_>) -> Conflict {
     // Longer conflicts are chains of compare-and-swaps that depend on each other.
     const SHRUNK_MAX: usize = 32;
     // Only overlaps are shrunk. Two swaps of the same write are both reported, even if one alone would be a violation.
@@ -226,13 +236,13 @@ fn shrunk(history: &History, mut conflict: Conflict, rules: &Rules, key: &Key<'_
         without.remove(at);
         let mut sorted = without.clone();
         sorted.sort_unstable();
-        let still = match Clusters::of_key(history, &sorted, rules) {
-            Ok(clusters) if key.missing_from(&sorted).is_none() => {
-                register::judge(history, &sorted, &clusters, false).is_err()
+        let still_conflicts = match ReadGroups::of_key(history, &sorted, rules) {
+            Ok(groups) if key.find_missing_operation(&sorted).is_none() => {
+                register::check(history, &sorted, &groups, false).is_err()
             }
             _ => false,
         };
-        if still {
+        if still_conflicts {
             conflict.operations = without;
         } else {
             at += 1;
@@ -243,7 +253,12 @@ fn shrunk(history: &History, mut conflict: Conflict, rules: &Rules, key: &Key<'_
 
 /// Builds the conflict for a value that was observed but never written. It is an aborted read if a definitely failed
 /// write had that value.
-fn never_written(history: &History, ids: &[OperationId], mut path: Vec<OperationId>, rules: &Rules) -> Conflict {
+fn never_written_conflict(
+    history: &History,
+    ids: &[OperationId],
+    mut path: Vec<OperationId>,
+    rules: &Rules,
+) -> Conflict {
     let last = *path.last().expect("a path begins with an observer");
     let value = match role(history, last, rules) {
         Role::Observe(value) | Role::Swap(value, _) => value,
@@ -273,11 +288,11 @@ fn search_key(
 ) {
     report.method = Method::Search;
     report.identity = Identity::Value;
-    let found = match search::key(history, ids, rules, report.model, options.parallel, clock) {
+    let found = match search::check_key(history, ids, rules, report.model, options.parallel, clock) {
         Ok(found) => found,
         Err(id) => {
             report.verdict = Verdict::Unknown;
-            report.blocked = Some(not_known(id));
+            report.blocked = Some(unsupported_operation(id));
             return;
         }
     };
@@ -285,8 +300,9 @@ fn search_key(
     match found.answer {
         search::Answer::Ok(witness) => report.witness = options.certificates.then_some(witness),
         search::Answer::Violation(operations) => {
-            let operations = Key::new(history, ids, rules, report.model, Identity::Value).closed(operations);
-            report.fail(history, Conflict { anomaly: Anomaly::NoOrder, operations });
+            let operations =
+                KeyVerifier::new(history, ids, rules, report.model, Identity::Value).close_conflict(operations);
+            report.record_conflict(history, Conflict { anomaly: Anomaly::NoOrder, operations });
         }
         search::Answer::Unknown(blocked) => {
             report.verdict = Verdict::Unknown;
@@ -296,33 +312,33 @@ fn search_key(
 }
 
 impl KeyReport {
-    fn break_by(&mut self, broken: Broken) {
-        let Broken { anomaly, operations, about, words } = broken;
+    fn record_violation(&mut self, broken: Counterexample) {
+        let Counterexample { anomaly, operations, elements: about, explanation: description } = broken;
         self.verdict = Verdict::Violation;
-        self.violation = Some(Violation { key: self.key, anomaly, operations, about, words });
+        self.violation = Some(Violation { key: self.key, anomaly, operations, about, words: description });
     }
 
-    fn settle(&mut self, named: Named) {
-        self.told = named.told;
-        if let Some(broken) = named.broken {
-            self.break_by(broken);
+    fn apply_findings(&mut self, named: WorkloadResult) {
+        self.told = named.notes;
+        if let Some(broken) = named.violation {
+            self.record_violation(broken);
         } else if let Some(reason) = named.unknown {
-            self.end(reason);
+            self.mark_unknown(reason);
         }
     }
 
     /// Sets the verdict to unknown for `reason`, with no part of the history proven.
-    fn end(&mut self, reason: &'static str) {
+    fn mark_unknown(&mut self, reason: &'static str) {
         self.verdict = Verdict::Unknown;
         self.blocked = Some(Blocked { budget: reason, proven_until: Time::MIN, window: Vec::new() });
     }
 
-    fn fail(&mut self, history: &History, conflict: Conflict) {
+    fn record_conflict(&mut self, history: &History, conflict: Conflict) {
         self.verdict = Verdict::Violation;
         self.violation = Some(Violation {
             key: self.key,
             anomaly: conflict.anomaly,
-            words: explain::words(history, &conflict),
+            words: explain::explain_conflict(history, &conflict),
             operations: conflict.operations,
             about: Vec::new(),
         });
@@ -333,7 +349,7 @@ impl KeyReport {
 /// violation, every order of the counterexample is tried.
 ///
 /// Returns `Ok(false)` if the report has no certificate: the verdict is unknown, or witnesses were not requested.
-pub fn verify(history: &History, report: &KeyReport, options: &Options) -> Result<bool, Refusal> {
+pub fn verify(history: &History, report: &KeyReport, options: &Options) -> Result<bool, CertificateError> {
     let rules = options.rules();
     let by_key = history.by_key();
     verify_key(history, by_key.of(report.key), report, &rules)
@@ -343,11 +359,11 @@ pub fn verify(history: &History, report: &KeyReport, options: &Options) -> Resul
 ///
 /// A counterexample that is too large to verify exhaustively is neither counted nor rejected:
 /// [`minimize`](crate::minimize) it first.
-pub fn verify_all(history: &History, report: &Report, options: &Options) -> Result<usize, (KeyId, Refusal)> {
+pub fn verify_all(history: &History, report: &Report, options: &Options) -> Result<usize, (KeyId, CertificateError)> {
     let (rules, by_key) = (options.rules(), history.by_key());
     let holds = |key: &KeyReport| match verify_key(history, by_key.of(key.key), key, &rules) {
         Ok(held) => Ok(usize::from(held)),
-        Err(Refusal::TooLarge(_)) => Ok(0),
+        Err(CertificateError::TooLarge(_)) => Ok(0),
         Err(refusal) => Err((key.key, refusal)),
     };
     report.keys.par_iter().map(holds).sum()
@@ -358,12 +374,12 @@ pub(crate) fn verify_key(
     ids: &[OperationId],
     report: &KeyReport,
     rules: &Rules,
-) -> Result<bool, Refusal> {
-    let key = Key::new(history, ids, rules, report.model, report.identity);
+) -> Result<bool, CertificateError> {
+    let key = KeyVerifier::new(history, ids, rules, report.model, report.identity);
     match (&report.witness, &report.violation) {
         (Some(witness), None) if report.verdict == Verdict::Ok => key.verify_order(witness).map(|()| true),
         (None, Some(violation)) if report.verdict == Verdict::Violation => {
-            key.about(&violation.about).verify_conflict(violation.anomaly, &violation.operations).map(|()| true)
+            key.restricted_to(&violation.about).verify_conflict(violation.anomaly, &violation.operations).map(|()| true)
         }
         _ => Ok(false),
     }

@@ -43,7 +43,7 @@ mod run;
 pub mod txn;
 mod workloads;
 
-pub use certificate::Refusal;
+pub use certificate::CertificateError;
 pub use check::{check_history, check_history_with, verify, verify_all};
 #[doc(hidden)]
 pub use compat::*;
@@ -60,12 +60,12 @@ pub use history::{
     TIME_MIN, Time,
 };
 pub use linearizable::minimize::minimize;
-pub use linearizable::online::{CallId, Illegal, Online, Standing};
+pub use linearizable::online::{CallId, Illegal, Online, OnlineStatus};
 pub use model::ModelKind;
 pub use model::rules::{FailedCas, Identity};
 pub use options::{Budget, Options, Stop};
 pub use report::{Anomaly, Blocked, KeyReport, Method, Report, Verdict, Violation};
-pub use run::criterion::Asked;
+pub use run::criterion::RequestedLevel;
 pub use run::{
-    FileReport, FileVerdict, Finding, Judged, Progress, RunError, RunOptions, RunReport, Source, run, strongest,
+    CheckedHistory, FileReport, FileVerdict, Finding, Progress, RunError, RunOptions, RunReport, Source, run, strongest,
 };

@@ -91,6 +91,6 @@ impl Options {
     }
 
     pub(crate) fn rules(&self) -> Rules {
-        Rules { init: self.init.clone(), failed_cas: self.failed_cas, eventual_too: false }
+        Rules { init: self.init.clone(), failed_cas: self.failed_cas, includes_eventual_reads: false }
     }
 }

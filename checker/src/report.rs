@@ -140,7 +140,7 @@ pub struct Blocked {
 
 impl Blocked {
     /// Returns the reason as text for the report.
-    pub(crate) fn why(&self) -> &'static str {
+    pub(crate) fn reason_text(&self) -> &'static str {
         match self.budget {
             "states" => "the state budget was exhausted",
             "memory" => "the memory budget was exhausted",

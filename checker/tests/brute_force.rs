@@ -4,7 +4,7 @@
 
 mod common;
 
-use common::{Random, draw_history, draw_shape, is_linearizable};
+use common::{Random, generate_history, generate_shape, is_linearizable};
 use quorate_checker::{FailedCas, Identity, Method, Options, Verdict, check_history, verify, write_jsonl};
 
 fn histories() -> u64 {
@@ -13,15 +13,15 @@ fn histories() -> u64 {
 
 /// Seeds outside the default range that are the only ones to kill a mutant: one in which a configuration with fewer
 /// hidden calls dominates one with more.
-const TELLING: [u64; 1] = [62_795];
+const REGRESSION_SEEDS: [u64; 1] = [62_795];
 
 #[test]
 fn verdicts_equal_brute_force_and_certificates_verify() {
     let mut tally = std::collections::BTreeMap::new();
-    for seed in (0..histories()).chain(TELLING) {
+    for seed in (0..histories()).chain(REGRESSION_SEEDS) {
         let mut random = Random(seed);
-        let shape = draw_shape(&mut random);
-        let history = draw_history(&mut random, shape);
+        let shape = generate_shape(&mut random);
+        let history = generate_history(&mut random, shape);
         let failed_cas = if random.chance(70) { FailedCas::Mismatch } else { FailedCas::Never };
         let options = Options { failed_cas, certificates: true, ..Options::deterministic(1_000_000) };
         let report = check_history(&history, &options);

@@ -2,9 +2,9 @@
 
 mod common;
 
-use common::{Random, draw_history, draw_shape};
+use common::{Random, generate_history, generate_shape};
 use quorate_checker::{
-    History, KeyReport, Kind, ModelKind, Operation, Options, Refusal, Value, Verdict, check_history, verify,
+    CertificateError, History, KeyReport, Kind, ModelKind, Operation, Options, Value, Verdict, check_history, verify,
 };
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ fn options() -> Options {
     Options { certificates: true, ..Options::deterministic(1_000_000) }
 }
 
-fn judged(history: &History) -> KeyReport {
+fn check_first_key(history: &History) -> KeyReport {
     check_history(history, &options()).keys.remove(0)
 }
 
@@ -45,31 +45,31 @@ fn tamper(random: &mut Random, history: &History, witness: &mut Vec<u32>) -> Opt
 }
 
 #[test]
-fn ten_thousand_tampered_witnesses_are_refused() {
-    let (mut refused, mut seed) = (0, 0);
-    while refused < 10_000 {
+fn tampered_witnesses_are_rejected() {
+    let (mut rejected, mut seed) = (0, 0);
+    while rejected < 10_000 {
         seed += 1;
         let mut random = Random(seed);
-        let shape = draw_shape(&mut random);
-        let history = draw_history(&mut random, shape);
-        let mut report = judged(&history);
+        let shape = generate_shape(&mut random);
+        let history = generate_history(&mut random, shape);
+        let mut report = check_first_key(&history);
         let Some(witness) = report.witness.as_mut().filter(|witness| !witness.is_empty()) else { continue };
         let Some(what) = tamper(&mut random, &history, witness) else { continue };
         assert!(verify(&history, &report, &options()).is_err(), "seed {seed}: {what} was accepted");
-        refused += 1;
+        rejected += 1;
     }
 }
 
 #[test]
-fn a_witness_is_refused_for_a_history_with_one_answer_changed() {
-    let (mut refused, mut seed) = (0, 0);
-    while refused < 3_000 {
+fn witness_is_rejected_after_a_result_changes() {
+    let (mut rejected, mut seed) = (0, 0);
+    while rejected < 3_000 {
         seed += 1;
         let mut random = Random(seed);
-        let mut shape = draw_shape(&mut random);
+        let mut shape = generate_shape(&mut random);
         shape.versions = false;
-        let history = draw_history(&mut random, shape);
-        let report = judged(&history);
+        let history = generate_history(&mut random, shape);
+        let report = check_first_key(&history);
         let read = history
             .operations()
             .iter()
@@ -85,27 +85,27 @@ fn a_witness_is_refused_for_a_history_with_one_answer_changed() {
             }
             changed.push(operation);
         }
-        assert_eq!(verify(&changed, &report, &options()), Err(Refusal::Illegal(read as u32)), "seed {seed}");
-        refused += 1;
+        assert_eq!(verify(&changed, &report, &options()), Err(CertificateError::Illegal(read as u32)), "seed {seed}");
+        rejected += 1;
     }
 }
 
 #[test]
-fn a_counterexample_that_proves_nothing_is_refused() {
-    let (mut refused, mut seed) = (0, 0);
-    while refused < 2_000 {
+fn incomplete_counterexample_is_rejected() {
+    let (mut rejected, mut seed) = (0, 0);
+    while rejected < 2_000 {
         seed += 1;
         let mut random = Random(seed);
-        let mut shape = draw_shape(&mut random);
+        let mut shape = generate_shape(&mut random);
         // Use unique values: a swap to its own expected value is a separate violation if nothing else wrote that value.
-        (shape.lies, shape.values) = (30, 0);
-        let history = draw_history(&mut random, shape);
-        let mut report = judged(&history);
+        (shape.wrong_results, shape.values) = (30, 0);
+        let history = generate_history(&mut random, shape);
+        let mut report = check_first_key(&history);
         let Some(violation) = &mut report.violation else { continue };
         // Every required operation in a zone-check counterexample is necessary. Failed operations are included only for
         // context, and may be a violation on their own.
-        let story = violation.anomaly == quorate_checker::Anomaly::AbortedRead;
-        if report.method != quorate_checker::Method::Zones || violation.operations.len() < 2 || story {
+        let has_context_operations = violation.anomaly == quorate_checker::Anomaly::AbortedRead;
+        if report.method != quorate_checker::Method::Zones || violation.operations.len() < 2 || has_context_operations {
             continue;
         }
         let needed = |id: &u32| history.operation(*id).outcome == quorate_checker::Outcome::Ok;
@@ -116,12 +116,12 @@ fn a_counterexample_that_proves_nothing_is_refused() {
             result.is_err(),
             "seed {seed}: the counterexample still verifies without operation {removed}: {report:?}"
         );
-        refused += 1;
+        rejected += 1;
     }
 }
 
 /// Builds a sequential single-key history and checks it under `model`.
-fn story(model: ModelKind, calls: &[(Kind, Value)]) -> (History, KeyReport, Options) {
+fn build_history(model: ModelKind, calls: &[(Kind, Value)]) -> (History, KeyReport, Options) {
     let mut history = History::new();
     let (client, key) = (history.client("c"), history.key("k"));
     for (at, (kind, value)) in calls.iter().enumerate() {
@@ -137,12 +137,12 @@ fn list(items: &[i64]) -> Value {
 }
 
 #[test]
-fn each_model_refuses_each_wrong_answer() {
+fn each_model_rejects_each_wrong_result() {
     use Kind::{Add, Append, Dequeue, Enqueue, Read, Remove, Write};
     let (absent, one, two) = (Value::Absent, Value::Int(1), Value::Int(2));
     let text = Value::text;
     // Each history is valid. Each wrong result replaces the value at the given index.
-    let stories = [
+    let cases = [
         (
             ModelKind::Kv,
             vec![
@@ -193,42 +193,46 @@ fn each_model_refuses_each_wrong_answer() {
             vec![(0, one.clone()), (3, list(&[2, 1])), (4, two.clone()), (5, absent.clone()), (6, two.clone())],
         ),
     ];
-    for (model, calls, lies) in stories {
-        let (history, report, options) = story(model, &calls);
+    for (model, calls, wrong_results) in cases {
+        let (history, report, options) = build_history(model, &calls);
         assert_eq!((report.model, report.verdict), (model, Verdict::Ok));
         assert_eq!(verify(&history, &report, &options), Ok(true));
-        for (at, lie) in lies {
+        for (at, wrong_result) in wrong_results {
             let mut wrong = calls.clone();
-            wrong[at].1 = lie.clone();
-            let (wrong_history, wrong_report, _) = story(model, &wrong);
-            assert_eq!(wrong_report.verdict, Verdict::Violation, "{model:?} {at} {lie}");
-            assert_eq!(verify(&wrong_history, &wrong_report, &options), Ok(true), "{model:?} {at} {lie}");
+            wrong[at].1 = wrong_result.clone();
+            let (wrong_history, wrong_report, _) = build_history(model, &wrong);
+            assert_eq!(wrong_report.verdict, Verdict::Violation, "{model:?} {at} {wrong_result}");
+            assert_eq!(verify(&wrong_history, &wrong_report, &options), Ok(true), "{model:?} {at} {wrong_result}");
             // The original witness must not explain the changed results.
-            assert_eq!(verify(&wrong_history, &report, &options), Err(Refusal::Illegal(at as u32)), "{model:?} {lie}");
+            assert_eq!(
+                verify(&wrong_history, &report, &options),
+                Err(CertificateError::Illegal(at as u32)),
+                "{model:?} {wrong_result}"
+            );
         }
     }
 }
 
 #[test]
-fn a_counterexample_of_strangers_or_with_one_operation_twice_is_refused() {
+fn counterexample_with_foreign_or_duplicate_operation_is_rejected() {
     let mut history = History::new();
     let (a, b, key, other) = (history.client("a"), history.client("b"), history.key("k"), history.key("other"));
     history.push(Operation::new(a, key, Kind::Write, Value::Int(1), 0, 5));
     history.push(Operation::new(b, key, Kind::Read, Value::Absent, 10, 15));
     history.push(Operation::new(a, other, Kind::Read, Value::Int(9), 20, 25));
-    let report = judged(&history);
+    let report = check_first_key(&history);
     assert_eq!(verify(&history, &report, &options()), Ok(true));
     for added in [0, 2, 7] {
         let mut wrong = report.clone();
         wrong.violation.as_mut().expect("the stale read is a violation").operations.push(added);
-        assert_eq!(verify(&history, &wrong, &options()), Err(Refusal::Foreign(added)));
+        assert_eq!(verify(&history, &wrong, &options()), Err(CertificateError::Foreign(added)));
     }
 }
 
 #[test]
-fn a_counterexample_may_leave_out_what_found_an_empty_queue_but_not_what_may_have_emptied_it() {
+fn queue_counterexample_may_omit_empty_dequeue_but_not_unknown_dequeue() {
     let options = Options { model: ModelKind::Queue, ..options() };
-    let story = |emptied: Operation| {
+    let build_history = |emptied: Operation| {
         let mut history = History::new();
         let (client, key) = (history.client("c"), history.key("k"));
         history.push(Operation::new(client, key, Kind::Enqueue, Value::Int(1), 2, 3));
@@ -240,51 +244,55 @@ fn a_counterexample_may_leave_out_what_found_an_empty_queue_but_not_what_may_hav
     let (client, key) = (names.client("c"), names.key("k"));
     let early = Operation::new(client, key, Kind::Dequeue, Value::Absent, 0, 1);
     // A lost element: enqueued but never dequeued. The early dequeue from the empty queue may be omitted.
-    let lost = story(early.clone());
+    let lost = build_history(early.clone());
     let mut report = check_history(&lost, &options).keys.remove(0);
     report.violation.as_mut().expect("the lost element is a violation").operations = vec![0, 2];
     assert_eq!(verify(&lost, &report, &options), Ok(true));
     // A dequeue with an unknown outcome may have taken the element.
-    let taken = story(early.unknown());
+    let taken = build_history(early.unknown());
     assert_eq!(check_history(&taken, &options).verdict, Verdict::Ok);
-    assert_eq!(verify(&taken, &report, &options), Err(Refusal::WriterMissing(1)));
+    assert_eq!(verify(&taken, &report, &options), Err(CertificateError::WriterMissing(1)));
 }
 
 #[test]
-fn a_text_is_swapped_only_where_it_is_what_the_swap_expected() {
+fn text_cas_succeeds_only_on_expected_value() {
     let options = Options { model: ModelKind::Kv, ..options() };
-    let story = |expected: &str, failed: bool, shown: &str| {
+    let build_history = |expected: &str, failed: bool, read_value: &str| {
         let mut history = History::new();
         let (client, key) = (history.client("c"), history.key("k"));
         history.push(Operation::new(client, key, Kind::Append, Value::text("ab"), 0, 5));
         let swap = Operation::cas(client, key, Value::text(expected), Value::text("x"), 10, 15);
         history.push(if failed { swap.failed() } else { swap });
-        history.push(Operation::new(client, key, Kind::Read, Value::text(shown), 20, 25));
+        history.push(Operation::new(client, key, Kind::Read, Value::text(read_value), 20, 25));
         let report = check_history(&history, &options).keys.remove(0);
         (history, report)
     };
-    let (right, wrong) = (story("ab", false, "x"), story("b", true, "ab"));
+    let (right, wrong) = (build_history("ab", false, "x"), build_history("b", true, "ab"));
     for (history, report) in [&right, &wrong] {
         assert_eq!((report.verdict, verify(history, report, &options)), (Verdict::Ok, Ok(true)));
     }
-    for (expected, failed, shown, refused) in
+    for (expected, failed, read_value, rejected) in
         [("a", false, "x", 1), ("ab", false, "ab", 2), ("ab", true, "ab", 1), ("b", true, "x", 2)]
     {
-        let (history, report) = story(expected, failed, shown);
+        let (history, report) = build_history(expected, failed, read_value);
         assert_eq!((report.verdict, verify(&history, &report, &options)), (Verdict::Violation, Ok(true)));
         // The witness of the valid history must not explain these results.
         let witness = if failed { &wrong.1 } else { &right.1 };
-        assert_eq!(verify(&history, witness, &options), Err(Refusal::Illegal(refused)), "{expected} {failed} {shown}");
+        assert_eq!(
+            verify(&history, witness, &options),
+            Err(CertificateError::Illegal(rejected)),
+            "{expected} {failed} {read_value}"
+        );
     }
 }
 
 #[test]
-fn what_could_not_be_answered_after_a_lost_text_is_part_of_the_counterexample() {
+fn counterexample_includes_first_illegal_result_after_lost_state() {
     let options = Options { model: ModelKind::Kv, ..options() };
     let (client, key) = (quorate_checker::ClientId(0), quorate_checker::KeyId(0));
     let text = Value::text;
     let swap = |from| Operation::cas(client, key, text(from), text("x"), 10, 15);
-    let read = |shown, start| Operation::new(client, key, Kind::Read, text(shown), start, start + 5);
+    let read = |read_value, start| Operation::new(client, key, Kind::Read, text(read_value), start, start + 5);
     // No result starts with "ab", so the append leads to the lost state. The counterexample must extend past operations
     // that are legal in that state.
     for (after, needed) in [
@@ -305,8 +313,8 @@ fn what_could_not_be_answered_after_a_lost_text_is_part_of_the_counterexample() 
 }
 
 #[test]
-fn a_call_of_another_model_has_no_place_in_an_order_and_one_that_failed_needs_none() {
-    let story = |kind: Kind, failed: bool| {
+fn witness_must_not_contain_unsupported_or_failed_operations() {
+    let build_history = |kind: Kind, failed: bool| {
         let mut history = History::new();
         let (client, key) = (history.client("c"), history.key("k"));
         history.push(Operation::new(client, key, Kind::Append, Value::text("a"), 0, 5));
@@ -316,42 +324,42 @@ fn a_call_of_another_model_has_no_place_in_an_order_and_one_that_failed_needs_no
     };
     let options = Options { model: ModelKind::Kv, ..options() };
     let report = |history: &History| check_history(history, &options).keys.remove(0);
-    let (both, one) = (report(&story(Kind::Append, false)), report(&story(Kind::Append, true)));
+    let (both, one) = (report(&build_history(Kind::Append, false)), report(&build_history(Kind::Append, true)));
     assert_eq!((both.witness.as_deref(), one.witness.as_deref()), (Some(&[0, 1][..]), Some(&[0][..])));
     for (kind, failed, witness, result) in [
         (Kind::Append, false, &both, Ok(true)),
-        (Kind::Append, false, &one, Err(Refusal::Missing(1))),
+        (Kind::Append, false, &one, Err(CertificateError::Missing(1))),
         (Kind::Append, true, &one, Ok(true)),
-        (Kind::Append, true, &both, Err(Refusal::Illegal(1))),
-        (Kind::Add, false, &both, Err(Refusal::Illegal(1))),
+        (Kind::Append, true, &both, Err(CertificateError::Illegal(1))),
+        (Kind::Add, false, &both, Err(CertificateError::Illegal(1))),
     ] {
-        assert_eq!(verify(&story(kind, failed), witness, &options), result, "{kind:?} {failed}");
+        assert_eq!(verify(&build_history(kind, failed), witness, &options), result, "{kind:?} {failed}");
     }
 }
 
 #[test]
-fn a_counterexample_is_tried_up_to_64_operations() {
+fn counterexample_verification_is_limited_to_64_operations() {
     let mut history = History::new();
     let (client, key) = (history.client("c"), history.key("k"));
     for at in 0..64 {
         history.push(Operation::new(client, key, Kind::Write, Value::Int(at), 10 * at, 10 * at + 5));
     }
     history.push(Operation::new(client, key, Kind::Read, Value::Int(3), 1_000, 1_001));
-    let mut report = judged(&history);
-    let tried = |left_out: &[u32], report: &mut KeyReport| {
+    let mut report = check_first_key(&history);
+    let verify_without = |left_out: &[u32], report: &mut KeyReport| {
         report.violation.as_mut().expect("the stale read is a violation").operations =
             (0..65).filter(|id| !left_out.contains(id)).collect();
         verify(&history, report, &options())
     };
-    assert_eq!(tried(&[0], &mut report), Ok(true));
-    assert_eq!(tried(&[], &mut report), Err(Refusal::TooLarge(65)));
-    assert_eq!(tried(&[0, 3], &mut report), Err(Refusal::WriterMissing(3)));
+    assert_eq!(verify_without(&[0], &mut report), Ok(true));
+    assert_eq!(verify_without(&[], &mut report), Err(CertificateError::TooLarge(65)));
+    assert_eq!(verify_without(&[0, 3], &mut report), Err(CertificateError::WriterMissing(3)));
 }
 
 #[test]
-fn a_counterexample_of_many_that_overlap_is_tried_without_trying_every_order_of_them() {
+fn highly_concurrent_counterexample_verifies_without_enumerating_all_orders() {
     // Twenty concurrent read-only operations, whose relative order does not matter.
-    let look = |kind: Kind| {
+    let observers_history = |kind: Kind| {
         let mut history = History::new();
         let key = history.key("k");
         for number in 0..20 {
@@ -374,12 +382,14 @@ fn a_counterexample_of_many_that_overlap_is_tried_without_trying_every_order_of_
         texts.push(Operation::new(client, key, Kind::Append, Value::text(&letter.to_string()), 0, 100));
     }
     let client = texts.client("late");
-    for (text, begun) in [("lkjihgfedcba", 200), ("abcdefghijkl", 300)] {
-        texts.push(Operation::new(client, key, Kind::Read, Value::text(text), begun, begun + 10));
+    for (text, start) in [("lkjihgfedcba", 200), ("abcdefghijkl", 300)] {
+        texts.push(Operation::new(client, key, Kind::Read, Value::text(text), start, start + 10));
     }
-    for (history, model) in
-        [(look(Kind::Read), ModelKind::Register), (look(Kind::Cas), ModelKind::Register), (texts, ModelKind::Kv)]
-    {
+    for (history, model) in [
+        (observers_history(Kind::Read), ModelKind::Register),
+        (observers_history(Kind::Cas), ModelKind::Register),
+        (texts, ModelKind::Kv),
+    ] {
         let options = Options { model, ..options() };
         let mut report = check_history(&history, &options).keys.remove(0);
         let violation = report.violation.as_mut().expect("the last read is stale");
@@ -389,7 +399,7 @@ fn a_counterexample_of_many_that_overlap_is_tried_without_trying_every_order_of_
 }
 
 #[test]
-fn large_texts_do_not_fill_the_memory_while_they_are_tried() {
+fn verification_of_large_texts_has_bounded_memory() {
     // Eight concurrent 64 KiB appends, and a write that may overwrite any of them: thousands of orders.
     let mut history = History::new();
     let key = history.key("k");
@@ -404,5 +414,5 @@ fn large_texts_do_not_fill_the_memory_while_they_are_tried() {
     let options = Options { model: ModelKind::Kv, ..options() };
     let mut report = check_history(&history, &options).keys.remove(0);
     report.violation.as_mut().expect("the impossible read is a violation").operations = (0..10).collect();
-    assert_eq!(verify(&history, &report, &options), Err(Refusal::TooLarge(10)));
+    assert_eq!(verify(&history, &report, &options), Err(CertificateError::TooLarge(10)));
 }

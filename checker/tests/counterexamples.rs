@@ -2,35 +2,35 @@
 
 mod common;
 
-use common::{Random, Shape, draw_history, draw_shape};
+use common::{Random, Shape, generate_history, generate_shape};
 use quorate_checker::{
-    Anomaly, History, KeyReport, Kind, Operation, Options, Refusal, Value, Verdict, Violation, check_history, minimize,
-    verify,
+    Anomaly, CertificateError, History, KeyReport, Kind, Operation, Options, Value, Verdict, Violation, check_history,
+    minimize, verify,
 };
 
 fn options() -> Options {
     Options { certificates: true, ..Options::deterministic(1_000_000) }
 }
 
-fn judged(history: &History) -> KeyReport {
+fn check_first_key(history: &History) -> KeyReport {
     check_history(history, &options()).keys.remove(0)
 }
 
 #[test]
-fn no_part_of_an_orderable_history_passes_for_a_counterexample() {
+fn no_subset_of_linearizable_history_verifies_as_counterexample() {
     let mut orderable = 0;
     for seed in 0..40_000 {
         let mut random = Random(seed);
-        let shape = Shape { lies: 0, ..draw_shape(&mut random) };
-        let history = draw_history(&mut random, shape);
-        let report = judged(&history);
+        let shape = Shape { wrong_results: 0, ..generate_shape(&mut random) };
+        let history = generate_history(&mut random, shape);
+        let report = check_first_key(&history);
         if report.verdict != Verdict::Ok {
             continue;
         }
-        let part: Vec<u32> = (0..history.len() as u32).filter(|_| random.chance(60)).collect();
-        match claimed(&history, part) {
-            Err(Refusal::Orderable) => orderable += 1,
-            Err(Refusal::WriterMissing(_)) => {}
+        let subset: Vec<u32> = (0..history.len() as u32).filter(|_| random.chance(60)).collect();
+        match verify_as_counterexample(&history, subset) {
+            Err(CertificateError::Orderable) => orderable += 1,
+            Err(CertificateError::WriterMissing(_)) => {}
             other => panic!("seed {seed}: {other:?} {report:?}\n{:?}", history.operations()),
         }
     }
@@ -38,7 +38,7 @@ fn no_part_of_an_orderable_history_passes_for_a_counterexample() {
 }
 
 #[test]
-fn writes_that_were_surely_replaced_are_left_out_of_a_counterexample() {
+fn minimized_counterexample_omits_overwritten_writes() {
     let mut history = History::new();
     let (key, one, two) = (history.key("k"), history.client("one"), history.client("two"));
     let write = |value: i64, from: i64| Operation::new(one, key, Kind::Write, value.into(), from, from + 4);
@@ -49,7 +49,7 @@ fn writes_that_were_surely_replaced_are_left_out_of_a_counterexample() {
     history.push(Operation::cas(two, key, 1.into(), 7.into(), 400, 401).unknown());
     history.push(Operation::new(two, key, Kind::Read, 1.into(), 410, 420));
     history.push(write(1, 430));
-    let mut report = judged(&history);
+    let mut report = check_first_key(&history);
     assert_eq!(report.verdict, Verdict::Violation);
     assert_eq!(
         verify(&history, &report, &options()),
@@ -65,13 +65,13 @@ fn writes_that_were_surely_replaced_are_left_out_of_a_counterexample() {
     );
     assert_eq!(verify(&history, &report, &options()), Ok(true));
     // The counterexample needs one write of the value, and the write that replaced it.
-    for (left_out, refusal) in [(0, Refusal::WriterMissing(0)), (1, Refusal::Orderable)] {
-        let mut less = report.clone();
-        less.violation.as_mut().expect("the report has a violation").operations.remove(left_out);
-        assert_eq!(verify(&history, &less, &options()), Err(refusal));
+    for (left_out, refusal) in [(0, CertificateError::WriterMissing(0)), (1, CertificateError::Orderable)] {
+        let mut reduced = report.clone();
+        reduced.violation.as_mut().expect("the report has a violation").operations.remove(left_out);
+        assert_eq!(verify(&history, &reduced, &options()), Err(refusal));
     }
     // A write that ends at the instant its replacement begins may be ordered after it.
-    let touching = |history: &History, at: usize, ret: i64| {
+    let with_return_time = |history: &History, at: usize, ret: i64| {
         let mut changed = History::new();
         let (key, client) = (changed.key("k"), changed.client("one"));
         for (number, operation) in history.operations().iter().enumerate() {
@@ -84,15 +84,18 @@ fn writes_that_were_surely_replaced_are_left_out_of_a_counterexample() {
         }
         changed
     };
-    assert_eq!(verify(&touching(&history, 26, 289), &report, &options()), Ok(true));
-    assert_eq!(verify(&touching(&history, 26, 290), &report, &options()), Err(Refusal::WriterMissing(26)));
-    assert_eq!(verify(&touching(&history, 29, 409), &report, &options()), Ok(true));
-    assert!(verify(&touching(&history, 29, 410), &report, &options()).is_err());
+    assert_eq!(verify(&with_return_time(&history, 26, 289), &report, &options()), Ok(true));
+    assert_eq!(
+        verify(&with_return_time(&history, 26, 290), &report, &options()),
+        Err(CertificateError::WriterMissing(26))
+    );
+    assert_eq!(verify(&with_return_time(&history, 29, 409), &report, &options()), Ok(true));
+    assert!(verify(&with_return_time(&history, 29, 410), &report, &options()).is_err());
 }
 
 /// Each case has the operations of one key, the subset offered as a counterexample, and the verifier's expected result.
 #[test]
-fn what_stands_between_a_write_and_an_answer_is_told_by_time() {
+fn real_time_order_decides_which_writes_may_be_omitted() {
     const V: i64 = 1;
     let call = |kind, value: i64, from, until| {
         let mut names = History::new();
@@ -116,13 +119,13 @@ fn what_stands_between_a_write_and_an_answer_is_told_by_time() {
             "a read that began earlier and completed later can observe more writes",
             vec![write(V, 0, 10), write(V, 20, 22), write(8, 30, 32), read(V, 29, 90), read(V, 40, 50)],
             vec![0, 2, 3, 4],
-            Err(Refusal::WriterMissing(1)),
+            Err(CertificateError::WriterMissing(1)),
         ),
         (
             "the same, with the reads listed in reverse order",
             vec![write(V, 0, 10), write(V, 20, 22), write(8, 30, 32), read(V, 29, 90), read(V, 40, 50)],
             vec![0, 2, 4, 3],
-            Err(Refusal::WriterMissing(1)),
+            Err(CertificateError::WriterMissing(1)),
         ),
         (
             "a swap overwrites a value just as a write does",
@@ -140,46 +143,46 @@ fn what_stands_between_a_write_and_an_answer_is_told_by_time() {
             "a failed swap may observe a value that was not definitely overwritten",
             vec![write(8, 0, 20), write(V, 20, 22), swap(V, 9, 40, 50).failed()],
             vec![1, 2],
-            Err(Refusal::WriterMissing(0)),
+            Err(CertificateError::WriterMissing(0)),
         ),
     ];
-    for (what, operations, shown, expected) in table {
+    for (what, operations, subset, expected) in table {
         let mut history = History::new();
         let (client, key) = (history.client("c"), history.key("k"));
         for operation in operations {
             assert_eq!((operation.client, operation.key), (client, key));
             history.push(operation);
         }
-        assert_eq!(claimed(&history, shown), expected, "{what}");
+        assert_eq!(verify_as_counterexample(&history, subset), expected, "{what}");
     }
 }
 
 #[test]
-fn what_is_there_at_first_needs_no_write_to_be_shown() {
+fn read_of_initial_value_needs_no_write_in_counterexample() {
     let mut history = History::new();
     let (client, key) = (history.client("c"), history.key("k"));
     history.push(Operation::new(client, key, Kind::Write, Value::Absent, 0, 1));
     history.push(Operation::new(client, key, Kind::Write, 8.into(), 10, 20));
     history.push(Operation::new(client, key, Kind::Read, Value::Absent, 30, 40));
-    assert_eq!(claimed(&history, vec![1, 2]), Ok(true));
+    assert_eq!(verify_as_counterexample(&history, vec![1, 2]), Ok(true));
 }
 
 /// Returns the verifier's result for `operations` offered as a counterexample.
-fn claimed(history: &History, operations: Vec<u32>) -> Result<bool, Refusal> {
-    let mut report = judged(history);
-    let (key, anomaly, words) = (report.key, Anomaly::NoOrder, String::new());
+fn verify_as_counterexample(history: &History, operations: Vec<u32>) -> Result<bool, CertificateError> {
+    let mut report = check_first_key(history);
+    let (key, anomaly, description) = (report.key, Anomaly::NoOrder, String::new());
     (report.verdict, report.witness) = (Verdict::Violation, None);
-    report.violation = Some(Violation { key, anomaly, operations, about: Vec::new(), words });
+    report.violation = Some(Violation { key, anomaly, operations, about: Vec::new(), words: description });
     verify(history, &report, &options())
 }
 
 #[test]
-fn a_story_of_the_near_linear_judge_is_left_as_it_is() {
+fn minimize_leaves_zone_check_counterexample_unchanged() {
     let mut history = History::new();
     let (client, key) = (history.client("c"), history.key("k"));
     history.push(Operation::new(client, key, Kind::Write, 3.into(), 0, 1).failed());
     history.push(Operation::new(client, key, Kind::Read, 3.into(), 2, 3));
-    let mut report = judged(&history);
+    let mut report = check_first_key(&history);
     let before = report.violation.clone().expect("the aborted read is a violation");
     assert_eq!((before.anomaly, before.operations.len()), (Anomaly::AbortedRead, 2));
     minimize(&history, &mut report, &options());

@@ -16,54 +16,54 @@ use txns::{Tx, history};
 
 /// The schedule of a row's transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum When {
+enum Schedule {
     /// All concurrent, each on its own client.
-    Together,
+    Concurrent,
     /// Sequential, each on its own client.
-    InTurn,
+    Sequential,
     /// Sequential, except that the last two are concurrent.
-    LastTwoTogether,
+    LastTwoConcurrent,
     /// Sequential, on the given clients.
-    By(&'static [u8]),
+    OnClients(&'static [u8]),
 }
 
 struct Row {
     name: &'static str,
-    when: When,
+    schedule: Schedule,
     /// The transactions. The prefix `!` marks a failure and `?` an unknown outcome.
     txns: &'static [&'static str],
     order: Order,
     registers: RegisterOrder,
     anomalies: &'static [&'static str],
-    broken: &'static [&'static str],
+    violated: &'static [&'static str],
 }
 
 const fn row(
     name: &'static str,
-    when: When,
+    schedule: Schedule,
     txns: &'static [&'static str],
     order: Order,
     anomalies: &'static [&'static str],
-    broken: &'static [&'static str],
+    violated: &'static [&'static str],
 ) -> Row {
-    Row { name, when, txns, order, registers: RegisterOrder::Free, anomalies, broken }
+    Row { name, schedule, txns, order, registers: RegisterOrder::Free, anomalies, violated }
 }
 
 use Order::{Data, Process, Realtime};
-use When::{By, InTurn, LastTwoTogether, Together};
+use Schedule::{Concurrent, LastTwoConcurrent, OnClients, Sequential};
 
 const SNAPSHOT_AND_REPEATABLE: &[&str] = &["snapshot-isolation", "repeatable-read"];
 
 const LISTS: [Row; 28] = [
-    row("G0", Together, &["ax1 ay1", "ax2 ay2", "rx12 ry21"], Realtime, &["G0"], &["read-uncommitted"]),
-    row("G1a", Together, &["!ax1", "rx1"], Realtime, &["G1a"], &["read-committed"]),
-    row("G1b", InTurn, &["ax1 ax2", "rx1"], Data, &["G-single", "G1b"], &["read-committed"]),
-    row("G1c", Together, &["ax1 ry1", "ax2 ay1", "rx12 ry1"], Realtime, &["G1c"], &["read-committed"]),
-    row("G-single", Together, &["ax1 ay1", "ax2 ry", "rx12"], Realtime, &["G-single"], SNAPSHOT_AND_REPEATABLE),
-    row("G2", Together, &["ax1 ry", "ay1 rx"], Realtime, &["G2-item"], &["repeatable-read"]),
+    row("G0", Concurrent, &["ax1 ay1", "ax2 ay2", "rx12 ry21"], Realtime, &["G0"], &["read-uncommitted"]),
+    row("G1a", Concurrent, &["!ax1", "rx1"], Realtime, &["G1a"], &["read-committed"]),
+    row("G1b", Sequential, &["ax1 ax2", "rx1"], Data, &["G-single", "G1b"], &["read-committed"]),
+    row("G1c", Concurrent, &["ax1 ry1", "ax2 ay1", "rx12 ry1"], Realtime, &["G1c"], &["read-committed"]),
+    row("G-single", Concurrent, &["ax1 ay1", "ax2 ry", "rx12"], Realtime, &["G-single"], SNAPSHOT_AND_REPEATABLE),
+    row("G2", Concurrent, &["ax1 ry", "ay1 rx"], Realtime, &["G2-item"], &["repeatable-read"]),
     row(
         "Strong SI violation",
-        InTurn,
+        Sequential,
         &["ax1", "ax2", "rx1", "rx12"],
         Realtime,
         &["G-single-realtime"],
@@ -72,7 +72,7 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "Strong Session SI violation",
-        By(&[0, 1, 1, 2]),
+        OnClients(&[0, 1, 1, 2]),
         &["ax1", "ax2", "rx1", "rx12"],
         Process,
         &["G-single-process"],
@@ -80,7 +80,7 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "G-nonadjacent-process",
-        By(&[0, 1, 1, 2]),
+        OnClients(&[0, 1, 1, 2]),
         &["rx rz1", "ax1", "rz", "az1"],
         Process,
         &["G-nonadjacent-process"],
@@ -88,17 +88,17 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "contradictory read orders",
-        Together,
+        Concurrent,
         &["ax1 ry1", "ax2", "ax3 ay1", "rx13", "rx123"],
         Realtime,
         &["G1c", "incompatible-order"],
         &["read-committed"],
     ),
-    row("dirty update: none", Together, &["!ax1"], Realtime, &[], &[]),
-    row("dirty update: direct", Together, &["!ax1", "ax2", "rx12"], Realtime, &["dirty-update"], &["read-committed"]),
+    row("dirty update: none", Concurrent, &["!ax1"], Realtime, &[], &[]),
+    row("dirty update: direct", Concurrent, &["!ax1", "ax2", "rx12"], Realtime, &["dirty-update"], &["read-committed"]),
     row(
         "dirty update: indirect",
-        Together,
+        Concurrent,
         &["!ax1", "?ax2", "ax3", "rx123"],
         Realtime,
         &["dirty-update"],
@@ -106,7 +106,7 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "duplicated elements",
-        Together,
+        Concurrent,
         &["ax1 ry1", "ax2 ay1", "rx121"],
         Realtime,
         &["G1c", "duplicate-elements"],
@@ -114,7 +114,7 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "internal consistency violation",
-        Together,
+        Concurrent,
         &["ax1 ax2 ax4", "ax3 rx1234"],
         Realtime,
         &["internal", "G0"],
@@ -122,16 +122,16 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "unobserved write",
-        Together,
+        Concurrent,
         &["ax1 ay1", "ax2 ay2", "ax3 ay3", "rx12", "ry2"],
         Realtime,
         &["G-single", "G0"],
         &["read-uncommitted"],
     ),
-    row("repeatable read", Together, &["rx ay1", "ry ax1"], Realtime, &["G2-item"], &["repeatable-read"]),
+    row("repeatable read", Concurrent, &["rx ay1", "ry ax1"], Realtime, &["G2-item"], &["repeatable-read"]),
     row(
         "G-nonadjacent",
-        InTurn,
+        Sequential,
         &["ax1", "rx1 ry", "ay1", "ry1 rx"],
         Data,
         &["G-nonadjacent"],
@@ -139,7 +139,7 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "two adjacent anti-dependencies are not G-nonadjacent",
-        InTurn,
+        Sequential,
         &["rx5 ay1", "ry az2", "rz a{3", "r{3 a|4", "r| ax5"],
         Data,
         &[],
@@ -147,16 +147,16 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "lost update",
-        Together,
+        Concurrent,
         &["ax0", "rx0 ax1", "rx0 ax2"],
         Realtime,
         &["G2-item", "lost-update"],
         SNAPSHOT_AND_REPEATABLE,
     ),
-    row("one txn, double write", Together, &["rx ax1 ax2", "rx12"], Realtime, &[], &[]),
+    row("one txn, double write", Concurrent, &["rx ax1 ax2", "rx12"], Realtime, &[], &[]),
     row(
         "wr and process",
-        By(&[1, 2, 2]),
+        OnClients(&[1, 2, 2]),
         &["rx1 ay1", "ry1", "ax1"],
         Process,
         &["G1c-process"],
@@ -164,7 +164,7 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "repeatable read and G-single",
-        Together,
+        Concurrent,
         &["ax1 ay1", "rx1 ry"],
         Realtime,
         &["G-single"],
@@ -172,16 +172,16 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "repeatable read and G-nonadjacent",
-        InTurn,
+        Sequential,
         &["ax1 a{1", "rx1 ry", "ay1 az2", "rz2 r{"],
         Data,
         &["G-nonadjacent"],
         SNAPSHOT_AND_REPEATABLE,
     ),
-    row("future read", Together, &["rx1 ax1"], Realtime, &["future-read"], &["read-committed"]),
+    row("future read", Concurrent, &["rx1 ax1"], Realtime, &["future-read"], &["read-committed"]),
     row(
         "future read, external",
-        Together,
+        Concurrent,
         &["rx012 ax1", "ax0", "ax2"],
         Realtime,
         &["future-read"],
@@ -189,23 +189,30 @@ const LISTS: [Row; 28] = [
     ),
     row(
         "internal: nil, then something",
-        Together,
+        Concurrent,
         &["rx rx2", "ax2"],
         Realtime,
         &["internal"],
         SNAPSHOT_AND_REPEATABLE,
     ),
-    row("internal: FaunaDB", Together, &["ax6 rx"], Realtime, &["internal"], &["snapshot-isolation"]),
+    row("internal: FaunaDB", Concurrent, &["ax6 rx"], Realtime, &["internal"], &["snapshot-isolation"]),
 ];
 
 const REGISTERS: [Row; 13] = [
     // Elle considers this history valid, and a comment in Elle calls that a bug.
-    row("a value that was never written", InTurn, &["wx1", "gx2"], Realtime, &["never-written"], &["read-uncommitted"]),
+    row(
+        "a value that was never written",
+        Sequential,
+        &["wx1", "gx2"],
+        Realtime,
+        &["never-written"],
+        &["read-uncommitted"],
+    ),
     Row {
         registers: RegisterOrder::Linearizable,
         ..row(
             "a value reappears",
-            InTurn,
+            Sequential,
             // The last transaction writes the 2.
             &["wx1", "gx2", "gx1", "wx2"],
             Data,
@@ -213,27 +220,27 @@ const REGISTERS: [Row; 13] = [
             &["read-uncommitted"],
         )
     },
-    row("G0, order unknown", Together, &["wx1 wy2", "wx2 wy1"], Realtime, &[], &[]),
+    row("G0, order unknown", Concurrent, &["wx1 wy2", "wx2 wy1"], Realtime, &[], &[]),
     Row {
         registers: RegisterOrder::Sequential,
         ..row(
             "G0, sequential keys",
-            By(&[0, 1, 0, 1]),
+            OnClients(&[0, 1, 0, 1]),
             &["wx1 wy2", "wx2 wy1", "gx2", "gy2"],
             Data,
             &["G0"],
             &["read-uncommitted"],
         )
     },
-    row("G1a", Together, &["!wx1", "gx1"], Realtime, &["G1a"], &["read-committed"]),
-    row("G1b", Together, &["wx1 wx2", "gx1"], Realtime, &["G1b"], &["read-committed"]),
-    row("G1c", Together, &["wx1 gy1", "wy1 gx1"], Realtime, &["G1c"], &["read-committed"]),
-    row("order of transactions unknown", Together, &["gx wy2", "wx3 wy4"], Realtime, &[], &[]),
+    row("G1a", Concurrent, &["!wx1", "gx1"], Realtime, &["G1a"], &["read-committed"]),
+    row("G1b", Concurrent, &["wx1 wx2", "gx1"], Realtime, &["G1b"], &["read-committed"]),
+    row("G1c", Concurrent, &["wx1 gy1", "wy1 gx1"], Realtime, &["G1c"], &["read-committed"]),
+    row("order of transactions unknown", Concurrent, &["gx wy2", "wx3 wy4"], Realtime, &[], &[]),
     Row {
         registers: RegisterOrder::Linearizable,
         ..row(
             "G2-item, linearizable keys",
-            LastTwoTogether,
+            LastTwoConcurrent,
             // The first transaction writes what Elle uses as the initial state.
             &["wx1 wy1", "gx1 gy1", "gx1 wy2", "gy1 wx2"],
             Data,
@@ -241,11 +248,11 @@ const REGISTERS: [Row; 13] = [
             &["repeatable-read"],
         )
     },
-    row("initial state", Together, &["gx gy1", "wy1 wx2"], Realtime, &["G-single"], SNAPSHOT_AND_REPEATABLE),
+    row("initial state", Concurrent, &["gx gy1", "wy1 wx2"], Realtime, &["G-single"], SNAPSHOT_AND_REPEATABLE),
     // Elle needs its `wfr-keys` option for this. Here the inference is always on, because it is sound.
     row(
         "writes follow reads",
-        Together,
+        Concurrent,
         &["wy1", "gy1 wx1 wy2", "gx1 gy1"],
         Realtime,
         &["G-single"],
@@ -255,24 +262,24 @@ const REGISTERS: [Row; 13] = [
         registers: RegisterOrder::Sequential,
         ..row(
             "cyclic version order",
-            By(&[0, 0, 0]),
+            OnClients(&[0, 0, 0]),
             &["wx1", "wx2", "gx1"],
             Data,
             &["cyclic-versions"],
             &["read-uncommitted"],
         )
     },
-    row("lost update", Together, &["wx5", "gx5 wx1", "gx5 wx2"], Realtime, &["lost-update"], SNAPSHOT_AND_REPEATABLE),
+    row("lost update", Concurrent, &["wx5", "gx5 wx1", "gx5 wx2"], Realtime, &["lost-update"], SNAPSHOT_AND_REPEATABLE),
 ];
 
 fn transactions(row: &Row) -> Vec<Tx> {
     let one = |(at, text): (usize, &&'static str)| {
-        let (client, invoke, end) = match row.when {
-            Together => (at as u8, 0, 100),
-            InTurn => (at as u8, at as i64 * 10, at as i64 * 10 + 5),
-            LastTwoTogether if at + 1 == row.txns.len() => (at as u8, at as i64 * 10 - 10, at as i64 * 10 + 5),
-            LastTwoTogether => (at as u8, at as i64 * 10, at as i64 * 10 + 5),
-            By(clients) => (clients[at], at as i64 * 10, at as i64 * 10 + 5),
+        let (client, invoke, end) = match row.schedule {
+            Concurrent => (at as u8, 0, 100),
+            Sequential => (at as u8, at as i64 * 10, at as i64 * 10 + 5),
+            LastTwoConcurrent if at + 1 == row.txns.len() => (at as u8, at as i64 * 10 - 10, at as i64 * 10 + 5),
+            LastTwoConcurrent => (at as u8, at as i64 * 10, at as i64 * 10 + 5),
+            OnClients(clients) => (clients[at], at as i64 * 10, at as i64 * 10 + 5),
         };
         match (text.strip_prefix('!'), text.strip_prefix('?')) {
             (Some(text), _) => Tx::fail(client, invoke, end, text),
@@ -285,30 +292,30 @@ fn transactions(row: &Row) -> Vec<Tx> {
 
 #[test]
 fn every_published_example_has_the_published_verdict() {
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for row in LISTS.iter().chain(&REGISTERS) {
         let history = history(&transactions(row));
         let options = TxnOptions { order: row.order, registers: row.registers, ..TxnOptions::default() };
         let report = check_transactions(&history, &options).expect("the history is well-formed");
-        verify(&history, &report, &options).unwrap_or_else(|refused| panic!("{}: {refused}\n{report:#?}", row.name));
+        verify(&history, &report, &options).unwrap_or_else(|reason| panic!("{}: {reason}\n{report:#?}", row.name));
         let found: Vec<String> = report.findings.iter().map(|finding| finding.anomaly.name()).collect();
         let is_missing = |anomaly: &&&str| !found.iter().any(|name| name == **anomaly);
-        wrong.extend(
+        failures.extend(
             row.anomalies.iter().filter(is_missing).map(|anomaly| format!("{}: {anomaly} was not found", row.name)),
         );
-        let broken: Vec<Level> = Level::all().filter(|level| report.verdict(*level) == Verdict::Violation).collect();
+        let violated: Vec<Level> = Level::all().filter(|level| report.verdict(*level) == Verdict::Violation).collect();
         let weakest =
-            broken.iter().filter(|level| broken.iter().all(|other| level == &other || !level.implies(*other)));
+            violated.iter().filter(|level| violated.iter().all(|other| level == &other || !level.implies(*other)));
         let mut weakest: Vec<String> = weakest.map(|level| level.name()).collect();
-        let mut expected: Vec<String> = row.broken.iter().map(|name| (*name).to_string()).collect();
+        let mut expected: Vec<String> = row.violated.iter().map(|name| (*name).to_string()).collect();
         weakest.sort();
         expected.sort();
         if weakest != expected {
-            wrong.push(format!(
+            failures.push(format!(
                 "{}: weakest violated levels are {weakest:?}, expected {expected:?}; anomalies found: {found:?}",
                 row.name
             ));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

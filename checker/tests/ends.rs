@@ -19,8 +19,8 @@ struct Pipe(PathBuf);
 impl Pipe {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("quorate-checker-{name}-{}", std::process::id()));
-        let made = Command::new("mkfifo").arg(&path).status().expect("mkfifo should be available");
-        assert!(made.success());
+        let status = Command::new("mkfifo").arg(&path).status().expect("mkfifo should be available");
+        assert!(status.success());
         Pipe(path)
     }
 }
@@ -31,7 +31,7 @@ impl Drop for Pipe {
     }
 }
 
-fn told_to_end() -> Stop {
+fn raised_stop() -> Stop {
     Stop::when(Arc::new(AtomicBool::new(true)))
 }
 
@@ -53,9 +53,9 @@ fn history(calls: &[(&str, &str, &str)]) -> History {
 }
 
 #[test]
-fn a_pipe_that_says_nothing_keeps_nobody_waiting() {
+fn stalled_pipe_is_ended_by_signal_or_deadline() {
     let pipe = Pipe::new("silent");
-    let judged = |stream: bool, time: Option<Duration>, flag: &Arc<AtomicBool>| {
+    let check = |stream: bool, time: Option<Duration>, flag: &Arc<AtomicBool>| {
         let options = Options { stop: Stop::when(Arc::clone(flag)), ..Options::default() };
         let options = Options { budget: Budget { time, ..options.budget }, ..options };
         run(&[Source::File(pipe.0.clone())], &RunOptions { options, stream, ..RunOptions::default() }, &|_| {})
@@ -63,55 +63,55 @@ fn a_pipe_that_says_nothing_keeps_nobody_waiting() {
     for stream in [false, true] {
         let flag = Arc::new(AtomicBool::new(false));
         let report = std::thread::scope(|scope| {
-            let waiting = scope.spawn(|| judged(stream, None, &flag));
+            let waiting = scope.spawn(|| check(stream, None, &flag));
             flag.store(true, Ordering::Relaxed);
             waiting.join().expect("the checker thread should not panic")
         });
         // The stream had no operations yet, so nothing was checked.
         assert_eq!((ended_by(&report), report.exit_code()), if stream { (None, 4) } else { (Some("a signal"), 3) });
     }
-    let late = judged(false, Some(Duration::from_millis(1)), &Arc::default());
+    let late = check(false, Some(Duration::from_millis(1)), &Arc::default());
     assert_eq!((ended_by(&late), late.exit_code()), (Some("time"), 3));
 }
 
 #[test]
-fn a_stream_that_is_ended_tells_what_it_knows() {
+fn stopped_stream_reports_partial_result() {
     let line = |n: usize| format!("{{\"p\":\"c{n}\",\"f\":\"put\",\"k\":\"k\",\"v\":{n},\"inv\":{}}}\n", n + 9);
     let good: String = (0..2_000).map(line).collect();
-    let wrong =
+    let violating =
         "{\"p\":\"a\",\"f\":\"get\",\"k\":\"k\",\"inv\":0}\n{\"p\":\"a\",\"ret\":1,\"r\":\"ok\",\"v\":\"never\"}\n";
-    let judge = |text: &str, stop: Stop| {
+    let check = |text: &str, stop: Stop| {
         let options = Options { stop, ..Options::default() };
         let report = check_stream(text.as_bytes(), &options).expect("the history is well-formed");
         (report.verdict, report.ended, report.operations > 0)
     };
-    assert_eq!(judge(&good, Stop::default()), (Verdict::Ok, None, true));
-    assert_eq!(judge(&good, told_to_end()), (Verdict::Unknown, Some("a signal"), true));
-    assert_eq!(judge(&(wrong.to_string() + &good), told_to_end()), (Verdict::Violation, Some("a signal"), true));
+    assert_eq!(check(&good, Stop::default()), (Verdict::Ok, None, true));
+    assert_eq!(check(&good, raised_stop()), (Verdict::Unknown, Some("a signal"), true));
+    assert_eq!(check(&(violating.to_string() + &good), raised_stop()), (Verdict::Violation, Some("a signal"), true));
 }
 
 #[test]
-fn what_a_signal_ends_is_unknown_at_every_level() {
+fn level_check_stopped_by_signal_is_unknown() {
     // Not sequentially consistent: each client reads the other's value twice. The values repeat, so only a search can
     // decide.
     let calls = [("a", "put", "1"), ("b", "put", "2"), ("a", "put", "1"), ("a", "get", "2"), ("b", "get", "1")];
     let history = history(&[&calls[..], &[("a", "get", "1"), ("b", "get", "2"), ("a", "get", "2")]].concat());
-    let judged = |stop: Stop| {
+    let check = |stop: Stop| {
         let options = Options { stop, ..Options::default() };
         // Run the linearizability check without the signal, so that only the weaker levels are cancelled.
         let report = check_history(&history, &Options::default());
         ladder(&history, &report, &options).verdict(Level::Sequential)
     };
-    assert_ne!(judged(Stop::default()), Verdict::Unknown);
-    assert_eq!(judged(told_to_end()), Verdict::Unknown);
+    assert_ne!(check(Stop::default()), Verdict::Unknown);
+    assert_eq!(check(raised_stop()), Verdict::Unknown);
 }
 
 #[test]
-fn a_signal_ends_the_judging_of_transactions() {
+fn signal_stops_transaction_check() {
     let history = history(&[("a", "txn", "[[\"append\",1,1]]"), ("b", "txn", "[[\"r\",1,[1]]]")]);
     let ended = |stop: Stop| {
         let options = TxnOptions { stop, ..TxnOptions::default() };
         check_transactions(&history, &options).expect("the history is well-formed").ended
     };
-    assert_eq!((ended(Stop::default()), ended(told_to_end())), (None, Some("a signal")));
+    assert_eq!((ended(Stop::default()), ended(raised_stop())), (None, Some("a signal")));
 }

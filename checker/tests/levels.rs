@@ -9,14 +9,14 @@ mod common;
 use std::collections::BTreeMap;
 
 use common::Random;
-use common::causality::{Causality, Origin, origin, possible};
+use common::causality::{Causality, ReadSources, infer_reads_from, without_impossible_swaps};
 use common::cells::{calls, is_linearizable, is_sequential, is_sequential_per_key};
-use common::draw_cells::draw;
-use common::ends::end;
-use quorate_checker::levels::{How, Ladder, Level, LevelReport, Object, check_level, ladder, verify};
+use common::draw_cells::generate_for_types;
+use common::ends::is_final_state_valid;
+use quorate_checker::levels::{CheckMethod, Ladder, Level, LevelReport, Object, check_level, ladder, verify};
 use quorate_checker::{History, Kind, ModelKind, Options, Verdict, check_history, verify_all, write_jsonl};
 
-fn drawn() -> u64 {
+fn history_count() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(2_000)
 }
 
@@ -45,42 +45,45 @@ fn expected(objects: &[Object], history: &History) -> BTreeMap<Level, Option<boo
         (Level::Sequential, Some(is_sequential(objects, &all))),
         (Level::PerKeySequential, Some(is_sequential_per_key(objects, &all))),
     ]);
-    let mut causal = |level: Level, holds: Option<bool>| {
+    let mut set_level = |level: Level, holds: Option<bool>| {
         levels.insert(level, holds);
     };
     let sessions = [Level::ReadYourWrites, Level::MonotonicReads, Level::MonotonicWrites, Level::WritesFollowReads];
-    let related = |object: &Object| matches!(object, Object::Register | Object::Text | Object::GrowOnlySet);
-    if objects.iter().all(related) {
-        let all = possible(objects, all.clone());
-        let found = origin(objects, &all);
+    let has_reads_from = |object: &Object| matches!(object, Object::Register | Object::Text | Object::GrowOnlySet);
+    if objects.iter().all(has_reads_from) {
+        let all = without_impossible_swaps(objects, all.clone());
+        let found = infer_reads_from(objects, &all);
         let every = [Level::CausalConvergence, Level::Causal].into_iter().chain(sessions);
         match &found {
-            Origin::Nobody => every.for_each(|level| causal(level, Some(false))),
-            Origin::Several => every.for_each(|level| causal(level, None)),
-            Origin::One(from) => {
+            ReadSources::ThinAir => every.for_each(|level| set_level(level, Some(false))),
+            ReadSources::Ambiguous => every.for_each(|level| set_level(level, None)),
+            ReadSources::Unique(from) => {
                 let causality = Causality::new(objects, &all, from);
-                causal(Level::CausalConvergence, Some(causality.is_convergent()));
-                causal(Level::Causal, Some(causality.is_causal()));
-                sessions.into_iter().for_each(|level| causal(level, Some(causality.session_level(level))));
+                set_level(Level::CausalConvergence, Some(causality.is_convergent()));
+                set_level(Level::Causal, Some(causality.is_causal()));
+                sessions.into_iter().for_each(|level| set_level(level, Some(causality.session_guarantee_holds(level))));
             }
         }
         let of_key = |(object, key): (&Object, u32)| match object {
-            Object::GrowOnlySet => end(*object, key, &all),
+            Object::GrowOnlySet => is_final_state_valid(*object, key, &all),
             _ => Some(true),
         };
         let ends: Vec<Option<bool>> = objects.iter().zip(0..).map(of_key).collect();
         let holds = ends.iter().copied().reduce(worst).flatten();
-        let holds = if matches!(found, Origin::Nobody) { Some(false) } else { holds };
-        causal(Level::NoThinAir, holds);
+        let holds = if matches!(found, ReadSources::ThinAir) { Some(false) } else { holds };
+        set_level(Level::NoThinAir, holds);
     } else {
         let ends = objects.iter().zip(0..).map(|(object, key)| {
-            let of_key: Vec<_> = possible(objects, all.clone()).into_iter().filter(|call| call.key.0 == key).collect();
+            let of_key: Vec<_> =
+                without_impossible_swaps(objects, all.clone()).into_iter().filter(|call| call.key.0 == key).collect();
             match object {
-                Object::Register | Object::Text => Some(!matches!(origin(objects, &of_key), Origin::Nobody)),
-                _ => end(*object, key, &all),
+                Object::Register | Object::Text => {
+                    Some(!matches!(infer_reads_from(objects, &of_key), ReadSources::ThinAir))
+                }
+                _ => is_final_state_valid(*object, key, &all),
             }
         });
-        causal(Level::NoThinAir, ends.reduce(worst).flatten());
+        set_level(Level::NoThinAir, ends.reduce(worst).flatten());
     }
     if linearizable && !objects.contains(&Object::TotalQueue) {
         levels.values_mut().for_each(|holds| *holds = Some(true));
@@ -93,17 +96,18 @@ fn worst(one: Option<bool>, other: Option<bool>) -> Option<bool> {
 }
 
 /// Checks generated histories, and returns the counts of ok, violation and unknown verdicts per level.
-fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u64; 3]> {
+fn check_generated(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u64; 3]> {
     let mut tally: BTreeMap<Level, [u64; 3]> = BTreeMap::new();
     for seed in seeds {
         let mut random = Random(seed);
-        let history = draw(&mut random, objects, 7);
-        let asked =
+        let history = generate_for_types(&mut random, objects, 7);
+        let model_kind =
             if objects.iter().all(|object| *object == objects[0]) { model(objects[0]) } else { ModelKind::Auto };
-        let options = Options { model: asked, certificates: true, ..Options::deterministic(1_000_000) };
+        let options = Options { model: model_kind, certificates: true, ..Options::deterministic(1_000_000) };
         // The data type is inferred from a key's operations, so each key needs at least one update.
-        let is_told = |key: u32| history.operations().iter().any(|call| call.key.0 == key && call.kind != Kind::Read);
-        if asked == ModelKind::Auto && !(0..objects.len() as u32).all(is_told) {
+        let has_update =
+            |key: u32| history.operations().iter().any(|call| call.key.0 == key && call.kind != Kind::Read);
+        if model_kind == ModelKind::Auto && !(0..objects.len() as u32).all(has_update) {
             continue;
         }
         let show = |what: &str| {
@@ -111,9 +115,9 @@ fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u6
             write_jsonl(&history, &mut text).expect("writing to a Vec cannot fail");
             format!("{what}: {objects:?} seed {seed}\n{}", String::from_utf8_lossy(&text))
         };
-        let told: Vec<Object> = told_apart(&history, objects);
+        let inferred: Vec<Object> = inferred_types(&history, objects);
         let report = check_history(&history, &options);
-        let wanted = expected(&told, &history);
+        let wanted = expected(&inferred, &history);
         if let Err((key, refusal)) = verify_all(&history, &report, &options) {
             panic!("{}", show(&format!("key {key:?} {refusal}")));
         }
@@ -122,24 +126,24 @@ fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u6
         let verified = verified.unwrap_or_else(|(level, refusal)| panic!("{}", show(&format!("{level:?} {refusal}"))));
         // Every witness, and every violation below linearizability, must verify. Evidence about text keys may be
         // skipped.
-        let is_shown = |found: &&LevelReport| {
+        let has_evidence = |found: &&LevelReport| {
             found.witness.is_some() || found.verdict == Verdict::Violation && found.level != Level::Linearizable
         };
-        let shown = all.levels.iter().filter(is_shown).count();
+        let evidence_count = all.levels.iter().filter(has_evidence).count();
         assert!(
-            verified == shown || told.contains(&Object::Text),
+            verified == evidence_count || inferred.contains(&Object::Text),
             "{}",
-            show(&format!("verified {verified} of {shown}"))
+            show(&format!("verified {verified} of {evidence_count}"))
         );
         let holding: Vec<Level> =
             all.levels.iter().filter(|found| found.verdict == Verdict::Ok).map(|found| found.level).collect();
-        if !holding.is_empty() && !touches(&history) {
+        if !holding.is_empty() && !has_back_to_back_calls(&history) {
             let level = holding[random.below(holding.len() as u64) as usize];
-            refuses_what_is_forged(&history, level, &options, &mut random, &show);
+            assert_forgery_is_rejected(&history, level, &options, &mut random, &show);
         }
         for found in &all.levels {
             let name = found.level.name();
-            let right = match (wanted[&found.level], found.verdict) {
+            let is_correct = match (wanted[&found.level], found.verdict) {
                 (Some(true), Verdict::Ok) | (Some(false), Verdict::Violation) | (None, Verdict::Unknown) => true,
                 // If reads are ambiguous, a stronger level may still imply this one.
                 (None, Verdict::Ok) => [Level::Sequential, Level::CausalConvergence, Level::Causal]
@@ -149,13 +153,13 @@ fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u6
                 _ => false,
             };
             assert!(
-                right,
+                is_correct,
                 "{}",
                 show(&format!("{name} is {:?}, expected {:?}: {}", found.verdict, wanted[&found.level], found.words))
             );
             assert!(found.verdict != Verdict::Violation || !found.words.is_empty());
-            let alone = check_level(&history, &report, &options, found.level);
-            let same = alone
+            let single = check_level(&history, &report, &options, found.level);
+            let same = single
                 .levels
                 .iter()
                 .find(|report| report.level == found.level)
@@ -174,13 +178,13 @@ fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u6
 
 /// Returns whether a client invokes an operation at the instant its previous one completes. Real time leaves those two
 /// unordered but program order does not, so a linearizable history, which passes every level, could still be refuted.
-fn touches(history: &History) -> bool {
+fn has_back_to_back_calls(history: &History) -> bool {
     let calls = history.operations();
     calls.iter().any(|one| calls.iter().any(|other| one.client == other.client && one.end() == other.invoke))
 }
 
 /// Asserts that the verifier rejects a random set of operations offered as a refutation of a level that holds.
-fn refuses_what_is_forged(
+fn assert_forgery_is_rejected(
     history: &History,
     level: Level,
     options: &Options,
@@ -191,8 +195,8 @@ fn refuses_what_is_forged(
     if random.chance(50) {
         operations.reverse();
     }
-    let words = "forged".to_string();
-    let forged = LevelReport { level, verdict: Verdict::Violation, words, operations, witness: None };
+    let description = "forged".to_string();
+    let forged = LevelReport { level, verdict: Verdict::Violation, words: description, operations, witness: None };
     let forged = Ladder { levels: vec![forged], staleness: None };
     let verified = verify(history, &forged, options);
     assert!(!matches!(verified, Ok(1..)), "{}", show(&format!("forged {}: {:?}", level.name(), forged.levels[0])));
@@ -200,74 +204,79 @@ fn refuses_what_is_forged(
 
 /// Returns each key's data type as its operations imply: text without appends is a register, and a set without removals
 /// is grow-only.
-fn told_apart(history: &History, objects: &[Object]) -> Vec<Object> {
+fn inferred_types(history: &History, objects: &[Object]) -> Vec<Object> {
     let has = |key: u32, kind| history.operations().iter().any(|call| call.key.0 == key && call.kind == kind);
-    let told = |(object, key): (&Object, u32)| match object {
+    let inferred = |(object, key): (&Object, u32)| match object {
         Object::Text if !has(key, Kind::Append) => Object::Register,
         Object::Set if !has(key, Kind::Remove) => Object::GrowOnlySet,
         other => *other,
     };
-    objects.iter().zip(0..).map(told).collect()
+    objects.iter().zip(0..).map(inferred).collect()
 }
 
-fn agrees(object: Object) {
+fn assert_agrees(object: Object) {
     let mut tally: BTreeMap<Level, [u64; 3]> = BTreeMap::new();
     // Test with one key and with two.
-    for (keys, seeds) in [(1, 0..drawn() / 2), (2, drawn() / 2..drawn())] {
-        for (level, counts) in check(&vec![object; keys], seeds) {
+    for (keys, seeds) in [(1, 0..history_count() / 2), (2, history_count() / 2..history_count())] {
+        for (level, counts) in check_generated(&vec![object; keys], seeds) {
             tally.entry(level).or_default().iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
         }
     }
     println!("{}: {tally:?}", object.name());
     for (level, [ok, violation, _]) in tally {
-        assert!(ok > drawn() / 50 && violation > drawn() / 100, "{} {}: {ok} {violation}", object.name(), level.name());
+        assert!(
+            ok > history_count() / 50 && violation > history_count() / 100,
+            "{} {}: {ok} {violation}",
+            object.name(),
+            level.name()
+        );
     }
 }
 
 #[test]
 fn registers_agree_with_brute_force() {
-    agrees(Object::Register);
+    assert_agrees(Object::Register);
 }
 
 #[test]
 fn texts_agree_with_brute_force() {
-    agrees(Object::Text);
+    assert_agrees(Object::Text);
 }
 
 #[test]
 fn grow_only_sets_agree_with_brute_force() {
-    agrees(Object::GrowOnlySet);
+    assert_agrees(Object::GrowOnlySet);
 }
 
 #[test]
 fn sets_agree_with_brute_force() {
-    agrees(Object::Set);
+    assert_agrees(Object::Set);
 }
 
 #[test]
 fn counters_agree_with_brute_force() {
-    agrees(Object::Counter);
+    assert_agrees(Object::Counter);
 }
 
 #[test]
 fn queues_agree_with_brute_force() {
-    agrees(Object::Queue);
-    agrees(Object::UnorderedQueue);
+    assert_agrees(Object::Queue);
+    assert_agrees(Object::UnorderedQueue);
 }
 
 #[test]
 fn total_queues_agree_with_their_definition() {
-    agrees(Object::TotalQueue);
+    assert_agrees(Object::TotalQueue);
 }
 
 #[test]
 fn locks_agree_with_brute_force() {
-    agrees(Object::Mutex);
-    agrees(Object::FencedLock);
+    assert_agrees(Object::Mutex);
+    assert_agrees(Object::FencedLock);
 }
 
 #[test]
-fn keys_that_are_different_objects_agree_with_brute_force_too() {
+fn mixed_data_types_agree_with_brute_force() {
     let pairs = [
         [Object::Register, Object::GrowOnlySet],
         [Object::Text, Object::Register],
@@ -277,24 +286,25 @@ fn keys_that_are_different_objects_agree_with_brute_force_too() {
         [Object::Text, Object::Counter],
     ];
     for (objects, at) in pairs.iter().zip(0..) {
-        let tally = check(objects, at * 1_000_000..at * 1_000_000 + drawn() / 10);
+        let tally = check_generated(objects, at * 1_000_000..at * 1_000_000 + history_count() / 10);
         assert!(tally[&Level::Sequential][1] > 0, "{objects:?}: {tally:?}");
     }
 }
 
 #[test]
-fn a_level_that_is_not_defined_is_refused_with_those_that_are() {
+fn undefined_level_error_lists_supported_levels() {
     for object in Object::ALL {
-        let history = (0..).map(|seed| draw(&mut Random(seed), &[object], 9)).find(|history| history.len() > 8);
+        let history =
+            (0..).map(|seed| generate_for_types(&mut Random(seed), &[object], 9)).find(|history| history.len() > 8);
         let history = history.expect("some generated history is long enough");
-        let told = told_apart(&history, &[object])[0];
+        let inferred = inferred_types(&history, &[object])[0];
         for level in Level::ALL {
-            let refused = quorate_checker::levels::defined(&history, model(object), level).err();
-            assert_eq!(refused.is_none(), told.how(level).is_some(), "{} {}", object.name(), level.name());
-            if let Some(refused) = refused {
-                let text = refused.to_string();
+            let error = quorate_checker::levels::defined(&history, model(object), level).err();
+            assert_eq!(error.is_none(), inferred.check_method(level).is_some(), "{} {}", object.name(), level.name());
+            if let Some(error) = error {
+                let text = error.to_string();
                 assert!(text.starts_with(&format!("{} is not defined for this model", level.name())), "{text}");
-                assert!(refused.defined.iter().all(|level| text.contains(level.name())), "{text}");
+                assert!(error.defined.iter().all(|level| text.contains(level.name())), "{text}");
             }
         }
     }
@@ -302,7 +312,7 @@ fn a_level_that_is_not_defined_is_refused_with_those_that_are() {
 
 /// Renders `LEVELS.md`, with the full level table.
 fn page() -> String {
-    let mut text = String::from(HEAD);
+    let mut text = String::from(PAGE_HEADER);
     for level in Level::ALL {
         text.push_str(&format!(" {} |", level.name()));
     }
@@ -310,29 +320,29 @@ fn page() -> String {
     for object in Object::ALL {
         text.push_str(&format!("| {} |", object.name()));
         for level in Level::ALL {
-            let how = match object.how(level) {
+            let method = match object.check_method(level) {
                 None => "-",
-                Some(How::RealTime) => "real time",
-                Some(How::OneOrder) => "total order",
-                Some(How::OrderPerKey) => "order per key",
-                Some(How::ReadsFrom) => "reads-from",
-                Some(How::Origin) => "origin",
-                Some(How::FinalReads) => "final reads",
-                Some(How::TotalQueue) => "total queue",
+                Some(CheckMethod::RealTime) => "real time",
+                Some(CheckMethod::OneOrder) => "total order",
+                Some(CheckMethod::OrderPerKey) => "order per key",
+                Some(CheckMethod::ReadsFrom) => "reads-from",
+                Some(CheckMethod::Origin) => "origin",
+                Some(CheckMethod::FinalReads) => "final reads",
+                Some(CheckMethod::TotalQueue) => "total queue",
             };
-            text.push_str(&format!(" {how} |"));
+            text.push_str(&format!(" {method} |"));
         }
         text.push('\n');
     }
-    text.push_str(TAIL);
+    text.push_str(PAGE_FOOTER);
     text
 }
 
-const HEAD: &str = "# Levels\n\nThe table shows which levels are defined for each data type, and how each is checked. `-` means \
+const PAGE_HEADER: &str = "# Levels\n\nThe table shows which levels are defined for each data type, and how each is checked. `-` means \
      undefined; requesting such a\nlevel is an error (exit code 2). `tests/levels.rs` generates this page from the \
      checker's own table; set\n`QUORATE_CHECKER_PAGE=write` to regenerate it.\n\n| |";
 
-const TAIL: &str = "\n`tests/levels.rs` tests every cell against its definition on 2,000 generated histories, half with one key \
+const PAGE_FOOTER: &str = "\n`tests/levels.rs` tests every cell against its definition on 2,000 generated histories, half with one key \
      and half with two;\n`QUORATE_CHECKER_HISTORIES` changes the number. The histories include equal times, unknown \
      outcomes that take effect late or\nnever, failed operations, repeated values, reused client names and reads \
      marked as final. An independent verifier checks every\nwitness order and every refutation, and rejects forged \
@@ -360,9 +370,9 @@ const TAIL: &str = "\n`tests/levels.rs` tests every cell against its definition 
      drain, the remaining contents are unknown.\n";
 
 #[test]
-fn the_page_of_levels_is_the_table() {
+fn levels_page_matches_the_table() {
     let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("LEVELS.md");
-    if std::env::var("QUORATE_CHECKER_PAGE").is_ok_and(|asked| asked == "write") {
+    if std::env::var("QUORATE_CHECKER_PAGE").is_ok_and(|model_kind| model_kind == "write") {
         std::fs::write(&file, page()).expect("LEVELS.md should be writable");
     }
     assert_eq!(std::fs::read_to_string(&file).expect("LEVELS.md should be readable"), page());

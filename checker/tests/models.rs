@@ -3,24 +3,24 @@
 mod common;
 
 use common::Random;
-use common::objects::{Object, draw, is_linearizable};
+use common::objects::{Object, generate_for_model, is_linearizable};
 use quorate_checker::{
-    Anomaly, History, Kind, ModelKind, Operation, Options, Refusal, Value, Verdict, Violation, check_history, minimize,
-    verify, write_jsonl,
+    Anomaly, CertificateError, History, Kind, ModelKind, Operation, Options, Value, Verdict, Violation, check_history,
+    minimize, verify, write_jsonl,
 };
 
 /// Returns the number of histories to generate per model.
-fn drawn() -> u64 {
+fn history_count() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(30_000)
 }
 
 #[test]
-fn a_write_that_leaves_a_text_as_it_was_hides_what_was_appended_before() {
+fn write_that_restores_a_text_hides_earlier_appends() {
     let mut history = History::new();
     let key = history.key("k");
-    let mut push = |name: &str, kind, shown: &str, from, until| {
+    let mut push = |name: &str, kind, text: &str, from, until| {
         let client = history.client(name);
-        history.push(Operation::new(client, key, kind, Value::text(shown), from, until));
+        history.push(Operation::new(client, key, kind, Value::text(text), from, until));
     };
     push("a", Kind::Append, "1.", 1, 1);
     push("b", Kind::Append, "2.", 2, 3);
@@ -46,12 +46,12 @@ fn a_write_that_leaves_a_text_as_it_was_hides_what_was_appended_before() {
 }
 
 #[test]
-fn every_model_agrees_with_brute_force_and_every_certificate_verifies_and_no_other() {
+fn every_model_agrees_with_brute_force_and_only_valid_certificates_verify() {
     for model in [ModelKind::Kv, ModelKind::Set, ModelKind::Counter, ModelKind::Queue] {
         let (mut violations, mut orderable) = (0, 0);
-        for seed in 0..drawn() {
+        for seed in 0..history_count() {
             let mut random = Random(seed);
-            let (history, calls) = draw(&mut random, model);
+            let (history, calls) = generate_for_model(&mut random, model);
             let expected = is_linearizable(model, &calls, 0, &Object::default());
             let options = Options { model, certificates: true, ..Options::deterministic(100_000) };
             let mut report = check_history(&history, &options);
@@ -65,13 +65,13 @@ fn every_model_agrees_with_brute_force_and_every_certificate_verifies_and_no_oth
             assert_eq!(verify(&history, key, &options), Ok(true), "{}", show());
             if expected {
                 let operations = (0..history.len() as u32).filter(|_| random.chance(70)).collect();
-                let (key, anomaly, words) = (key.key, Anomaly::NoOrder, String::new());
-                let mut part = report.keys[0].clone();
-                (part.verdict, part.witness) = (Verdict::Violation, None);
-                part.violation = Some(Violation { key, anomaly, operations, about: Vec::new(), words });
-                let refusal = verify(&history, &part, &options)
+                let (key, anomaly, description) = (key.key, Anomaly::NoOrder, String::new());
+                let mut forged = report.keys[0].clone();
+                (forged.verdict, forged.witness) = (Verdict::Violation, None);
+                forged.violation = Some(Violation { key, anomaly, operations, about: Vec::new(), words: description });
+                let refusal = verify(&history, &forged, &options)
                     .expect_err("no subset of a linearizable history is a counterexample");
-                orderable += usize::from(refusal == Refusal::Orderable);
+                orderable += usize::from(refusal == CertificateError::Orderable);
             } else {
                 violations += 1;
                 let before = key.violation.clone().expect("the report has a violation").operations.len();
@@ -91,7 +91,7 @@ fn every_model_agrees_with_brute_force_and_every_certificate_verifies_and_no_oth
 }
 
 #[test]
-fn the_calls_on_a_key_tell_what_it_is() {
+fn model_is_inferred_from_operations() {
     let (int, list) = (Value::Int(1), Value::List(vec![Value::Int(1)].into()));
     let table = [
         ("read and write", vec![(Kind::Write, int.clone()), (Kind::Read, int.clone())], ModelKind::Register),

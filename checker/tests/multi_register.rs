@@ -7,7 +7,7 @@ use quorate_checker::{
     History, Kind, ModelKind, Operation, Options, Outcome, Value, Verdict, check_history, verify, write_jsonl,
 };
 
-fn drawn() -> u64 {
+fn history_count() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(5_000)
 }
 
@@ -22,20 +22,20 @@ struct Call {
 
 /// Generates transactions of three clients on two registers with three values. Results are random, so about half of the
 /// histories are linearizable.
-fn draw(random: &mut Random) -> Vec<Call> {
-    let mut free = [0; 3];
+fn generate(random: &mut Random) -> Vec<Call> {
+    let mut idle_from = [0; 3];
     let count = 2 + random.below(4);
     let mut calls = Vec::new();
     for _ in 0..count {
         let client = random.below(3) as usize;
-        let begin = free[client] + random.below(4) as i64;
+        let begin = idle_from[client] + random.below(4) as i64;
         let end = begin + random.below(5) as i64;
         let outcome = match random.below(10) {
             0 => Outcome::Fail,
             1 | 2 => Outcome::Unknown,
             _ => Outcome::Ok,
         };
-        free[client] = if outcome == Outcome::Unknown { 1_000 + end } else { end + 1 };
+        idle_from[client] = if outcome == Outcome::Unknown { 1_000 + end } else { end + 1 };
         let step = |random: &mut Random| {
             let value = random.below(3) as i64;
             (random.below(2) as i64, Some(value).filter(|value| *value > 0), random.chance(60))
@@ -69,32 +69,33 @@ fn history(calls: &[Call]) -> History {
 }
 
 /// Returns whether the transactions not in `done` can be linearized from the state `registers`.
-fn has_order(calls: &[Call], done: u32, held: [Option<i64>; 2]) -> bool {
-    let left = || (0..calls.len()).filter(|at| done & 1 << at == 0 && calls[*at].outcome != Outcome::Fail);
-    if left().all(|at| calls[at].outcome == Outcome::Unknown) {
+fn has_order(calls: &[Call], done: u32, registers: [Option<i64>; 2]) -> bool {
+    let remaining = || (0..calls.len()).filter(|at| done & 1 << at == 0 && calls[*at].outcome != Outcome::Fail);
+    if remaining().all(|at| calls[at].outcome == Outcome::Unknown) {
         return true;
     }
-    left().any(|next| {
+    remaining().any(|next| {
         let call = &calls[next];
-        let is_late = left().any(|other| calls[other].outcome == Outcome::Ok && calls[other].times.1 < call.times.0);
-        let mut held = held;
-        let fits = call.steps.iter().all(|(register, value, writes)| {
-            let register = &mut held[*register as usize];
+        let has_predecessor =
+            remaining().any(|other| calls[other].outcome == Outcome::Ok && calls[other].times.1 < call.times.0);
+        let mut registers = registers;
+        let is_legal = call.steps.iter().all(|(register, value, writes)| {
+            let register = &mut registers[*register as usize];
             if *writes {
                 *register = *value;
             }
             call.outcome == Outcome::Unknown || *register == *value
         });
-        !is_late && fits && has_order(calls, done | 1 << next, held)
+        !has_predecessor && is_legal && has_order(calls, done | 1 << next, registers)
     })
 }
 
 #[test]
-fn verdicts_are_those_of_trying_every_order_and_certificates_verify() {
+fn verdicts_match_brute_force_and_certificates_verify() {
     let options = Options { model: ModelKind::MultiRegister, certificates: true, ..Options::deterministic(1_000_000) };
     let mut tally = [0u64; 2];
-    for seed in 0..drawn() {
-        let calls = draw(&mut Random(seed));
+    for seed in 0..history_count() {
+        let calls = generate(&mut Random(seed));
         let history = history(&calls);
         let show = || {
             let mut text = Vec::new();
@@ -107,5 +108,5 @@ fn verdicts_are_those_of_trying_every_order_and_certificates_verify() {
         assert_eq!(verify(&history, &report.keys[0], &options), Ok(true), "{}", show());
         tally[usize::from(expected)] += 1;
     }
-    assert!(tally.iter().all(|count| *count > drawn() / 10), "{tally:?}");
+    assert!(tally.iter().all(|count| *count > history_count() / 10), "{tally:?}");
 }

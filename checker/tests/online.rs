@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Random, draw_history, draw_shape, is_linearizable};
+use common::{Random, generate_history, generate_shape, is_linearizable};
 use quorate_checker::{
     Anomaly, ClientId, FailedCas, History, KeyId, Kind, Level, NEVER, Online, Operation, Options, Time, Value, Verdict,
     write_jsonl,
@@ -22,11 +22,11 @@ fn events(history: &History) -> Vec<(Time, bool, u64)> {
 }
 
 /// Returns the history as known just after the return `last`, or just before it if `exclusive` is set.
-fn prefix(history: &History, events: &[(Time, bool, u64)], last: usize, without: bool) -> History {
+fn prefix(history: &History, events: &[(Time, bool, u64)], last: usize, exclusive: bool) -> History {
     let mut known = History::new();
     let key = known.key("k");
     let returned =
-        |id: u64| events[..last + usize::from(!without)].contains(&(history.operation(id as u32).ret, true, id));
+        |id: u64| events[..last + usize::from(!exclusive)].contains(&(history.operation(id as u32).ret, true, id));
     for (_, is_return, id) in &events[..=last] {
         if *is_return {
             continue;
@@ -44,13 +44,13 @@ fn prefix(history: &History, events: &[(Time, bool, u64)], last: usize, without:
 }
 
 #[test]
-fn the_first_illegal_return_is_reported_and_no_other_verdict_differs() {
+fn online_checker_matches_brute_force_and_reports_first_illegal_return() {
     let count = std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(20_000);
-    let (mut legal, mut illegal, mut unclear) = (0, 0, 0);
+    let (mut legal, mut illegal, mut undecided) = (0, 0, 0);
     for seed in 0..count {
         let mut random = Random(seed ^ 0x00c0_ffee);
-        let shape = draw_shape(&mut random);
-        let history = draw_history(&mut random, shape);
+        let shape = generate_shape(&mut random);
+        let history = generate_history(&mut random, shape);
         let mut online = Online::new(&Options::default());
         let events = events(&history);
         let mut first = None;
@@ -67,7 +67,7 @@ fn the_first_illegal_return_is_reported_and_no_other_verdict_differs() {
                 break;
             }
         }
-        let judge = |history: &History, by_version| is_linearizable(history, FailedCas::Mismatch, by_version);
+        let oracle = |history: &History, by_version| is_linearizable(history, FailedCas::Mismatch, by_version);
         let show = || {
             let mut text = Vec::new();
             write_jsonl(&history, &mut text).expect("writing to a Vec cannot fail");
@@ -77,17 +77,17 @@ fn the_first_illegal_return_is_reported_and_no_other_verdict_differs() {
                 String::from_utf8_lossy(&text)
             )
         };
-        match (first, online.standing().verdict()) {
+        match (first, online.status().verdict()) {
             (Some(at), _) => {
                 illegal += 1;
                 assert!(
-                    !judge(&prefix(&history, &events, at, false), shape.versions),
+                    !oracle(&prefix(&history, &events, at, false), shape.versions),
                     "violation reported too early: {}",
                     show()
                 );
-                if !shape.versions && online.standing().unjudged_calls == 0 {
+                if !shape.versions && online.status().unjudged_calls == 0 {
                     assert!(
-                        judge(&prefix(&history, &events, at, true), false),
+                        oracle(&prefix(&history, &events, at, true), false),
                         "violation reported too late: {}",
                         show()
                     );
@@ -95,31 +95,31 @@ fn the_first_illegal_return_is_reported_and_no_other_verdict_differs() {
             }
             (None, Verdict::Ok) => {
                 legal += 1;
-                assert!(judge(&history, false), "violation missed: {}", show());
+                assert!(oracle(&history, false), "violation missed: {}", show());
             }
-            (None, _) => unclear += 1,
+            (None, _) => undecided += 1,
         }
     }
-    println!("legal {legal}, illegal {illegal}, undecided {unclear}");
-    assert!(legal > count / 4 && illegal > count / 20, "legal {legal}, illegal {illegal}, undecided {unclear}");
+    println!("legal {legal}, illegal {illegal}, undecided {undecided}");
+    assert!(legal > count / 4 && illegal > count / 20, "legal {legal}, illegal {illegal}, undecided {undecided}");
 }
 
 #[test]
-fn memory_follows_what_is_open_not_what_has_happened() {
+fn memory_depends_on_open_operations_not_history_length() {
     for swaps in [false, true] {
         let mut random = Random(7);
         let mut history = History::new();
         let (client, key) = (history.client("c"), history.key("k"));
         let mut online = Online::new(&Options::default());
-        let mut held = Value::Absent;
-        let mut most = 0;
+        let mut current = Value::Absent;
+        let mut peak = 0;
         for step in 0..100_000i64 {
             let (invoke, ret) = (10 * step, 10 * step + 8);
             let operation = if random.chance(50) {
-                Operation::new(client, key, Kind::Read, held.clone(), invoke, ret)
+                Operation::new(client, key, Kind::Read, current.clone(), invoke, ret)
             } else {
                 let new = if random.chance(10) { Value::Absent } else { Value::Int(step) };
-                let old = std::mem::replace(&mut held, new.clone());
+                let old = std::mem::replace(&mut current, new.clone());
                 if swaps && !new.is_absent() {
                     Operation::cas(client, key, old, new, invoke, ret)
                 } else {
@@ -128,15 +128,15 @@ fn memory_follows_what_is_open_not_what_has_happened() {
             };
             online.on_invoke(step as u64, &operation);
             online.on_return(step as u64, &operation).expect("the return is legal");
-            most = most.max(online.standing().held);
+            peak = peak.max(online.status().held);
         }
-        assert_eq!(online.standing().verdict(), Verdict::Ok);
-        assert!(most < 200, "{most} entries were retained at once");
+        assert_eq!(online.status().verdict(), Verdict::Ok);
+        assert!(peak < 200, "{peak} entries were retained at once");
     }
 }
 
 #[test]
-fn an_open_read_may_still_return_what_was_there_when_it_began() {
+fn open_read_may_return_any_value_current_during_its_interval() {
     let mut history = History::new();
     let (reader, writer, key) = (history.client("r"), history.client("w"), history.key("k"));
     let mut online = Online::new(&Options::default());
@@ -188,19 +188,19 @@ impl Script {
 }
 
 #[test]
-fn what_is_held_is_blocks_and_calls_and_writes_together() {
+fn retained_count_includes_blocks_calls_and_writes() {
     let mut script = Script::new();
     script.begin(Kind::Write, 1, 0);
     // The initial value's block, the open call, and two writes: the initial one and the call's own.
-    assert_eq!(script.online.standing().held, 4);
+    assert_eq!(script.online.status().held, 4);
 }
 
 #[test]
-fn versions_tell_two_open_writes_of_one_value_apart() {
-    let story = |versions: [&str; 2], hold: bool| {
+fn versions_distinguish_concurrent_writes_of_same_value() {
+    let verdict_for = |versions: [&str; 2], keep_open: bool| {
         let mut script = Script::new();
         // While an earlier call is still open, neither write is forgotten.
-        let _held = hold.then(|| script.begin(Kind::Read, 1, 0));
+        let _open_read = keep_open.then(|| script.begin(Kind::Read, 1, 0));
         let (one, other) = (script.begin(Kind::Write, 1, 0), script.begin(Kind::Write, 1, 0));
         assert!(script.end(one, 10, Some("v1")) && script.end(other, 12, Some("v2")));
         for (at, version) in [20, 30].into_iter().zip(versions) {
@@ -209,19 +209,19 @@ fn versions_tell_two_open_writes_of_one_value_apart() {
                 break;
             }
         }
-        script.online.standing().verdict()
+        script.online.status().verdict()
     };
-    assert_eq!(story(["v2", "v2"], true), Verdict::Ok);
+    assert_eq!(verdict_for(["v2", "v2"], true), Verdict::Ok);
     // Whichever write was last, the other cannot be read after it.
-    assert_eq!(story(["v2", "v1"], true), Verdict::Violation);
-    assert_eq!(story(["v1", "v2"], true), Verdict::Violation);
+    assert_eq!(verdict_for(["v2", "v1"], true), Verdict::Violation);
+    assert_eq!(verdict_for(["v1", "v2"], true), Verdict::Violation);
     // Once the first write is forgotten, its version matches no known write, so the result is unknown.
-    assert_eq!(story(["v2", "v2"], false), Verdict::Ok);
-    assert_eq!(story(["v2", "v1"], false), Verdict::Unknown);
+    assert_eq!(verdict_for(["v2", "v2"], false), Verdict::Ok);
+    assert_eq!(verdict_for(["v2", "v1"], false), Verdict::Unknown);
 }
 
 #[test]
-fn an_open_write_has_the_version_that_an_observer_saw() {
+fn open_write_takes_version_from_its_reader() {
     let mut script = Script::new();
     script.begin(Kind::Write, 1, 0);
     let read = script.begin(Kind::Read, 1, 2);
@@ -230,33 +230,33 @@ fn an_open_write_has_the_version_that_an_observer_saw() {
     script.begin(Kind::Write, 1, 4);
     let read = script.begin(Kind::Read, 1, 5);
     assert!(script.end(read, 6, Some("v7")));
-    assert_eq!(script.online.standing().undecided_keys, 0);
+    assert_eq!(script.online.status().undecided_keys, 0);
 }
 
 #[test]
-fn versions_that_are_told_early_leave_no_doubt_about_equal_values() {
+fn announced_versions_disambiguate_equal_values() {
     let client = quorate_checker::ClientId(0);
     let key = quorate_checker::KeyId(0);
     let delete = |from| Operation::new(client, key, Kind::Write, Value::Absent, from, 90);
     let miss = |seen| Operation::new(client, key, Kind::Read, Value::Absent, 30, 40).with_version(Value::text(seen));
-    for (told, read, undecided) in
+    for (announced, read, undecided) in
         [(true, "v2", false), (true, "v0", false), (true, "v9", true), (false, "v0", false), (false, "v2", true)]
     {
-        let mut online = Online::new(&Options::default()).with_versions_told(Value::text("v0"));
+        let mut online = Online::new(&Options::default()).with_announced_versions(Value::text("v0"));
         online.on_invoke(1, &delete(10));
         online.on_invoke(2, &delete(20));
-        if told {
+        if announced {
             online.on_version(1, key, Value::text("v1"));
             online.on_version(2, key, Value::text("v2"));
         }
         online.on_invoke(3, &miss(read));
         assert!(online.on_return(3, &miss(read)).is_ok());
-        assert_eq!(online.is_undecided(key), undecided, "versions announced: {told}, read: {read}");
+        assert_eq!(online.is_undecided(key), undecided, "versions announced: {announced}, read: {read}");
     }
 }
 
 #[test]
-fn an_answer_that_was_taken_for_that_of_an_open_write_leaves_its_key_undecided() {
+fn read_wrongly_attributed_to_open_write_leaves_key_undecided() {
     let client = quorate_checker::ClientId(0);
     let key = quorate_checker::KeyId(0);
     let call = |kind, version, from, to| {
@@ -284,23 +284,23 @@ fn an_answer_that_was_taken_for_that_of_an_open_write_leaves_its_key_undecided()
 }
 
 #[test]
-fn a_read_that_says_nothing_or_asks_for_little_is_never_illegal_online() {
+fn read_without_value_or_at_eventual_level_is_never_illegal() {
     let value = |text: &str| Value::text(text);
-    for (level, shown, legal) in [
+    for (level, result, legal) in [
         (Level::Unspecified, Value::Any, true),
         (Level::One, value("nobody wrote this"), true),
         (Level::Quorum, value("nobody wrote this"), false),
         (Level::Unspecified, value("nobody wrote this"), false),
     ] {
         let mut online = Online::new(&Options::default());
-        let read = Operation::new(ClientId(0), KeyId(0), Kind::Read, shown, 0, 1).at_level(level);
+        let read = Operation::new(ClientId(0), KeyId(0), Kind::Read, result, 0, 1).at_level(level);
         online.on_invoke(0, &read);
         assert_eq!(online.on_return(0, &read).is_ok(), legal, "{read:?}");
     }
 }
 
 #[test]
-fn a_crowd_of_open_calls_costs_memory_only_while_it_is_open() {
+fn memory_is_released_after_many_open_calls_complete() {
     // Open reads retain all writes, and open writes retain themselves. Also test with neither and with both.
     for (reads, writes) in [(100, 0), (0, 100), (0, 0), (100, 100)] {
         let mut script = Script::new();
@@ -317,31 +317,31 @@ fn a_crowd_of_open_calls_costs_memory_only_while_it_is_open() {
         for write in writes {
             assert!(script.end(write, 300, None));
         }
-        let mut most = 0;
+        let mut peak = 0;
         for at in 301..5_000 {
             let write = script.begin(Kind::Write, at, at);
             assert!(script.end(write, at, None));
-            most = most.max(if at > 2_000 { script.online.standing().held } else { 0 });
+            peak = peak.max(if at > 2_000 { script.online.status().held } else { 0 });
         }
-        assert!(most < 200, "{most} entries were retained at once");
-        assert_eq!(script.online.standing().verdict(), Verdict::Ok);
+        assert!(peak < 200, "{peak} entries were retained at once");
+        assert_eq!(script.online.status().verdict(), Verdict::Ok);
     }
 }
 
 #[test]
-fn what_is_swept_away_is_only_what_nobody_can_see_any_more() {
+fn sweep_discards_only_unobservable_writes() {
     // A read that begins at the instant the overwrite completes may still see the old value, however many writes are
     // open.
     let mut script = Script::new();
-    let (old, crowd) = (script.begin(Kind::Write, 1, 0), (10..60).map(|at| (Kind::Write, at)));
+    let (old, open_writes) = (script.begin(Kind::Write, 1, 0), (10..60).map(|at| (Kind::Write, at)));
     assert!(script.end(old, 5, None));
     let new = script.begin(Kind::Write, 2, 6);
-    crowd.for_each(|(kind, at)| _ = script.begin(kind, at, 7));
-    let (at_limit, behind) = (script.begin(Kind::Read, 1, 10), script.begin(Kind::Read, 1, 10));
+    open_writes.for_each(|(kind, at)| _ = script.begin(kind, at, 7));
+    let (at_limit, also_at_limit) = (script.begin(Kind::Read, 1, 10), script.begin(Kind::Read, 1, 10));
     assert!(script.end(new, 10, None));
     assert!(script.end(at_limit, 11, None));
     let late = script.begin(Kind::Read, 1, 11);
-    assert!(script.end(behind, 12, None));
+    assert!(script.end(also_at_limit, 12, None));
     assert!(!script.end(late, 12, None));
 
     // A write that was observed and overwritten long ago may still return, but must not fail.
@@ -376,7 +376,7 @@ fn what_is_swept_away_is_only_what_nobody_can_see_any_more() {
 }
 
 #[test]
-fn swaps_that_only_stand_on_each_other_are_all_named_online() {
+fn swap_cycle_reports_all_its_members() {
     let mut online = Online::new(&Options::default());
     let swap = |from, to| Operation::cas(ClientId(0), KeyId(0), Value::Int(from), Value::Int(to), 0, 9);
     online.on_invoke(7, &swap(1, 2));
@@ -386,12 +386,12 @@ fn swaps_that_only_stand_on_each_other_are_all_named_online() {
 }
 
 #[test]
-fn an_undecided_key_holds_nothing_and_still_wants_its_calls_in_the_order_of_time() {
+fn undecided_key_retains_nothing_but_still_requires_time_order() {
     let mut script = Script::new();
     let (one, other) = (script.begin(Kind::Write, 1, 10), script.begin(Kind::Write, 1, 10));
     let read = script.begin(Kind::Read, 1, 11);
     assert!(script.end(read, 12, None));
-    let standing = script.online.standing();
+    let standing = script.online.status();
     assert_eq!((standing.undecided_keys, standing.held), (1, 0));
     let backwards = std::panic::AssertUnwindSafe(|| _ = script.begin(Kind::Write, 2, 11));
     assert!(std::panic::catch_unwind(backwards).is_err());
@@ -399,11 +399,11 @@ fn an_undecided_key_holds_nothing_and_still_wants_its_calls_in_the_order_of_time
 }
 
 #[test]
-fn a_version_leaves_a_doubt_only_where_two_writes_could_have_it() {
+fn version_is_ambiguous_only_if_two_writes_could_have_it() {
     let (client, key) = (ClientId(0), KeyId(0));
     let call = |kind, value: Value| Operation::new(client, key, kind, value, 10, 90);
     // Each case lists the versions announced for two writes of one value, and the version that a read then returns.
-    for (told, read, undecided) in [
+    for (announced, read, undecided) in [
         // An unrecognized version belongs to the only write whose version is unknown.
         (vec![(1, "v1")], "v9", false),
         (vec![(2, "v2")], "v9", false),
@@ -418,17 +418,17 @@ fn a_version_leaves_a_doubt_only_where_two_writes_could_have_it() {
         let mut unknown = first.unknown();
         unknown.ret = 10;
         assert!(online.on_return(1, &unknown).is_ok());
-        for (id, version) in told.iter().filter(|(id, _)| *id == 1) {
+        for (id, version) in announced.iter().filter(|(id, _)| *id == 1) {
             online.on_version(*id, key, Value::text(version));
         }
         online.on_invoke(2, &second);
-        for (id, version) in told.iter().filter(|(id, _)| *id == 2) {
+        for (id, version) in announced.iter().filter(|(id, _)| *id == 2) {
             online.on_version(*id, key, Value::text(version));
         }
         let seen = call(Kind::Read, Value::Int(1)).with_version(Value::text(read));
         online.on_invoke(3, &seen);
         assert!(online.on_return(3, &seen).is_ok());
-        assert_eq!(online.is_undecided(key), undecided, "versions announced: {told:?}, read: {read}");
+        assert_eq!(online.is_undecided(key), undecided, "versions announced: {announced:?}, read: {read}");
     }
     // A miss that carries a version floor does not fix the initial value's version: the next miss may carry another
     // floor.

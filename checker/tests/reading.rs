@@ -2,8 +2,8 @@
 
 use quorate_checker::levels::eventual::{Conflicts, Dump, check_end};
 use quorate_checker::{
-    Asked, FailedCas, Format, Kind, Level, NEVER, Online, Options, Outcome, ReadError, Recorded, RunOptions, Source,
-    Value, Verdict, check_history, check_stream, read, read_jsonl, run, write_jepsen_edn, write_jsonl,
+    FailedCas, Format, Kind, Level, NEVER, Online, Options, Outcome, ReadError, Recorded, RequestedLevel, RunOptions,
+    Source, Value, Verdict, check_history, check_stream, read, read_jsonl, run, write_jepsen_edn, write_jsonl,
 };
 
 fn recorded(text: &str) -> Recorded {
@@ -17,7 +17,7 @@ fn verdict(text: &str, format: Format) -> Verdict {
 }
 
 #[test]
-fn our_own_form_is_read_whole_and_as_events() {
+fn native_format_parses_one_line_and_two_line_operations() {
     let whole = r#"{"quorate_history":1,"model":"kv","clock":"us"}
 {"p":"c1","f":"put","k":"reg/k3","v":"v7","inv":1620000,"ret":1640000,"r":"ok","ver":"9f3a.n1.7","via":"n2","level":"quorum"}
 {"p":"c2","f":"cas","k":"reg/k3","from":"v7","to":"v8","inv":1650000,"ret":null,"r":"info"}
@@ -49,7 +49,7 @@ fn our_own_form_is_read_whole_and_as_events() {
 }
 
 #[test]
-fn what_is_written_is_read_back_the_same() {
+fn jsonl_round_trip_preserves_operations() {
     let text = r#"{"p":"c\"1","f":"put","k":"k\né","v":"a\\b","inv":-5,"ret":7,"r":"ok","level":"one"}
 {"p":"c","f":"cas","k":"k","from":1,"to":{"fill":7,"len":1048576},"seen":"x","inv":1,"ret":2,"r":"fail"}
 {"p":"c","f":"get","k":"k","v":{"any":1},"inv":3,"ret":4,"r":"ok"}
@@ -126,7 +126,7 @@ INFO  jepsen.util - 3\t:ok\t:read\t3
 }
 
 #[test]
-fn porcupines_form_appends_to_texts_that_begin_empty() {
+fn porcupine_format_keys_start_as_empty_text() {
     let good = "{:process 0, :type :invoke, :f :get, :key \"1\", :value nil}
 {:process 0, :type :ok, :f :get, :key \"1\", :value \"\"}
 {:process 0, :type :invoke, :f :append, :key \"1\", :value \"x 0 0 y\"}
@@ -143,7 +143,7 @@ fn porcupines_form_appends_to_texts_that_begin_empty() {
 }
 
 #[test]
-fn csv_is_read_by_its_first_row_or_by_named_columns() {
+fn csv_columns_come_from_header_or_option() {
     let rows =
         "a,put,k,\"say \"\"hi\"\"\",0,5,ok\nb,get,k,\"say \"\"hi\"\"\",6,7,ok\nb,put,k,2,8,,\nb,get,k,,9,10,ok\n";
     let named = format!("client,op,key,value,start,end,result\n{rows}");
@@ -157,7 +157,7 @@ fn csv_is_read_by_its_first_row_or_by_named_columns() {
 }
 
 #[test]
-fn bad_input_names_its_line_and_reason() {
+fn parse_error_reports_line_and_reason() {
     let open = r#"{"p":"a","f":"put","k":"x","v":1,"inv":0}"#;
     let cases = [
         ("{\"p\":\"a\"\n", None, 1, "',' or '}'"),
@@ -206,8 +206,8 @@ fn bad_input_names_its_line_and_reason() {
     ];
     for (text, format, line, reason) in cases {
         match read(text.as_bytes(), format, None) {
-            Err(ReadError::Line { line: at, reason: said }) => {
-                assert!(at == line && said.contains(reason), "{text:?}: line {at}: {said}");
+            Err(ReadError::Line { line: at, reason: message }) => {
+                assert!(at == line && message.contains(reason), "{text:?}: line {at}: {message}");
             }
             other => panic!("{text:?}: {other:?}"),
         }
@@ -215,7 +215,7 @@ fn bad_input_names_its_line_and_reason() {
 }
 
 #[test]
-fn no_damage_to_a_file_makes_a_reader_panic() {
+fn corrupted_input_never_panics() {
     let seeds = [
         "{\"p\":\"a\",\"f\":\"cas\",\"k\":\"k\",\"from\":{\"b64\":\"AAA=\"},\"to\":[1,\"\\u00e9\"],\"inv\":0,\"ret\":1,\"r\":\"fail\"}\n",
         "[{:process 0, :type :invoke, :f :cas, :value [\"k\" [1 #{2 3}]], :time 5} #_x {:process 0, :type :ok, :f :cas, :value nil}]",
@@ -272,31 +272,32 @@ fn a_history_exported_to_jepsen_edn_has_the_same_verdict() {
 }
 
 #[test]
-fn a_run_over_several_files_reports_each_and_classifies_the_exit() {
-    let folder = std::env::temp_dir().join(format!("quorate-checker-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).expect("the temporary directory should be created");
+fn multi_file_run_reports_each_file_and_combines_exit_codes() {
+    let dir = std::env::temp_dir().join(format!("quorate-checker-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).expect("the temporary directory should be created");
     let good = "{\"p\":\"a\",\"f\":\"put\",\"k\":\"x\",\"v\":1,\"inv\":0,\"ret\":1,\"r\":\"ok\"}\n";
     let bad = format!("{good}{{\"p\":\"a\",\"f\":\"get\",\"k\":\"x\",\"v\":null,\"inv\":2,\"ret\":3,\"r\":\"ok\"}}\n");
     let source = |name: &str, text: &str| {
-        let path = folder.join(name);
+        let path = dir.join(name);
         std::fs::write(&path, text).expect("the file should be writable");
         Source::File(path)
     };
-    let (good, bad, broken) = (source("good", good), source("bad", &bad), source("broken", "{\"p\":"));
-    let missing = Source::File(folder.join("missing"));
-    let options = RunOptions { verify: true, minimize: true, asked: Asked::Strongest, ..RunOptions::default() };
+    let (good, bad, malformed) = (source("good", good), source("bad", &bad), source("broken", "{\"p\":"));
+    let missing = Source::File(dir.join("missing"));
+    let options =
+        RunOptions { verify: true, minimize: true, asked: RequestedLevel::Strongest, ..RunOptions::default() };
     let exit = |sources: &[Source]| run(sources, &options, &|_| {}).exit_code();
     assert_eq!(exit(std::slice::from_ref(&good)), 0);
-    assert_eq!(exit(&[good.clone(), bad.clone(), broken.clone()]), 1);
-    let nothing = source("nothing", "{\"quorate_history\":1}\n");
-    assert_eq!(exit(&[good.clone(), nothing.clone()]), 4);
-    assert_eq!(exit(&[bad.clone(), nothing.clone()]), 1);
-    assert_eq!(exit(&[nothing, broken.clone()]), 2);
-    assert_eq!(exit(&[good.clone(), broken.clone()]), 2);
+    assert_eq!(exit(&[good.clone(), bad.clone(), malformed.clone()]), 1);
+    let empty = source("nothing", "{\"quorate_history\":1}\n");
+    assert_eq!(exit(&[good.clone(), empty.clone()]), 4);
+    assert_eq!(exit(&[bad.clone(), empty.clone()]), 1);
+    assert_eq!(exit(&[empty, malformed.clone()]), 2);
+    assert_eq!(exit(&[good.clone(), malformed.clone()]), 2);
     assert_eq!(exit(std::slice::from_ref(&missing)), 74);
     assert_eq!(exit(&[bad.clone(), missing]), 1);
     assert_eq!(exit(&[]), 4);
-    let report = run(&[bad, broken], &options, &|_| {});
+    let report = run(&[bad, malformed], &options, &|_| {});
     let (text, json) = (report.text(), report.json());
     for wanted in
         ["FAIL  key x  (overlap)", "├put 1┤", "line 2", "BAD INPUT", "strongest level that holds", "✗ no order"]
@@ -308,11 +309,11 @@ fn a_run_over_several_files_reports_each_and_classifies_the_exit() {
     {
         assert!(json.contains(wanted), "{wanted}: {json}");
     }
-    std::fs::remove_dir_all(&folder).expect("the temporary directory should be removable");
+    std::fs::remove_dir_all(&dir).expect("the temporary directory should be removable");
 }
 
 #[test]
-fn the_end_of_a_run_is_judged_from_dumps() {
+fn final_state_is_checked_from_replica_dumps() {
     let history = read_jsonl(
         r#"{"p":"a","f":"put","k":"x","v":"1","inv":0,"ret":1,"r":"ok"}
 {"p":"a","f":"put","k":"x","v":"2","inv":2,"ret":3,"r":"ok"}
@@ -350,14 +351,14 @@ fn the_end_of_a_run_is_judged_from_dumps() {
     let line = |at: i64, replica: &str, value: &str| {
         format!("{{\"at\":{at},\"n\":\"{replica}\",\"k\":\"x\",\"v\":\"{value}\"}}\n")
     };
-    let apart = line(10, "n1", "1") + &line(10, "n2", "2");
-    let agreed = line(20, "n1", "2") + &line(20, "n2", "2") + &line(30, "n1", "2") + &line(30, "n2", "2");
-    assert_eq!(after(&(apart.clone() + &agreed)), Some(13));
+    let diverged = line(10, "n1", "1") + &line(10, "n2", "2");
+    let converged = line(20, "n1", "2") + &line(20, "n2", "2") + &line(30, "n1", "2") + &line(30, "n2", "2");
+    assert_eq!(after(&(diverged.clone() + &converged)), Some(13));
     assert_eq!(
-        after(&(line(9, "n1", "3") + &line(9, "n2", "3") + &apart + &agreed)),
+        after(&(line(9, "n1", "3") + &line(9, "n2", "3") + &diverged + &converged)),
         Some(13),
         "an earlier agreement on another value does not count"
     );
-    assert_eq!(after(&(agreed.clone() + &line(40, "n1", "2") + &line(40, "n2", "3"))), None);
+    assert_eq!(after(&(converged.clone() + &line(40, "n1", "2") + &line(40, "n2", "3"))), None);
     assert_eq!(after("{\"n\":\"n1\",\"k\":\"x\",\"v\":\"2\"}"), None);
 }

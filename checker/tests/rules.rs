@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::{Random, draw_history, draw_shape};
+use common::{Random, generate_history, generate_shape};
 use quorate_checker::levels;
 use quorate_checker::levels::staleness;
 use quorate_checker::{
@@ -19,20 +19,20 @@ fn history(text: &str) -> History {
     let mut history = History::new();
     let key = history.key("k");
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let client = history.client(words[0]);
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let client = history.client(fields[0]);
         let value = |text: &str| if text == "nil" { Value::Absent } else { Value::text(text) };
-        let (shown, times) = if words[1] == "del" { ("nil", words[2]) } else { (words[2], words[3]) };
+        let (literal, times) = if fields[1] == "del" { ("nil", fields[2]) } else { (fields[2], fields[3]) };
         let failed = times.ends_with('!');
         let (start, end) = times.trim_end_matches('!').split_once('-').expect("start-end");
         let start: i64 = start.parse().expect("a time");
         let until = end.parse().unwrap_or(start);
-        let mut operation = match (words[1], shown.split_once('>')) {
-            ("get", _) => Operation::new(client, key, Kind::Read, value(shown), start, until),
+        let mut operation = match (fields[1], literal.split_once('>')) {
+            ("get", _) => Operation::new(client, key, Kind::Read, value(literal), start, until),
             ("cas", Some((from, to))) => Operation::cas(client, key, value(from), value(to), start, until),
-            _ => Operation::new(client, key, Kind::Write, value(shown), start, until),
+            _ => Operation::new(client, key, Kind::Write, value(literal), start, until),
         };
-        for extra in &words[2..] {
+        for extra in &fields[2..] {
             if let Some(version) = extra.strip_prefix('@') {
                 operation = operation.with_version(Value::text(version));
             } else if let Some(level) = extra.strip_prefix('~') {
@@ -49,7 +49,7 @@ fn history(text: &str) -> History {
     history
 }
 
-fn judge(text: &str, failed_cas: FailedCas) -> Report {
+fn check(text: &str, failed_cas: FailedCas) -> Report {
     let history = history(text);
     let options = Options { failed_cas, certificates: true, ..Options::deterministic(100_000) };
     let report = check_history(&history, &options);
@@ -57,14 +57,14 @@ fn judge(text: &str, failed_cas: FailedCas) -> Report {
     report
 }
 
-fn ok(text: &str) -> Report {
-    let report = judge(text, FailedCas::Mismatch);
+fn expect_ok(text: &str) -> Report {
+    let report = check(text, FailedCas::Mismatch);
     assert_eq!(report.verdict, Verdict::Ok, "{text}\n{:?}", report.keys);
     report
 }
 
-fn broken(text: &str) -> (Anomaly, Vec<u32>) {
-    let report = judge(text, FailedCas::Mismatch);
+fn expect_violation(text: &str) -> (Anomaly, Vec<u32>) {
+    let report = check(text, FailedCas::Mismatch);
     assert_eq!(report.verdict, Verdict::Violation, "{text}");
     let violation = report.keys[0].violation.clone().expect("a violation verdict has a counterexample");
     (violation.anomaly, violation.operations)
@@ -72,20 +72,20 @@ fn broken(text: &str) -> (Anomaly, Vec<u32>) {
 
 #[test]
 fn intervals_are_closed() {
-    ok("a put 1 0-5\n b get nil 5-6");
-    assert_eq!(broken("a put 1 0-5\n b get nil 6-7"), (Anomaly::Overlap, vec![0, 1]));
+    expect_ok("a put 1 0-5\n b get nil 5-6");
+    assert_eq!(expect_violation("a put 1 0-5\n b get nil 6-7"), (Anomaly::Overlap, vec![0, 1]));
 }
 
 #[test]
-fn a_stale_read_is_named_with_the_two_writes_and_nothing_else() {
+fn stale_read_counterexample_has_only_the_read_and_two_writes() {
     let text = "a put 1 0-1\n a put 2 2-3\n c get 2 3-3\n c put 9 100-101\n b get 1 4-5\n d get 2 6-7";
-    let (anomaly, mut operations) = broken(text);
+    let (anomaly, mut operations) = expect_violation(text);
     operations.sort_unstable();
     assert_eq!((anomaly, operations), (Anomaly::Overlap, vec![0, 1, 4]));
 }
 
 #[test]
-fn a_read_of_what_was_there_before_an_acknowledged_write_is_told_in_one_sentence() {
+fn stale_read_is_explained_in_one_sentence() {
     for (text, ending) in [
         (
             "a put 1 0-1\n b get nil 4-5",
@@ -96,63 +96,63 @@ fn a_read_of_what_was_there_before_an_acknowledged_write_is_told_in_one_sentence
             "a's delete was acknowledged at 0.000003s and nothing overwrote it with 1 after that",
         ),
     ] {
-        let words =
-            judge(text, FailedCas::Mismatch).keys[0].violation.clone().expect("the stale read is a violation").words;
-        assert!(words.starts_with("b read") && words.ends_with(ending), "{words}");
+        let description =
+            check(text, FailedCas::Mismatch).keys[0].violation.clone().expect("the stale read is a violation").words;
+        assert!(description.starts_with("b read") && description.ends_with(ending), "{description}");
     }
 }
 
 #[test]
-fn a_value_that_nobody_wrote_and_one_whose_write_failed_are_told_apart() {
-    assert_eq!(broken("a get 7 0-1"), (Anomaly::NeverWritten, vec![0]));
-    assert_eq!(broken("a put 7 0-1!\n b get 7 2-3"), (Anomaly::AbortedRead, vec![1, 0]));
+fn never_written_value_differs_from_aborted_read() {
+    assert_eq!(expect_violation("a get 7 0-1"), (Anomaly::NeverWritten, vec![0]));
+    assert_eq!(expect_violation("a put 7 0-1!\n b get 7 2-3"), (Anomaly::AbortedRead, vec![1, 0]));
     // A failed write is not an aborted read if another write may have produced the same value.
-    ok("a put 7 0-1!\n c put 7 0-?\n b get 7 2-3");
+    expect_ok("a put 7 0-1!\n c put 7 0-?\n b get 7 2-3");
 }
 
 #[test]
 fn an_unknown_write_may_happen_late_or_never_but_only_once() {
-    ok("a put 1 0-?\n b get nil 5-6\n b get 1 7-8");
-    ok("a put 1 0-?\n b get nil 5-6");
-    broken("a put 1 0-?\n b put 2 1-2\n b get 1 3-4\n b get 2 5-6");
+    expect_ok("a put 1 0-?\n b get nil 5-6\n b get 1 7-8");
+    expect_ok("a put 1 0-?\n b get nil 5-6");
+    expect_violation("a put 1 0-?\n b put 2 1-2\n b get 1 3-4\n b get 2 5-6");
     // The write can take effect long after its client timed out.
-    ok("a put 1 0-?\n b put 2 10-11\n b get 1 90-91");
+    expect_ok("a put 1 0-?\n b put 2 10-11\n b get 1 90-91");
 }
 
 #[test]
-fn an_unknown_swap_keeps_the_unknown_writer_of_its_source_alive() {
-    ok("a put 1 0-?\n b cas 1>2 1-?\n c get 2 5-6");
-    broken("b cas 1>2 1-?\n c get 2 5-6");
-    broken("a put 1 0-?\n b cas 1>2 1-?\n c get 2 5-6\n c get 1 7-8");
+fn observed_unknown_swap_implies_its_source_write_took_effect() {
+    expect_ok("a put 1 0-?\n b cas 1>2 1-?\n c get 2 5-6");
+    expect_violation("b cas 1>2 1-?\n c get 2 5-6");
+    expect_violation("a put 1 0-?\n b cas 1>2 1-?\n c get 2 5-6\n c get 1 7-8");
 }
 
 #[test]
-fn swaps_make_chains_and_each_write_is_used_up_once() {
-    ok("a put 1 0-1\n a cas 1>2 2-3\n a cas 2>3 4-5\n b get 2 2-5\n b get 3 5-6");
-    assert_eq!(broken("a put 1 0-1\n a cas 1>2 2-9\n b cas 1>3 2-9").0, Anomaly::SwappedTwice);
-    assert_eq!(broken("a cas 1>2 0-9\n b cas 2>1 0-9").0, Anomaly::SwapCycle);
-    assert_eq!(broken("a cas 1>2 0-9").0, Anomaly::NeverWritten);
-    assert_eq!(broken("a put 1 0-1\n a cas 1>2 2-3\n a cas 2>3 4-5\n b get 2 6-7").0, Anomaly::Torn);
+fn swaps_form_chains_and_each_write_is_swapped_at_most_once() {
+    expect_ok("a put 1 0-1\n a cas 1>2 2-3\n a cas 2>3 4-5\n b get 2 2-5\n b get 3 5-6");
+    assert_eq!(expect_violation("a put 1 0-1\n a cas 1>2 2-9\n b cas 1>3 2-9").0, Anomaly::SwappedTwice);
+    assert_eq!(expect_violation("a cas 1>2 0-9\n b cas 2>1 0-9").0, Anomaly::SwapCycle);
+    assert_eq!(expect_violation("a cas 1>2 0-9").0, Anomaly::NeverWritten);
+    assert_eq!(expect_violation("a put 1 0-1\n a cas 1>2 2-3\n a cas 2>3 4-5\n b get 2 6-7").0, Anomaly::Torn);
     // A chain of swaps is contiguous: no other write fits between its links.
-    broken("a put 1 0-1\n a cas 1>2 10-11\n b put 9 4-5");
+    expect_violation("a put 1 0-1\n a cas 1>2 10-11\n b put 9 4-5");
 }
 
 #[test]
-fn a_failed_swap_is_an_observation_only_where_the_source_says_so() {
+fn failed_swap_is_an_observation_only_in_mismatch_mode() {
     let text = "a put 1 0-1\n b cas 1>2 2-3!\n b get 1 4-5";
-    broken(text);
-    assert_eq!(judge(text, FailedCas::Never).verdict, Verdict::Ok);
-    ok("a put 1 0-1\n b cas 5>2 2-3!\n b get 1 4-5");
+    expect_violation(text);
+    assert_eq!(check(text, FailedCas::Never).verdict, Verdict::Ok);
+    expect_ok("a put 1 0-1\n b cas 5>2 2-3!\n b get 1 4-5");
     // The value that a failed swap observed counts as a read.
-    broken("a put 1 0-1\n a put 2 2-3\n b cas 5>6 4-5! =1");
+    expect_violation("a put 1 0-1\n a put 2 2-3\n b cas 5>6 4-5! =1");
     // The failed swap needs a value other than 1, which only the unread unknown write provides.
-    ok("a put 1 0-1\n c put 9 0-?\n b cas 1>2 2-3!\n a put 3 4-5");
+    expect_ok("a put 1 0-1\n c put 9 0-?\n b cas 1>2 2-3!\n a put 3 4-5");
 }
 
 #[test]
-fn null_zero_and_empty_are_kept_apart() {
-    ok("a put 0 0-1\n b get 0 2-3");
-    broken("a put 0 0-1\n b get nil 2-3");
+fn null_zero_and_empty_are_distinct() {
+    expect_ok("a put 0 0-1\n b get 0 2-3");
+    expect_violation("a put 0 0-1\n b get nil 2-3");
     let empty = r#"{"p":"a","f":"put","k":"k","v":"","inv":0,"ret":1,"r":"ok"}
 {"p":"a","f":"get","k":"k","v":null,"inv":2,"ret":3,"r":"ok"}"#;
     let history = read_jsonl(empty.as_bytes()).expect("the input is well-formed");
@@ -161,8 +161,8 @@ fn null_zero_and_empty_are_kept_apart() {
 
 #[test]
 fn the_initial_value_is_a_write_before_everything() {
-    ok("b get nil 0-1\n a put 1 2-3");
-    broken("a put 1 0-1\n b get 1 2-3\n b get nil 4-5");
+    expect_ok("b get nil 0-1\n a put 1 2-3");
+    expect_violation("a put 1 0-1\n b get 1 2-3\n b get nil 4-5");
     let history = history("b get 5 0-1\n a put 1 2-3");
     let options = Options { init: Value::text("5"), ..Options::default() };
     assert_eq!(check_history(&history, &options).verdict, Verdict::Ok);
@@ -170,43 +170,43 @@ fn the_initial_value_is_a_write_before_everything() {
 
 #[test]
 fn deletes_are_writes_of_absent() {
-    ok("a put 1 0-1\n a del 2-3\n b get nil 4-5\n a put 2 6-7\n a del 8-9\n b get nil 10-11");
-    broken("a put 1 0-1\n a del 2-3\n b get 1 4-5");
+    expect_ok("a put 1 0-1\n a del 2-3\n b get nil 4-5\n a put 2 6-7\n a del 8-9\n b get nil 10-11");
+    expect_violation("a put 1 0-1\n a del 2-3\n b get 1 4-5");
     // Non-overlapping writes of absent need no search; concurrent deletes do.
-    assert_eq!(ok("a put 1 0-1\n a del 2-3\n b get nil 4-5").keys[0].method, Method::Zones);
-    let both = ok("a put 1 0-1\n a del 2-9\n c del 2-9\n b get nil 4-5");
+    assert_eq!(expect_ok("a put 1 0-1\n a del 2-3\n b get nil 4-5").keys[0].method, Method::Zones);
+    let both = expect_ok("a put 1 0-1\n a del 2-9\n c del 2-9\n b get nil 4-5");
     assert_eq!(both.keys[0].method, Method::Search);
 }
 
 #[test]
-fn values_written_twice_are_noticed_per_key() {
-    let same = ok("a put 1 0-9\n b put 1 0-9\n c get 1 2-3\n c put 2 20-21\n c get 2 22-23");
+fn duplicate_values_are_detected_per_key() {
+    let same = expect_ok("a put 1 0-9\n b put 1 0-9\n c get 1 2-3\n c put 2 20-21\n c get 2 22-23");
     assert_eq!(same.keys[0].method, Method::Search);
-    broken("a put 1 0-9\n b put 1 0-9\n c put 2 20-21\n c get 1 22-23");
-    ok("a put 1 0-1\n b cas 1>1 2-3\n c get 1 4-5");
+    expect_violation("a put 1 0-9\n b put 1 0-9\n c put 2 20-21\n c get 1 22-23");
+    expect_ok("a put 1 0-1\n b cas 1>1 2-3\n c get 1 4-5");
     // A swap that restores an old value.
-    ok("a put 1 0-1\n a put 2 2-3\n a cas 2>1 4-5\n b get 1 6-7");
-    broken("a put 1 0-1\n a put 2 2-3\n a cas 2>1 4-5\n b get 2 6-7");
+    expect_ok("a put 1 0-1\n a put 2 2-3\n a cas 2>1 4-5\n b get 1 6-7");
+    expect_violation("a put 1 0-1\n a put 2 2-3\n a cas 2>1 4-5\n b get 2 6-7");
 }
 
 #[test]
-fn versions_tell_equal_values_apart() {
+fn versions_distinguish_equal_values() {
     let stale = "a put 1 0-1 @v1\n a put 2 2-3 @v2\n a put 1 4-5 @v3\n b get 1 6-7 @v1";
-    broken(stale);
-    ok("a put 1 0-1 @v1\n a put 2 2-3 @v2\n a put 1 4-5 @v3\n b get 1 6-7 @v3");
+    expect_violation(stale);
+    expect_ok("a put 1 0-1 @v1\n a put 2 2-3 @v2\n a put 1 4-5 @v3\n b get 1 6-7 @v3");
     // A tombstone has a version too. An unknown write gets its version from its reader.
-    ok("a put 1 0-1 @v1\n a del 2-3 @v2\n b get nil 4-5 @v2");
-    ok("a put 1 0-1 @v1\n c put 2 0-?\n b get 2 2-3 @v7\n b get 2 4-5 @v7");
+    expect_ok("a put 1 0-1 @v1\n a del 2-3 @v2\n b get nil 4-5 @v2");
+    expect_ok("a put 1 0-1 @v1\n c put 2 0-?\n b get 2 2-3 @v7\n b get 2 4-5 @v7");
 }
 
 #[test]
-fn reads_at_an_eventual_level_are_not_held_to_linearizability() {
-    ok("a put 1 0-1\n a put 2 2-3\n b get 1 4-5 ~one");
-    broken("a put 1 0-1\n a put 2 2-3\n b get 1 4-5 ~quorum");
+fn eventual_reads_are_exempt_from_linearizability() {
+    expect_ok("a put 1 0-1\n a put 2 2-3\n b get 1 4-5 ~one");
+    expect_violation("a put 1 0-1\n a put 2 2-3\n b get 1 4-5 ~quorum");
 }
 
 #[test]
-fn a_read_that_did_not_say_what_it_saw_constrains_nothing() {
+fn read_with_unknown_value_constrains_nothing() {
     let text = r#"{"p":"a","f":"put","k":"k","v":1,"inv":0,"ret":1,"r":"ok"}
 {"p":"a","f":"get","k":"k","v":{"any":1},"inv":2,"ret":3,"r":"ok"}"#;
     let history = read_jsonl(text.as_bytes()).expect("the input is well-formed");
@@ -214,7 +214,7 @@ fn a_read_that_did_not_say_what_it_saw_constrains_nothing() {
 }
 
 #[test]
-fn keys_are_judged_apart() {
+fn keys_are_checked_independently() {
     let text = r#"{"p":"a","f":"put","k":"x","v":1,"inv":0,"ret":1,"r":"ok"}
 {"p":"a","f":"get","k":"y","v":null,"inv":2,"ret":3,"r":"ok"}
 {"p":"a","f":"get","k":"z","v":1,"inv":4,"ret":5,"r":"ok"}"#;
@@ -225,7 +225,7 @@ fn keys_are_judged_apart() {
 }
 
 #[test]
-fn a_budget_is_kept_and_says_where_the_search_got_stuck() {
+fn exhausted_budget_reports_where_the_search_stopped() {
     // Many concurrent writes of few values, and a read that only an exhaustive search can refute.
     let mut text = String::new();
     for at in 0..40 {
@@ -248,25 +248,25 @@ fn level(history: &History, level: levels::Level) -> Verdict {
 }
 
 #[test]
-fn a_read_without_an_answer_constrains_nothing() {
-    ok("a put 1 0-1\n b get 7 2-?\n b get 8 3-4!");
+fn failed_or_unknown_read_constrains_nothing() {
+    expect_ok("a put 1 0-1\n b get 7 2-?\n b get 8 3-4!");
 }
 
 #[test]
-fn a_nil_read_is_a_wildcard_in_jepsens_form_and_absent_in_ours() {
+fn nil_read_is_wildcard_in_edn_and_absent_in_native_format() {
     let edn = "{:process 0, :type :invoke, :f :write, :value 1, :time 0}
 {:process 0, :type :ok, :f :write, :value 1, :time 1}
 {:process 1, :type :invoke, :f :read, :value nil, :time 2}
 {:process 1, :type :ok, :f :read, :value nil, :time 3}";
     let recorded = read(edn.as_bytes(), Some(Format::JepsenEdn), None).expect("the input is well-formed");
     assert_eq!(check_history(&recorded.history, &Options::default()).verdict, Verdict::Ok);
-    broken("a put 1 0-1\n b get nil 2-3");
+    expect_violation("a put 1 0-1\n b get nil 2-3");
 }
 
 #[test]
-fn a_client_with_two_calls_open_is_judged_but_has_no_session() {
+fn client_with_concurrent_calls_is_checked_but_has_no_session_order() {
     let text = "a put 1 0-9\n a put 2 5-15\n b get 2 16-17";
-    ok(text);
+    expect_ok(text);
     // The client's program order is undefined, but a linearizable history still satisfies every weaker level.
     assert_eq!(level(&history(text), levels::Level::MonotonicWrites), Verdict::Ok);
     let stale = history("a put 1 0-9\n a put 2 5-15\n b get 2 16-17\n b get nil 18-19");
@@ -281,34 +281,34 @@ fn an_operation_cannot_return_before_it_began() {
 }
 
 #[test]
-fn a_client_is_not_bound_by_a_call_that_it_gave_up() {
+fn read_your_writes_ignores_unknown_writes() {
     // Read-your-writes does not apply to a write whose outcome the client never learned.
-    let gave_up = history("a put 1 0-?\n a get nil 10-11\n a get 1 12-13");
-    assert_eq!(level(&gave_up, levels::Level::ReadYourWrites), Verdict::Ok);
-    assert_eq!(check_history(&gave_up, &Options::default()).verdict, Verdict::Ok);
-    let knew = history("a put 1 0-5\n a get nil 10-11\n a get 1 12-13");
-    assert_eq!(level(&knew, levels::Level::ReadYourWrites), Verdict::Violation);
+    let timed_out = history("a put 1 0-?\n a get nil 10-11\n a get 1 12-13");
+    assert_eq!(level(&timed_out, levels::Level::ReadYourWrites), Verdict::Ok);
+    assert_eq!(check_history(&timed_out, &Options::default()).verdict, Verdict::Ok);
+    let acknowledged = history("a put 1 0-5\n a get nil 10-11\n a get 1 12-13");
+    assert_eq!(level(&acknowledged, levels::Level::ReadYourWrites), Verdict::Violation);
 }
 
 #[test]
-fn a_retry_that_is_a_new_operation_leaves_the_first_unknown() {
+fn first_attempt_of_retried_write_may_still_take_effect() {
     // The first attempt may still take effect after another write, so the value reappears.
-    ok("a put 1 0-?\n b put 1 5-6\n c put 2 7-8\n c get 2 9-10\n d get 1 11-12");
-    broken("b put 1 5-6\n c put 2 7-8\n c get 2 9-10\n d get 1 11-12");
+    expect_ok("a put 1 0-?\n b put 1 5-6\n c put 2 7-8\n c get 2 9-10\n d get 1 11-12");
+    expect_violation("b put 1 5-6\n c put 2 7-8\n c get 2 9-10\n d get 1 11-12");
     // It takes effect at most once, so it cannot reappear after the next write.
-    broken("a put 1 0-?\n c put 2 7-8\n d get 1 11-12\n c put 3 13-14\n d get 3 15-16\n d get 1 17-18");
+    expect_violation("a put 1 0-?\n c put 2 7-8\n d get 1 11-12\n c put 3 13-14\n d get 3 15-16\n d get 1 17-18");
 }
 
 #[test]
-fn widening_intervals_never_makes_a_violation_and_shrinking_may() {
+fn widening_intervals_never_creates_a_violation() {
     let (mut widened, mut hidden) = (0, 0);
     for seed in 0..3_000 {
         let mut random = Random(seed);
-        let shape = draw_shape(&mut random);
-        let sharp = draw_history(&mut random, shape);
+        let shape = generate_shape(&mut random);
+        let exact = generate_history(&mut random, shape);
         let mut wide = History::new();
         wide.key("k");
-        for operation in sharp.operations() {
+        for operation in exact.operations() {
             let mut operation = operation.clone();
             operation.client = wide.client(&format!("c{}", operation.client.0));
             operation.invoke -= random.below(4) as i64;
@@ -317,8 +317,8 @@ fn widening_intervals_never_makes_a_violation_and_shrinking_may() {
             }
             wide.push(operation);
         }
-        let judge = |history: &History| check_history(history, &Options::deterministic(1_000_000)).verdict;
-        match (judge(&sharp), judge(&wide)) {
+        let verdict_of = |history: &History| check_history(history, &Options::deterministic(1_000_000)).verdict;
+        match (verdict_of(&exact), verdict_of(&wide)) {
             (Verdict::Ok, wide) => {
                 assert_eq!(wide, Verdict::Ok, "seed {seed}");
                 widened += 1;
@@ -332,9 +332,9 @@ fn widening_intervals_never_makes_a_violation_and_shrinking_may() {
 }
 
 #[test]
-fn eventual_reads_stay_in_the_session_and_staleness_sets() {
+fn eventual_reads_count_for_session_guarantees_and_staleness() {
     let text = "a put 1 0-1\n a put 2 2-3\n b get 2 4-5\n b get 1 6-7 ~one";
-    ok(text);
+    expect_ok(text);
     let history = history(text);
     assert_eq!(level(&history, levels::Level::Linearizable), Verdict::Ok);
     assert_eq!(level(&history, levels::Level::MonotonicReads), Verdict::Violation);
@@ -343,14 +343,14 @@ fn eventual_reads_stay_in_the_session_and_staleness_sets() {
 }
 
 #[test]
-fn a_swap_to_the_value_it_expects_is_noticed_and_searched() {
-    let report = ok("a put 1 0-9\n b cas 1>1 0-9\n c cas 1>1 0-9\n d get 1 2-3\n e put 2 10-11\n e get 2 12-13");
+fn swap_to_same_value_falls_back_to_search() {
+    let report = expect_ok("a put 1 0-9\n b cas 1>1 0-9\n c cas 1>1 0-9\n d get 1 2-3\n e put 2 10-11\n e get 2 12-13");
     assert_eq!(report.keys[0].method, Method::Search);
-    broken("a put 1 0-9\n b cas 1>1 0-9\n c cas 1>1 0-9\n e put 2 10-11\n d cas 1>1 12-13");
+    expect_violation("a put 1 0-9\n b cas 1>1 0-9\n c cas 1>1 0-9\n e put 2 10-11\n d cas 1>1 12-13");
 }
 
 #[test]
-fn a_failed_swap_that_tells_nothing_leaves_the_weaker_levels_open() {
+fn failed_swap_without_observed_value_leaves_weaker_levels_unknown() {
     // The failed swap reveals only that the key did not hold 1. A total order still has a place for it.
     let silent = history("a put 1 0-1\n a put 2 2-3\n b get 1 4-5\n c cas 1>3 6-7!");
     assert_eq!(level(&silent, levels::Level::Sequential), Verdict::Ok);
@@ -363,8 +363,8 @@ fn a_failed_swap_that_tells_nothing_leaves_the_weaker_levels_open() {
 }
 
 #[test]
-fn a_counterexample_shows_that_its_unknown_writes_happened_and_nothing_that_is_not_needed() {
-    let stories: [(&str, Anomaly, &[u32]); 9] = [
+fn counterexample_is_minimal_and_proves_its_unknown_writes() {
+    let cases: [(&str, Anomaly, &[u32]); 9] = [
         // The swap began last, and only an early read shows that it took effect.
         ("a put 1 0-1\n b cas 1>2 10-?\n c get 2 5-13\n d put 3 4-4", Anomaly::Overlap, &[0, 1, 2, 3]),
         (
@@ -392,18 +392,18 @@ fn a_counterexample_shows_that_its_unknown_writes_happened_and_nothing_that_is_n
         // The second write ends at the instant the late read begins, so the early read is needed to fix the order.
         ("a put 1 0-5\n b put 2 6-20\n c get 2 10-11\n d get 1 20-21", Anomaly::Overlap, &[0, 1, 2, 3]),
     ];
-    for (text, anomaly, operations) in stories {
-        let (found, mut shown) = broken(text);
-        shown.sort_unstable();
-        assert_eq!((found, &shown[..]), (anomaly, operations), "{text}");
+    for (text, anomaly, operations) in cases {
+        let (found, mut operations_found) = expect_violation(text);
+        operations_found.sort_unstable();
+        assert_eq!((found, &operations_found[..]), (anomaly, operations), "{text}");
     }
 }
 
 #[test]
-fn a_version_ties_an_answer_to_its_write_where_the_value_would_not() {
+fn version_identifies_the_write_when_the_value_is_ambiguous() {
     // Each case has a history, its verdict, and whether writes were identified by version or by value.
-    let (violation, fine) = (Verdict::Violation, Verdict::Ok);
-    let stories = [
+    let (violation, valid) = (Verdict::Violation, Verdict::Ok);
+    let cases = [
         // A version that no other write has belongs to the unknown write, which takes effect at most once.
         (
             "a put 2 0-1 @v1\n c put 2 0-?\n b get 2 2-3 @v7\n b put 3 4-5 @v8\n b get 2 6-7 @v7",
@@ -412,33 +412,33 @@ fn a_version_ties_an_answer_to_its_write_where_the_value_would_not() {
         ),
         (
             "a put 2 0-1 @v1\n c put 2 0-?\n b put 3 4-5 @v8\n b get 2 6-7 @v7\n b get 2 8-9 @v7",
-            fine,
+            valid,
             Identity::Version,
         ),
         // With two candidate writes, the first is only a guess. If the swap does not fit, the read observed the put.
         (
             "a put 1 0-1 @v1\n c cas 1>2 0-?\n d put 2 0-?\n a put 3 2-3 @v3\n b get 3 4-5 @v3\n b get 2 6-7 @v7",
-            fine,
+            valid,
             Identity::Value,
         ),
         // A failed swap that reports no value but carries a version observed that version's write.
         ("a put 1 0-1 @v1\n a put 2 2-3 @v2\n b cas 5>6 4-5! @v1", violation, Identity::Version),
-        ("a put 1 0-1 @v1\n a put 2 2-3 @v2\n b cas 5>6 4-5! @v2\n c cas 5>6 6-7!", fine, Identity::Version),
+        ("a put 1 0-1 @v1\n a put 2 2-3 @v2\n b cas 5>6 4-5! @v2\n c cas 5>6 6-7!", valid, Identity::Version),
         // A version that matches no write makes all versions untrusted.
-        ("a put 1 0-1 @v1\n a put 2 2-3 @v2\n b cas 5>6 4-5! @v9", fine, Identity::Value),
+        ("a put 1 0-1 @v1\n a put 2 2-3 @v2\n b cas 5>6 4-5! @v9", valid, Identity::Value),
         // The swap says "not 2" but has the version of 2. The versions are inconsistent, so the values decide.
-        ("a put 1 0-1 @v1\n a put 2 2-9 @v2\n b cas 2>6 4-5! @v2", fine, Identity::Value),
+        ("a put 1 0-1 @v1\n a put 2 2-9 @v2\n b cas 2>6 4-5! @v2", valid, Identity::Value),
         // Likewise for a read that has the version of another value.
-        ("a put 1 0-1 @v1\n a put 2 2-9 @v2\n b get 1 4-5 @v2", fine, Identity::Value),
+        ("a put 1 0-1 @v1\n a put 2 2-9 @v2\n b get 1 4-5 @v2", valid, Identity::Value),
     ];
-    for (text, verdict, identity) in stories {
-        let report = judge(text, FailedCas::Mismatch);
+    for (text, verdict, identity) in cases {
+        let report = check(text, FailedCas::Mismatch);
         assert_eq!((report.verdict, report.keys[0].identity), (verdict, identity), "{text}\n{report:?}");
     }
 }
 
 #[test]
-fn a_failed_swap_needs_no_search_where_the_order_has_room_for_it() {
+fn failed_swap_needs_no_search_if_it_fits_the_zone_order() {
     for text in [
         "a put 1 0-1\n b cas 5>2 2-3!",
         // Intervals are closed: the swap may precede a write that ends when it begins, or follow one that begins when
@@ -449,8 +449,8 @@ fn a_failed_swap_needs_no_search_where_the_order_has_room_for_it() {
         "a put 1 0-100\n b put 2 1-100\n c cas nil>9 2-3!\n c cas 2>9 4-5!",
         "a put 1 0-100\n c cas nil>9 2-4!\n d cas 1>9 4-5!",
     ] {
-        assert_eq!(ok(text).keys[0].method, Method::Zones, "{text}");
+        assert_eq!(expect_ok(text).keys[0].method, Method::Zones, "{text}");
     }
     // Only a different write order has a place for the swap.
-    assert_eq!(ok("a put 1 0-9\n b put 2 0-9\n c cas 2>9 10-11!").keys[0].method, Method::Search);
+    assert_eq!(expect_ok("a put 1 0-9\n b put 2 0-9\n c cas 2>9 10-11!").keys[0].method, Method::Search);
 }

@@ -22,7 +22,7 @@ fn recorded(bytes: &[u8]) -> Result<Recorded, String> {
 }
 
 #[test]
-fn every_value_is_what_it_is_in_the_edn_of_the_same_test() {
+fn store_file_matches_edn_of_the_same_test() {
     let stored = recorded(&sample("odd.jepsen.gz")).expect("the store file should parse");
     let edn = recorded(&sample("odd.edn.gz")).expect("the EDN history should parse");
     assert_eq!(stored.history.len(), edn.history.len());
@@ -33,34 +33,38 @@ fn every_value_is_what_it_is_in_the_edn_of_the_same_test() {
 
 /// After any single-bit flip, the history is either unchanged or rejected.
 #[test]
-fn a_damaged_byte_is_told_or_does_not_matter() {
-    let whole = sample("test.jepsen");
-    let history = recorded(&whole).expect("the store file should parse").history;
-    let mut told = 0;
-    for at in 0..whole.len() {
-        let mut damaged = whole.clone();
+fn corrupted_byte_is_detected_or_harmless() {
+    let original = sample("test.jepsen");
+    let history = recorded(&original).expect("the store file should parse").history;
+    let mut detected = 0;
+    for at in 0..original.len() {
+        let mut damaged = original.clone();
         damaged[at] ^= 1 << (at % 8);
         match recorded(&damaged) {
             Ok(read) => assert_eq!(read.history.operations(), history.operations(), "byte {at}"),
-            Err(error) => told += usize::from(error.contains("the block at byte ") && error.contains("damaged")),
+            Err(error) => detected += usize::from(error.contains("the block at byte ") && error.contains("damaged")),
         }
     }
-    assert!(told > whole.len() / 3, "{told}");
+    assert!(detected > original.len() / 3, "{detected}");
 }
 
 /// A file truncated at any point yields a prefix of its history, and a note about the truncation.
 #[test]
-fn what_is_left_of_a_file_that_was_cut_is_read_and_told() {
-    let whole = sample("test.jepsen");
-    let history = recorded(&whole).expect("the store file should parse").history;
-    let mut most = 0;
-    for len in (18..whole.len()).rev().step_by(3) {
-        let read = recorded(&whole[..len]).unwrap_or_else(|error| panic!("{len}: {error}"));
+fn truncated_file_yields_a_prefix_and_a_note() {
+    let original = sample("test.jepsen");
+    let history = recorded(&original).expect("the store file should parse").history;
+    let mut longest = 0;
+    for len in (18..original.len()).rev().step_by(3) {
+        let read = recorded(&original[..len]).unwrap_or_else(|error| panic!("{len}: {error}"));
         assert!(read.notes.iter().any(|note| note.contains("cut off")), "{len}: {:?}", read.notes);
-        for (left, whole) in read.history.operations().iter().zip(history.operations()) {
-            assert_eq!((left.line, &left.kind, left.invoke), (whole.line, &whole.kind, whole.invoke), "{len}");
+        for (recovered, original) in read.history.operations().iter().zip(history.operations()) {
+            assert_eq!(
+                (recovered.line, &recovered.kind, recovered.invoke),
+                (original.line, &original.kind, original.invoke),
+                "{len}"
+            );
         }
-        most = most.max(read.history.len());
+        longest = longest.max(read.history.len());
     }
-    assert_eq!(most, history.len());
+    assert_eq!(longest, history.len());
 }

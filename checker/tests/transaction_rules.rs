@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use common::Random;
 use quorate_checker::txn::{
-    Dependency, FORBIDDEN, Finding, Level, Order, Shape, TxnOptions, TxnReport, Why, check_transactions, verify,
+    Dependency, Evidence, FORBIDDEN, Finding, Level, Order, Shape, TxnOptions, TxnReport, check_transactions, verify,
 };
-use quorate_checker::{Asked, Budget, History, RunOptions, Source, Value, Verdict, read, run};
-use txns::{ALL_RUNS, Load, Mop, Tx, draw, history};
+use quorate_checker::{Budget, History, RequestedLevel, RunOptions, Source, Value, Verdict, read, run};
+use txns::{ALL_MODES, Mop, Tx, Workload, generate_txns, history};
 
-fn judge(txs: &[Tx]) -> (History, TxnReport) {
+fn check(txs: &[Tx]) -> (History, TxnReport) {
     let history = history(txs);
     let report = check_transactions(&history, &TxnOptions::default()).expect("the history is well-formed");
     assert_eq!(verify(&history, &report, &TxnOptions::default()), Ok(report.findings.len()));
@@ -30,74 +30,74 @@ fn strongest(report: &TxnReport) -> Vec<String> {
 }
 
 #[test]
-fn an_acknowledged_append_that_a_later_read_misses_breaks_real_time_alone() {
-    let (_, report) = judge(&[Tx::ok(0, 10, 20, "ax1"), Tx::ok(1, 30, 40, "rx")]);
+fn missed_acknowledged_append_violates_only_real_time_levels() {
+    let (_, report) = check(&[Tx::ok(0, 10, 20, "ax1"), Tx::ok(1, 30, 40, "rx")]);
     assert_eq!(names(&report), ["G-single-realtime"]);
     assert_eq!(strongest(&report), ["strict-read-committed", "strong-session-serializable"]);
     // Intervals are closed, so transactions that touch at one instant may have overlapped.
-    let (_, report) = judge(&[Tx::ok(0, 10, 30, "ax1"), Tx::ok(1, 30, 40, "rx")]);
+    let (_, report) = check(&[Tx::ok(0, 10, 30, "ax1"), Tx::ok(1, 30, 40, "rx")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
     // On the same client, however, process order applies.
-    let (_, report) = judge(&[Tx::ok(0, 10, 30, "ax1"), Tx::ok(0, 30, 40, "rx")]);
+    let (_, report) = check(&[Tx::ok(0, 10, 30, "ax1"), Tx::ok(0, 30, 40, "rx")]);
     assert_eq!(names(&report), ["G-single-process"]);
 }
 
 #[test]
-fn a_register_read_that_shows_anothers_value_after_a_write_counts_as_before_it() {
+fn foreign_read_after_own_write_still_counts_for_lost_update() {
     // Both of the last writers read 7. The second did so after its own write, which that read contradicts.
     let others = [Tx::ok(0, 0, 50, "wx7"), Tx::ok(1, 0, 50, "rx7 wx12")];
-    let (_, report) = judge(&[&others[..], &[Tx::ok(2, 0, 50, "wx8 rx7 wx9")]].concat());
+    let (_, report) = check(&[&others[..], &[Tx::ok(2, 0, 50, "wx8 rx7 wx9")]].concat());
     assert!(names(&report).contains(&"lost-update".to_owned()), "{:?}", names(&report));
     // Reading its own write says nothing about other transactions.
-    let (_, report) = judge(&[&others[..], &[Tx::ok(2, 0, 50, "wx8 rx8 wx9")]].concat());
+    let (_, report) = check(&[&others[..], &[Tx::ok(2, 0, 50, "wx8 rx8 wx9")]].concat());
     assert_eq!(names(&report), Vec::<String>::new());
 }
 
 #[test]
-fn an_unknown_transaction_counts_once_somebody_sees_it() {
+fn unknown_transaction_counts_once_observed() {
     // It was never observed, so it may not have committed.
-    let (_, report) = judge(&[Tx::info(0, 0, "ax1 ay1"), Tx::ok(1, 10, 20, "rx ry")]);
+    let (_, report) = check(&[Tx::info(0, 0, "ax1 ay1"), Tx::ok(1, 10, 20, "rx ry")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
     // Observed on one key, it must have committed on the other too.
-    let (_, report) = judge(&[Tx::info(0, 0, "ax1 ay1"), Tx::ok(1, 10, 20, "rx1 ry")]);
+    let (_, report) = check(&[Tx::info(0, 0, "ax1 ay1"), Tx::ok(1, 10, 20, "rx1 ry")]);
     assert_eq!(names(&report), ["G-single"]);
     // It never completes, so nothing follows it in real time.
-    let (_, report) = judge(&[Tx::info(0, 0, "ax1"), Tx::ok(1, 10, 20, "rx"), Tx::ok(1, 30, 40, "rx1")]);
+    let (_, report) = check(&[Tx::info(0, 0, "ax1"), Tx::ok(1, 10, 20, "rx"), Tx::ok(1, 30, 40, "rx1")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
     // Its reads are ignored.
-    let (_, report) = judge(&[Tx::ok(0, 0, 5, "ax1"), Tx::info(1, 10, "rx ay1"), Tx::ok(2, 20, 30, "ry1")]);
+    let (_, report) = check(&[Tx::ok(0, 0, 5, "ax1"), Tx::info(1, 10, "rx ay1"), Tx::ok(2, 20, 30, "ry1")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
 }
 
 #[test]
-fn what_a_transaction_has_read_of_a_register_it_reads_again() {
+fn register_read_must_match_own_earlier_access() {
     for again in ["rx1 rx", "rx1 rx2", "wx3 rx1"] {
-        let (_, report) = judge(&[Tx::ok(0, 0, 5, "wx1"), Tx::ok(0, 6, 7, "wx2"), Tx::ok(1, 0, 20, again)]);
+        let (_, report) = check(&[Tx::ok(0, 0, 5, "wx1"), Tx::ok(0, 6, 7, "wx2"), Tx::ok(1, 0, 20, again)]);
         assert!(names(&report).contains(&"internal".to_string()), "{again}: {report:?}");
     }
 }
 
 #[test]
-fn what_one_transaction_appends_is_read_in_its_order_and_with_no_gap() {
+fn appends_of_one_transaction_are_read_in_order_without_gaps() {
     for (appends, read) in [("ax1 ax2", "rx21"), ("ax1 ax2", "rx2"), ("ax1 ry ax2 ax3", "rx13")] {
         for writer in [Tx::ok(0, 0, 5, appends), Tx::info(0, 0, appends)] {
-            let (_, report) = judge(&[writer, Tx::ok(1, 10, 20, read)]);
+            let (_, report) = check(&[writer, Tx::ok(1, 10, 20, read)]);
             assert!(names(&report).contains(&"internal".to_string()), "{appends}, {read}: {report:?}");
             assert_eq!(report.verdict(Level::from_name("serializable").expect("one")), Verdict::Violation);
         }
     }
-    let (_, report) = judge(&[Tx::info(0, 0, "ax1 ax2"), Tx::ok(1, 10, 20, "rx21")]);
-    let mut words = report.findings.iter().map(|finding| finding.words.as_str());
-    assert_eq!(words.next_back(), Some("line 2 read 2 in x without 1 before it, but line 1 appended 1 first"));
-    let (_, report) = judge(&[Tx::ok(0, 0, 5, "ax1 ax2"), Tx::ok(1, 10, 20, "rx12")]);
+    let (_, report) = check(&[Tx::info(0, 0, "ax1 ax2"), Tx::ok(1, 10, 20, "rx21")]);
+    let mut descriptions = report.findings.iter().map(|finding| finding.words.as_str());
+    assert_eq!(descriptions.next_back(), Some("line 2 read 2 in x without 1 before it, but line 1 appended 1 first"));
+    let (_, report) = check(&[Tx::ok(0, 0, 5, "ax1 ax2"), Tx::ok(1, 10, 20, "rx12")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
 }
 
 #[test]
-fn a_failed_transaction_never_happened_and_whoever_sees_it_has_an_aborted_read() {
-    let (_, report) = judge(&[Tx::fail(0, 0, 5, "ax1"), Tx::ok(1, 10, 20, "rx")]);
+fn observing_a_failed_transaction_is_an_aborted_read() {
+    let (_, report) = check(&[Tx::fail(0, 0, 5, "ax1"), Tx::ok(1, 10, 20, "rx")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
-    let (_, report) = judge(&[Tx::fail(0, 0, 5, "ax1"), Tx::ok(1, 10, 20, "rx1")]);
+    let (_, report) = check(&[Tx::fail(0, 0, 5, "ax1"), Tx::ok(1, 10, 20, "rx1")]);
     assert_eq!(names(&report), ["G1a"]);
     assert_eq!(strongest(&report), ["strict-read-uncommitted"]);
     assert!(report.findings[0].words.contains("line 2 read 1 in x, but line 1, which wrote it, failed"));
@@ -106,47 +106,47 @@ fn a_failed_transaction_never_happened_and_whoever_sees_it_has_an_aborted_read()
 /// Uses enough transactions that auxiliary nodes replace the pairwise edges: readers of the initial x, writers of x,
 /// and one transaction that does both.
 #[test]
-fn a_crowd_of_readers_comes_before_a_crowd_of_writers_but_nobody_before_itself() {
-    const CROWD: u8 = 15;
+fn many_readers_precede_many_writers_without_self_edges() {
+    const GROUP_SIZE: u8 = 15;
     let one = |client: u8, mops: Vec<Mop>| Tx { mops, ..Tx::ok(client, 0, 100, "") };
-    let crowd = |at: u8| {
-        let readers = (0..CROWD).map(|client| one(client, vec![Mop::Get(0, 0)]));
-        let writers = (0..CROWD).map(|client| one(CROWD + client, vec![Mop::Write(0, client + 1)]));
+    let with_updater_at = |at: u8| {
+        let readers = (0..GROUP_SIZE).map(|client| one(client, vec![Mop::Get(0, 0)]));
+        let writers = (0..GROUP_SIZE).map(|client| one(GROUP_SIZE + client, vec![Mop::Write(0, client + 1)]));
         let mut all: Vec<Tx> = readers.chain(writers).collect();
-        all.insert(usize::from(CROWD + at), one(2 * CROWD, vec![Mop::Get(0, 0), Mop::Write(0, 100)]));
+        all.insert(usize::from(GROUP_SIZE + at), one(2 * GROUP_SIZE, vec![Mop::Get(0, 0), Mop::Write(0, 100)]));
         all
     };
-    for at in 0..=CROWD {
-        let (_, report) = judge(&crowd(at));
+    for at in 0..=GROUP_SIZE {
+        let (_, report) = check(&with_updater_at(at));
         assert_eq!(strongest(&report), ["strict-serializable"], "{at}");
-        for writer in (0..=CROWD).filter(|writer| *writer != at) {
+        for writer in (0..=GROUP_SIZE).filter(|writer| *writer != at) {
             // The transaction that does both observes this writer on another key, but not on x.
-            let mut all = crowd(at);
-            all[usize::from(CROWD + writer)].mops.push(Mop::Write(1, 1));
-            all[usize::from(CROWD + at)].mops.push(Mop::Get(1, 1));
-            assert!(names(&judge(&all).1).contains(&"G-single".to_string()), "{at} {writer}");
+            let mut all = with_updater_at(at);
+            all[usize::from(GROUP_SIZE + writer)].mops.push(Mop::Write(1, 1));
+            all[usize::from(GROUP_SIZE + at)].mops.push(Mop::Get(1, 1));
+            assert!(names(&check(&all).1).contains(&"G-single".to_string()), "{at} {writer}");
         }
     }
 }
 
 #[test]
-fn the_single_append_of_a_key_orders_it_unread() {
-    let (_, report) = judge(&[Tx::ok(0, 0, 9, "rx ay1"), Tx::ok(1, 0, 9, "ry ax1")]);
+fn unread_appends_follow_reads_that_miss_them() {
+    let (_, report) = check(&[Tx::ok(0, 0, 9, "rx ay1"), Tx::ok(1, 0, 9, "ry ax1")]);
     assert_eq!(names(&report), ["G2-item"]);
     // So do multiple appends: whichever is first, the reader observed none of them.
-    let (_, report) = judge(&[Tx::ok(0, 0, 9, "rx ay1"), Tx::ok(1, 0, 9, "ry ax1"), Tx::ok(2, 0, 9, "ax2")]);
+    let (_, report) = check(&[Tx::ok(0, 0, 9, "rx ay1"), Tx::ok(1, 0, 9, "ry ax1"), Tx::ok(2, 0, 9, "ax2")]);
     assert_eq!(names(&report), ["G2-item"]);
 }
 
 #[test]
-fn every_edge_tells_its_lines_and_what_they_show() {
-    let (_, report) = judge(&[Tx::ok(0, 0, 9, "ax1 ay1"), Tx::ok(1, 0, 9, "ax2 ry"), Tx::ok(2, 0, 9, "rx12")]);
+fn edge_description_has_lines_and_evidence() {
+    let (_, report) = check(&[Tx::ok(0, 0, 9, "ax1 ay1"), Tx::ok(1, 0, 9, "ax2 ry"), Tx::ok(2, 0, 9, "rx12")]);
     let edges = &report.findings[0].edges;
-    let words: Vec<&str> = edges.iter().map(|edge| edge.words.as_str()).collect();
-    assert_eq!(words.len(), 2);
-    assert!(words.contains(&"line 2 read y without 1, which line 1 appended"), "{words:?}");
+    let descriptions: Vec<&str> = edges.iter().map(|edge| edge.words.as_str()).collect();
+    assert_eq!(descriptions.len(), 2);
+    assert!(descriptions.contains(&"line 2 read y without 1, which line 1 appended"), "{descriptions:?}");
     let overwrite = "line 1 appended 1 to x and line 2 appended 2 later, as the read on line 3 shows";
-    assert!(words.contains(&overwrite), "{words:?}");
+    assert!(descriptions.contains(&overwrite), "{descriptions:?}");
 }
 
 #[test]
@@ -157,12 +157,12 @@ fn a_shortest_cycle_is_shown() {
         let (own, next) = (char::from(b'x' + at), char::from(b'x' + (at + 1) % 7));
         txs.push(Tx::ok(at, 0, 9, &format!("a{own}1 r{next}")));
     }
-    let (_, report) = judge(&txs);
+    let (_, report) = check(&txs);
     assert_eq!(report.findings[0].edges.len(), 7);
     assert!(report.findings[0].is_shortest);
     txs.push(Tx::ok(9, 0, 9, "rx1 ay2 r|"));
     txs.push(Tx::ok(10, 0, 9, "ry1 a|2"));
-    let (_, report) = judge(&txs);
+    let (_, report) = check(&txs);
     assert!(report.findings.iter().all(|finding| finding.edges.len() < 7), "{:#?}", report.findings);
 }
 
@@ -204,18 +204,20 @@ fn tampered(finding: &Finding, operations: u32) -> Vec<Finding> {
         add(&|other| drop(other.edges.remove(at)));
         add(&|other| other.edges[at].to = other.edges[at].from);
         add(&|other| other.edges[at].dependency = Dependency::Realtime);
-        add(&|other| other.edges[at].why = Why::SameClient);
+        add(&|other| other.edges[at].why = Evidence::SameClient);
         add(&|other| {
             let edge = &mut other.edges[at];
             std::mem::swap(&mut edge.from, &mut edge.to);
         });
-        let nowhere = || Value::Int(77);
+        let bogus_value = || Value::Int(77);
         add(&|other| match &mut other.edges[at].why {
-            Why::Appended { first, then, .. } => std::mem::swap(first, then),
-            Why::Saw { value, .. } | Why::Missed { value, .. } | Why::SawReplaced { value, .. } => *value = nowhere(),
-            Why::SawInitial { written, .. } => *written = nowhere(),
-            Why::Assumed { before, .. } => *before = nowhere(),
-            Why::SameClient | Why::RealTime => other.edges[at].dependency = Dependency::Ww,
+            Evidence::Appended { first, then, .. } => std::mem::swap(first, then),
+            Evidence::Saw { value, .. } | Evidence::Missed { value, .. } | Evidence::SawReplaced { value, .. } => {
+                *value = bogus_value()
+            }
+            Evidence::SawInitial { written, .. } => *written = bogus_value(),
+            Evidence::Assumed { before, .. } => *before = bogus_value(),
+            Evidence::SameClient | Evidence::RealTime => other.edges[at].dependency = Dependency::Ww,
         });
     }
     if finding.edges.is_empty() {
@@ -226,23 +228,23 @@ fn tampered(finding: &Finding, operations: u32) -> Vec<Finding> {
 }
 
 #[test]
-fn a_finding_that_was_tampered_with_is_refused() {
-    let (mut refused, mut shapes) = (0, std::collections::BTreeSet::new());
+fn tampered_finding_is_rejected() {
+    let (mut rejected, mut shapes) = (0, std::collections::BTreeSet::new());
     for seed in 0..3_000 {
         let mut random = Random(seed);
-        let load = Load {
+        let load = Workload {
             txns: 6,
             clients: 3,
             keys: 2,
             mops_max: 4,
             lists: seed % 3 != 0,
-            lies: 20,
+            wrong_percent: 20,
             unknowns: 10,
             failures: 20,
         };
-        let runs = ALL_RUNS[random.below(5) as usize];
-        let txs = draw(&mut random, load, runs);
-        let (history, report) = judge(&txs);
+        let runs = ALL_MODES[random.below(5) as usize];
+        let txs = generate_txns(&mut random, load, runs);
+        let (history, report) = check(&txs);
         for finding in &report.findings {
             shapes.insert(finding.anomaly.shape);
             for other in tampered(finding, history.len() as u32) {
@@ -254,11 +256,11 @@ fn a_finding_that_was_tampered_with_is_refused() {
                 let wrong = TxnReport { findings: vec![other.clone()], ..report.clone() };
                 let verdict = verify(&history, &wrong, &TxnOptions::default());
                 assert!(verdict.is_err(), "{other:#?}");
-                refused += 1;
+                rejected += 1;
             }
         }
     }
-    assert!(refused > 20_000, "{refused}");
+    assert!(rejected > 20_000, "{rejected}");
     assert_eq!(
         shapes.len(),
         FORBIDDEN.len() - 1,
@@ -267,21 +269,30 @@ fn a_finding_that_was_tampered_with_is_refused() {
 }
 
 #[test]
-fn a_budget_that_ends_leaves_what_was_found_and_nothing_else() {
+fn exhausted_budget_keeps_findings_and_leaves_the_rest_unknown() {
     let mut random = Random(1);
-    let load = Load { txns: 250, clients: 8, keys: 3, mops_max: 4, lists: true, lies: 3, unknowns: 0, failures: 0 };
-    let history = history(&draw(&mut random, load, ALL_RUNS[0]));
-    let within = |budget: Budget| {
+    let load = Workload {
+        txns: 250,
+        clients: 8,
+        keys: 3,
+        mops_max: 4,
+        lists: true,
+        wrong_percent: 3,
+        unknowns: 0,
+        failures: 0,
+    };
+    let history = history(&generate_txns(&mut random, load, ALL_MODES[0]));
+    let check_with_budget = |budget: Budget| {
         let options = TxnOptions { budget, ..TxnOptions::default() };
         check_transactions(&history, &options).expect("the history is well-formed")
     };
-    let whole = within(Budget::default());
+    let whole = check_with_budget(Budget::default());
     assert_eq!((whole.ended, whole.verdict(Level::STRICT_SERIALIZABLE)), (None, Verdict::Violation));
-    let none = within(Budget { bytes: 1_000, ..Budget::default() });
+    let none = check_with_budget(Budget { bytes: 1_000, ..Budget::default() });
     assert_eq!((none.ended, none.verdict(Level::STRICT_SERIALIZABLE)), (Some("memory"), Verdict::Unknown));
     let mut unknowns = 0;
     for kilobytes in 1..200 {
-        let some = within(Budget { bytes: kilobytes << 10, ..Budget::default() });
+        let some = check_with_budget(Budget { bytes: kilobytes << 10, ..Budget::default() });
         for level in Level::all() {
             let verdict = some.verdict(level);
             assert!(verdict == Verdict::Unknown || verdict == whole.verdict(level), "{kilobytes} {}", level.name());
@@ -291,11 +302,11 @@ fn a_budget_that_ends_leaves_what_was_found_and_nothing_else() {
         }
     }
     assert!(unknowns > 0, "some budget should give a partial result");
-    let late = within(Budget { time: Some(Duration::ZERO), ..Budget::default() });
+    let late = check_with_budget(Budget { time: Some(Duration::ZERO), ..Budget::default() });
     assert_eq!((late.ended, late.verdict(Level::STRICT_SERIALIZABLE)), (Some("time"), Verdict::Unknown));
 }
 
-fn refusal(mops: &str) -> String {
+fn error_message(mops: &str) -> String {
     let text = format!(
         "{{:process 0, :time 1, :type :invoke, :f :txn, :value [[:append :x 1] [:r :y nil]]}}\n\
          {{:process 0, :time 2, :type :ok, :f :txn, :value [[:append :x 1] [:r :y []]]}}\n\
@@ -303,14 +314,14 @@ fn refusal(mops: &str) -> String {
          {{:process 0, :time 4, :type :ok, :f :txn, :value {mops}}}\n"
     );
     let recorded = read(text.as_bytes(), None, None);
-    let judged =
+    let result =
         recorded.and_then(|recorded| check_transactions(&recorded.history, &TxnOptions::default()).map(|_| ()));
-    judged.map_or_else(|error| error.to_string(), |()| "checked".to_string())
+    result.map_or_else(|error| error.to_string(), |()| "checked".to_string())
 }
 
 #[test]
-fn what_cannot_be_judged_is_refused_with_its_line() {
-    assert_eq!(refusal("[[:append :x 2]]"), "checked");
+fn invalid_transaction_is_rejected_with_its_line() {
+    assert_eq!(error_message("[[:append :x 2]]"), "checked");
     for (mops, reason) in [
         ("[[:append :x 1]]", "line 3: 1 is written to key :x twice (first on line 1)"),
         ("[[:append :x 2] [:append :x 2]]", "line 3: 2 is written to key :x twice (first on line 3)"),
@@ -320,12 +331,12 @@ fn what_cannot_be_judged_is_refused_with_its_line() {
         ("[[:r :x 5]]", "line 3: a read of list key :x returned 5, which is not a list"),
         ("[[:r]]", "line 3: "),
     ] {
-        assert!(refusal(mops).starts_with(reason), "{mops}: {}", refusal(mops));
+        assert!(error_message(mops).starts_with(reason), "{mops}: {}", error_message(mops));
     }
 }
 
 /// The same history in every format that supports transactions.
-const FORMS: [(&str, &str); 3] = [
+const FORMATS: [(&str, &str); 3] = [
     (
         "edn",
         "{:process 0, :time 10, :type :invoke, :f :txn, :value [[:append :a 1]], :index 0}\n\
@@ -351,12 +362,12 @@ const FORMS: [(&str, &str); 3] = [
 ];
 
 #[test]
-fn a_run_judges_transactions_in_every_form_at_every_level() {
-    for (form, text) in FORMS {
-        let path = std::env::temp_dir().join(format!("quorate-txn-{}-{form}", std::process::id()));
+fn run_checks_transactions_in_every_format_at_every_level() {
+    for (format_name, text) in FORMATS {
+        let path = std::env::temp_dir().join(format!("quorate-txn-{}-{format_name}", std::process::id()));
         std::fs::write(&path, text).expect("the file should be writable");
         let outcome = |level: &str| {
-            let asked = Asked::from_name(level).expect("a level");
+            let asked = RequestedLevel::from_name(level).expect("a level");
             let options = RunOptions { asked, verify: true, ..RunOptions::default() };
             run(&[Source::File(path.clone())], &options, &|_| {})
         };
@@ -372,33 +383,34 @@ fn a_run_judges_transactions_in_every_form_at_every_level() {
             ("causal", 2),
         ] {
             let report = outcome(level);
-            assert_eq!(report.exit_code(), exit, "{form} {level}: {}", report.text());
+            assert_eq!(report.exit_code(), exit, "{format_name} {level}: {}", report.text());
         }
         let text = outcome("strongest").text();
         for part in
             ["G-single-realtime", "predicate anomalies are not checked", "1 finding verified", "│  realtime  line"]
         {
-            assert!(text.contains(part), "{form}: expected {part} in\n{text}");
+            assert!(text.contains(part), "{format_name}: expected {part} in\n{text}");
         }
         let json = outcome("strict-serializable").json();
         for part in [r#""model":"transactions""#, r#""level":"strict-serializable""#, r#""type":"realtime""#] {
-            assert!(json.contains(part), "{form}: expected {part} in\n{json}");
+            assert!(json.contains(part), "{format_name}: expected {part} in\n{json}");
         }
-        let refused = outcome("causal").text();
+        let rejected = outcome("causal").text();
         assert!(
-            refused.contains("causal is not defined for transactions; supported levels: strict-serializable"),
-            "{refused}"
+            rejected.contains("causal is not defined for transactions; supported levels: strict-serializable"),
+            "{rejected}"
         );
         std::fs::remove_file(&path).expect("the temporary file should be removable");
     }
 }
 
 #[test]
-fn a_level_of_transactions_is_not_defined_for_registers() {
+fn isolation_level_is_not_defined_for_registers() {
     let path = std::env::temp_dir().join(format!("quorate-txn-{}-register", std::process::id()));
     let text = "{\"quorate_history\":1,\"model\":\"kv\",\"clock\":\"ns\"}\n{\"p\":\"a\",\"f\":\"put\",\"k\":\"s\",\"v\":\"x\",\"inv\":1,\"ret\":2,\"r\":\"ok\"}\n";
     std::fs::write(&path, text).expect("the file should be writable");
-    let options = RunOptions { asked: Asked::from_name("serializable").expect("a level"), ..RunOptions::default() };
+    let options =
+        RunOptions { asked: RequestedLevel::from_name("serializable").expect("a level"), ..RunOptions::default() };
     let report = run(&[Source::File(path.clone())], &options, &|_| {});
     std::fs::remove_file(&path).expect("the temporary file should be removable");
     assert_eq!(report.exit_code(), 2);

@@ -11,24 +11,24 @@ use common::Random;
 use isolation::holds;
 use quorate_checker::Verdict;
 use quorate_checker::txn::{Isolation, Level, TxnOptions, TxnReport, check_transactions, verify};
-use txns::{ALL_RUNS, Load, Mop, Runs, Tx, draw, history};
+use txns::{ALL_MODES, ExecutionMode, Mop, Tx, Workload, generate_txns, history};
 
 fn count() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(2_000)
 }
 
-fn shown(txs: &[Tx]) -> String {
+fn format_txs(txs: &[Tx]) -> String {
     txs.iter().enumerate().map(|(at, tx)| format!("  line {} {tx:?}\n", at + 1)).collect()
 }
 
-fn load(random: &mut Random, lists: bool) -> Load {
-    Load {
+fn load(random: &mut Random, lists: bool) -> Workload {
+    Workload {
         txns: 2 + random.below(4) as usize,
         clients: 1 + random.below(4) as u8,
         keys: 1 + random.below(3) as u8,
         mops_max: 1 + random.below(3),
         lists,
-        lies: [0, 0, 15, 40][random.below(4) as usize],
+        wrong_percent: [0, 0, 15, 40][random.below(4) as usize],
         unknowns: [0, 20, 50][random.below(3) as usize],
         failures: [0, 15][random.below(2) as usize],
     }
@@ -45,29 +45,30 @@ fn is_fully_read(txs: &[Tx]) -> bool {
 }
 
 /// Checks the transactions and verifies every finding.
-fn judged(txs: &[Tx], options: &TxnOptions) -> TxnReport {
+fn check_and_verify(txs: &[Tx], options: &TxnOptions) -> TxnReport {
     let history = history(txs);
     let report = check_transactions(&history, options).expect("the history is well-formed");
-    if let Err(refused) = verify(&history, &report, options) {
-        panic!("{refused}\n{}{:#?}", shown(txs), report.findings);
+    if let Err(reason) = verify(&history, &report, options) {
+        panic!("{reason}\n{}{:#?}", format_txs(txs), report.findings);
     }
     report
 }
 
 #[test]
-fn lists_are_judged_at_every_level_as_brute_force_does() {
+fn list_verdicts_match_brute_force_at_every_level() {
     let mut violated = std::collections::BTreeMap::<String, u64>::new();
     for level in Level::all() {
         for seed in 0..count() {
             let mut random = Random(seed ^ 0x7e57 << 32 ^ (level.order as u64) << 50 ^ (level.isolation as u64) << 54);
             let load = load(&mut random, true);
-            let runs = ALL_RUNS[random.below(5) as usize];
-            let txs = draw(&mut random, load, runs);
+            let runs = ALL_MODES[random.below(5) as usize];
+            let txs = generate_txns(&mut random, load, runs);
             let expected = holds(&txs, level);
-            let report = judged(&txs, &TxnOptions::default());
+            let report = check_and_verify(&txs, &TxnOptions::default());
             let verdict = report.verdict(level);
-            let case =
-                || format!("{} seed {seed} {runs:?} {load:?}\n{}{:#?}", level.name(), shown(&txs), report.findings);
+            let case = || {
+                format!("{} seed {seed} {runs:?} {load:?}\n{}{:#?}", level.name(), format_txs(&txs), report.findings)
+            };
             if expected {
                 assert_eq!(verdict, Verdict::Ok, "soundness: {}", case());
             } else {
@@ -85,22 +86,23 @@ fn lists_are_judged_at_every_level_as_brute_force_does() {
 }
 
 #[test]
-fn registers_are_never_blamed_for_what_brute_force_explains() {
+fn register_verdicts_have_no_false_positives() {
     let mut violated = std::collections::BTreeMap::<String, (u64, u64)>::new();
     for level in Level::all() {
         for seed in 0..count() {
             let mut random = Random(seed ^ 0x4e65 << 32 ^ (level.order as u64) << 50 ^ (level.isolation as u64) << 54);
             let load = load(&mut random, false);
-            let runs = ALL_RUNS[random.below(5) as usize];
-            let txs = draw(&mut random, load, runs);
+            let runs = ALL_MODES[random.below(5) as usize];
+            let txs = generate_txns(&mut random, load, runs);
             let expected = holds(&txs, level);
-            let report = judged(&txs, &TxnOptions::default());
+            let report = check_and_verify(&txs, &TxnOptions::default());
             let verdict = report.verdict(level);
             let of_level = violated.entry(level.name()).or_default();
             of_level.0 += u64::from(!expected);
             of_level.1 += u64::from(verdict == Verdict::Violation);
             if expected {
-                let case = || format!("{} seed {seed} {runs:?}\n{}{:#?}", level.name(), shown(&txs), report.findings);
+                let case =
+                    || format!("{} seed {seed} {runs:?}\n{}{:#?}", level.name(), format_txs(&txs), report.findings);
                 assert_eq!(verdict, Verdict::Ok, "soundness: {}", case());
             }
         }
@@ -109,23 +111,32 @@ fn registers_are_never_blamed_for_what_brute_force_explains() {
 }
 
 #[test]
-fn a_database_at_a_level_passes_there_and_below() {
-    let at = |runs: Runs| match runs {
-        Runs::Serially => "strict-serializable",
-        Runs::Snapshot => "strict-snapshot-isolation",
-        Runs::OldSnapshot => "snapshot-isolation",
-        Runs::Committed => "read-committed",
-        Runs::Uncommitted => "",
+fn simulated_database_passes_its_own_and_all_weaker_levels() {
+    let at = |runs: ExecutionMode| match runs {
+        ExecutionMode::Serial => "strict-serializable",
+        ExecutionMode::Snapshot => "strict-snapshot-isolation",
+        ExecutionMode::StaleSnapshot => "snapshot-isolation",
+        ExecutionMode::ReadCommitted => "read-committed",
+        ExecutionMode::ReadUncommitted => "",
     };
-    for runs in ALL_RUNS {
-        let Some(promised) = Level::from_name(at(runs)) else { continue };
+    for runs in ALL_MODES {
+        let Some(guaranteed) = Level::from_name(at(runs)) else { continue };
         for seed in 0..count() {
             let mut random = Random(seed);
             let lists = random.chance(70);
-            let load = Load { txns: 60, clients: 6, keys: 3, mops_max: 4, lists, lies: 0, unknowns: 5, failures: 5 };
-            let txs = draw(&mut random, load, runs);
-            let report = judged(&txs, &TxnOptions::default());
-            for level in Level::all().filter(|level| promised.implies(*level)) {
+            let load = Workload {
+                txns: 60,
+                clients: 6,
+                keys: 3,
+                mops_max: 4,
+                lists,
+                wrong_percent: 0,
+                unknowns: 5,
+                failures: 5,
+            };
+            let txs = generate_txns(&mut random, load, runs);
+            let report = check_and_verify(&txs, &TxnOptions::default());
+            for level in Level::all().filter(|level| guaranteed.implies(*level)) {
                 assert_eq!(report.verdict(level), Verdict::Ok, "{} seed {seed} {:#?}", level.name(), report.findings);
             }
         }

@@ -9,7 +9,7 @@ use quorate_checker::{
     Anomaly, History, Kind, ModelKind, Operation, Options, Outcome, Report, Value, Verdict, check_history, verify,
 };
 
-fn drawn() -> u64 {
+fn history_count() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(30_000)
 }
 
@@ -50,7 +50,7 @@ fn unknown(call: (Kind, Value, i64, i64, Outcome)) -> (Kind, Value, i64, i64, Ou
 }
 
 /// Checks the history and verifies any counterexample.
-fn judged(history: &History, options: &Options) -> Report {
+fn check_and_verify(history: &History, options: &Options) -> Report {
     let report = check_history(history, options);
     for key in &report.keys {
         let is_violation = key.verdict == Verdict::Violation;
@@ -60,45 +60,45 @@ fn judged(history: &History, options: &Options) -> Report {
 }
 
 fn set_full(calls: &[(Kind, Value, i64, i64, Outcome)], strict: bool) -> (Verdict, Option<(Anomaly, Vec<u32>)>) {
-    let report = judged(&history(calls), &options(ModelKind::SetFull, strict));
+    let report = check_and_verify(&history(calls), &options(ModelKind::SetFull, strict));
     (report.verdict, report.violations().next().map(|found| (found.anomaly, found.operations.clone())))
 }
 
 #[test]
-fn set_full_finds_lost_elements_and_forgives_stale_ones_unless_it_is_asked_not_to() {
+fn set_full_reports_lost_elements_and_stale_ones_only_if_strict() {
     let ok = (Verdict::Ok, None);
-    let broken = |anomaly, operations: &[u32]| (Verdict::Violation, Some((anomaly, operations.to_vec())));
+    let violation = |anomaly, operations: &[u32]| (Verdict::Violation, Some((anomaly, operations.to_vec())));
     assert_eq!(set_full(&[add(1, 0, 1), get(&[1], 2, 3)], true), ok);
-    assert_eq!(set_full(&[add(1, 0, 1), add(2, 0, 1), get(&[2], 2, 3)], false), broken(Anomaly::Lost, &[2, 0]));
+    assert_eq!(set_full(&[add(1, 0, 1), add(2, 0, 1), get(&[2], 2, 3)], false), violation(Anomaly::Lost, &[2, 0]));
     // A read that began before the add completed need not contain the element.
     assert_eq!(set_full(&[add(1, 0, 2), add(2, 0, 1), get(&[2], 2, 3)], false), ok);
     let stale = [add(1, 0, 1), get(&[], 2, 3), get(&[1], 4, 5)];
     assert_eq!(set_full(&stale, false), ok);
-    assert_eq!(set_full(&stale, true), broken(Anomaly::Stale, &[1, 0, 2]));
+    assert_eq!(set_full(&stale, true), violation(Anomaly::Stale, &[1, 0, 2]));
     // An unacknowledged add becomes known only when it is observed.
     assert_eq!(set_full(&[unknown(add(1, 0, 1)), add(2, 0, 1), get(&[2], 4, 5)], false), ok);
     let seen = [unknown(add(1, 0, 1)), add(2, 0, 1), get(&[1, 2], 2, 3), get(&[2], 4, 5)];
-    assert_eq!(set_full(&seen, false), broken(Anomaly::Lost, &[3, 0, 2]));
-    assert_eq!(set_full(&[add(1, 0, 1), get(&[1, 1], 2, 3)], false), broken(Anomaly::ShownTwice, &[1]));
-    assert_eq!(set_full(&[add(1, 0, 1), get(&[1, 7], 2, 3)], false), broken(Anomaly::NeverWritten, &[1]));
+    assert_eq!(set_full(&seen, false), violation(Anomaly::Lost, &[3, 0, 2]));
+    assert_eq!(set_full(&[add(1, 0, 1), get(&[1, 1], 2, 3)], false), violation(Anomaly::ShownTwice, &[1]));
+    assert_eq!(set_full(&[add(1, 0, 1), get(&[1, 7], 2, 3)], false), violation(Anomaly::NeverWritten, &[1]));
     let mut failed = add(7, 0, 1);
     failed.4 = Outcome::Fail;
-    let shown = [add(1, 0, 1), add(2, 0, 1), failed, get(&[1, 7], 2, 3)];
-    assert_eq!(set_full(&shown, false), broken(Anomaly::AbortedRead, &[3, 2]));
+    let observed = [add(1, 0, 1), add(2, 0, 1), failed, get(&[1, 7], 2, 3)];
+    assert_eq!(set_full(&observed, false), violation(Anomaly::AbortedRead, &[3, 2]));
     // No element is stable, so the verdict is unknown.
     assert_eq!(set_full(&[add(1, 0, 1)], false), (Verdict::Unknown, None));
     assert_eq!(set_full(&[get(&[], 0, 1)], false), (Verdict::Unknown, None));
 }
 
 #[test]
-fn of_stale_elements_the_longest_is_told_and_the_first_is_the_culprit() {
+fn set_full_notes_longest_stale_element_and_reports_the_earliest() {
     let calls = [add(1, 0, 1), add(2, 4, 5), get(&[], 6, 7), get(&[2], 8, 9), get(&[1, 2], 10, 11)];
-    let report = judged(&history(&calls), &options(ModelKind::SetFull, true));
+    let report = check_and_verify(&history(&calls), &options(ModelKind::SetFull, true));
     assert_eq!(report.keys[0].told[1], "longest stale time: 0.000007s, for element 1");
     assert_eq!(report.violations().next().map(|found| found.operations.clone()), Some(vec![3, 0, 4]));
     // An initial element has no add in the counterexample.
     let options = Options { init: ints(&[5]), ..options(ModelKind::SetFull, false) };
-    let report = judged(&history(&[add(1, 0, 1), get(&[1], 2, 3)]), &options);
+    let report = check_and_verify(&history(&[add(1, 0, 1), get(&[1], 2, 3)]), &options);
     assert_eq!(report.violations().next().map(|found| found.operations.clone()), Some(vec![1]));
 }
 
@@ -109,30 +109,30 @@ fn by_definition(calls: &[(Kind, Value, i64, i64, Outcome)], strict: bool) -> Ve
         reads.sort_by_key(|call| call.2);
         reads
     };
-    let shows = |read: &(Kind, Value, i64, i64, Outcome), item: &Value| {
+    let occurrences = |read: &(Kind, Value, i64, i64, Outcome), item: &Value| {
         read.1.items().unwrap_or_default().iter().filter(|other| *other == item).count()
     };
     let adds = |item: &Value| {
         let item = item.clone();
         calls.iter().filter(move |call| call.0 == Kind::Add && call.1 == item)
     };
-    let (mut stable, mut wrong) = (0, false);
+    let (mut stable, mut is_violated) = (0, false);
     for read in &reads {
         for item in read.1.items().unwrap_or_default() {
-            wrong |= shows(read, item) > 1 || !adds(item).any(|add| add.4 != Outcome::Fail);
+            is_violated |= occurrences(read, item) > 1 || !adds(item).any(|add| add.4 != Outcome::Fail);
         }
     }
     for item in (0..9).map(Value::Int) {
         let acknowledged = adds(&item).filter(|add| add.4 == Outcome::Ok).map(|add| add.3);
-        let seen = reads.iter().filter(|read| shows(read, &item) > 0).map(|read| read.3);
+        let seen = reads.iter().filter(|read| occurrences(read, &item) > 0).map(|read| read.3);
         let known = acknowledged.chain(seen).min();
-        let present = reads.iter().rposition(|read| shows(read, &item) > 0);
-        let absent = reads.iter().rposition(|read| shows(read, &item) == 0);
+        let present = reads.iter().rposition(|read| occurrences(read, &item) > 0);
+        let absent = reads.iter().rposition(|read| occurrences(read, &item) == 0);
         let missed = known.is_some_and(|known| absent.is_some_and(|at| reads[at].2 > known));
         stable += usize::from(present.is_some() && present > absent);
-        wrong |= missed && (present <= absent || strict);
+        is_violated |= missed && (present <= absent || strict);
     }
-    match (wrong, stable) {
+    match (is_violated, stable) {
         (true, _) => Verdict::Violation,
         (false, 0) => Verdict::Unknown,
         (false, _) => Verdict::Ok,
@@ -142,14 +142,14 @@ fn by_definition(calls: &[(Kind, Value, i64, i64, Outcome)], strict: bool) -> Ve
 #[test]
 fn set_full_agrees_with_its_definition() {
     let mut count = [0u64; 3];
-    for seed in 0..drawn() {
+    for seed in 0..history_count() {
         let mut random = Random(seed ^ 0x5e7f);
         let mut calls = Vec::new();
-        let lie = [0, 3, 20][random.below(3) as usize];
+        let corrupt_percent = [0, 3, 20][random.below(3) as usize];
         for at in 0..2 + random.below(8) as i64 {
             let (from, length) = (at * 2 + random.below(3) as i64, random.below(5) as i64);
             let value = if random.chance(10) { random.below(5) as i64 } else { at };
-            let shown: Vec<i64> = (0..at)
+            let observed: Vec<i64> = (0..at)
                 .filter(|item| {
                     random.chance(90)
                         && calls.iter().any(|call: &(Kind, Value, i64, i64, Outcome)| {
@@ -158,9 +158,9 @@ fn set_full_agrees_with_its_definition() {
                 })
                 .collect();
             let mut call =
-                if random.chance(50) { add(value, from, from + length) } else { get(&shown, from, from + length) };
-            if call.0 == Kind::Read && random.chance(lie) {
-                call.1 = ints(&[shown, vec![random.below(9) as i64]].concat());
+                if random.chance(50) { add(value, from, from + length) } else { get(&observed, from, from + length) };
+            if call.0 == Kind::Read && random.chance(corrupt_percent) {
+                call.1 = ints(&[observed, vec![random.below(9) as i64]].concat());
             }
             call.4 = match random.below(10) {
                 0 if call.0 == Kind::Add => Outcome::Fail,
@@ -178,17 +178,17 @@ fn set_full_agrees_with_its_definition() {
             count[expected as usize] += 1;
         }
     }
-    assert!(count.iter().all(|count| *count > drawn() / 20), "{count:?}");
+    assert!(count.iter().all(|count| *count > history_count() / 20), "{count:?}");
 }
 
 #[test]
-fn no_id_is_given_out_twice() {
+fn duplicate_id_is_a_violation() {
     let id = |text: &str, at| (Kind::Generate, Value::text(text), at, at + 1, Outcome::Ok);
     let lost = (Kind::Generate, Value::Absent, 4, 5, Outcome::Unknown);
-    let report = judged(&history(&[id("a", 0), id("b", 2), lost.clone(), lost]), &Options::deterministic(10));
+    let report = check_and_verify(&history(&[id("a", 0), id("b", 2), lost.clone(), lost]), &Options::deterministic(10));
     assert_eq!((report.verdict, report.keys[0].model), (Verdict::Ok, ModelKind::UniqueIds));
     assert_eq!(report.keys[0].told, ["2 ids generated, all unique"]);
-    let report = judged(&history(&[id("a", 0), id("b", 2), id("a", 2)]), &Options::deterministic(10));
+    let report = check_and_verify(&history(&[id("a", 0), id("b", 2), id("a", 2)]), &Options::deterministic(10));
     let violation = report.violations().next().expect("the report has a violation");
     assert_eq!((violation.anomaly, &violation.operations[..]), (Anomaly::GivenTwice, &[0, 2][..]));
 }
@@ -212,9 +212,9 @@ fn poll(messages: &[(i64, &str)], from: i64, until: i64) -> (Kind, Value, i64, i
 }
 
 #[test]
-fn a_log_keeps_every_message_once_and_in_order() {
+fn log_must_keep_every_message_once_and_in_order() {
     let found = |calls: &[(Kind, Value, i64, i64, Outcome)]| {
-        let report = judged(&history(calls), &Options::deterministic(10));
+        let report = check_and_verify(&history(calls), &Options::deterministic(10));
         assert_eq!(report.keys[0].model, ModelKind::Kafka);
         report.violations().next().map(|found| (found.anomaly, found.operations.clone()))
     };
@@ -240,8 +240,8 @@ fn a_log_keeps_every_message_once_and_in_order() {
     let twice = [a.clone(), send("a", Some(1), 0, 1), c.clone(), poll(&[(5, "c")], 4, 5)];
     assert_eq!(found(&twice), Some((Anomaly::Lost, vec![0, 3])));
     // The poll that got furthest determines which unpolled messages are lost.
-    let apart = [a.clone(), b.clone(), c.clone(), poll(&[(5, "c")], 4, 5), poll(&[(0, "a")], 4, 5)];
-    assert_eq!(found(&apart), Some((Anomaly::Lost, vec![1, 3])));
+    let two_polls = [a.clone(), b.clone(), c.clone(), poll(&[(5, "c")], 4, 5), poll(&[(0, "a")], 4, 5)];
+    assert_eq!(found(&two_polls), Some((Anomaly::Lost, vec![1, 3])));
     assert_eq!(found(&[a.clone(), poll(&[(0, "a"), (0, "a")], 2, 3)]), Some((Anomaly::OutOfOrder, vec![1])));
     // Among sends with higher offsets, the first to complete counts. It must be in the same log and complete strictly
     // earlier.
@@ -250,13 +250,13 @@ fn a_log_keeps_every_message_once_and_in_order() {
     let slow = send("s", Some(4), 0, 100);
     assert_eq!(found(&[slow, c.clone(), send("d", Some(3), 4, 5)]), Some((Anomaly::OutOfOrder, vec![1, 2])));
     assert_eq!(found(&[c.clone(), send("d", Some(3), 3, 5)]), None);
-    let mut elsewhere = send("d", Some(3), 4, 5);
-    elsewhere.1 = list(vec![list(vec![
+    let mut other_log = send("d", Some(3), 4, 5);
+    other_log.1 = list(vec![list(vec![
         Value::token(":send"),
         Value::text("another"),
         list(vec![Value::Int(3), Value::text("d")]),
     ])]);
-    assert_eq!(found(&[c.clone(), elsewhere]), None);
+    assert_eq!(found(&[c.clone(), other_log]), None);
     // A polled send with an unknown outcome also took effect after it began.
     let late = [c, send("u", None, 4, 5), poll(&[(3, "u")], 6, 7)];
     assert_eq!(found(&late), Some((Anomaly::OutOfOrder, vec![0, 1, 2])));
@@ -265,13 +265,13 @@ fn a_log_keeps_every_message_once_and_in_order() {
 }
 
 #[test]
-fn versions_that_must_grow_do() {
+fn decreasing_version_is_a_violation_if_versions_must_grow() {
     let write = |value: i64, from: i64, until: i64, version: i64| {
         let mut history = History::new();
         let (client, key) = (history.client("c"), history.key("k"));
         Operation::new(client, key, Kind::Write, Value::Int(value), from, until).with_version(Value::Int(version))
     };
-    let judge = |calls: &[Operation]| {
+    let first_violation = |calls: &[Operation]| {
         let mut history = History::new();
         let _ = (history.client("c"), history.key("k"));
         for call in calls {
@@ -279,14 +279,14 @@ fn versions_that_must_grow_do() {
         }
         let options = Options { versions_grow: true, ..Options::deterministic(1_000) };
         assert_eq!(check_history(&history, &Options { versions_grow: false, ..options.clone() }).verdict, Verdict::Ok);
-        let report = judged(&history, &options);
+        let report = check_and_verify(&history, &options);
         report.violations().next().map(|found| (found.anomaly, found.operations.clone()))
     };
-    assert_eq!(judge(&[write(1, 0, 1, 5), write(2, 2, 3, 6)]), None);
-    assert_eq!(judge(&[write(1, 0, 1, 5), write(2, 2, 3, 4)]), Some((Anomaly::VersionBack, vec![1, 0])));
-    assert_eq!(judge(&[write(1, 0, 2, 5), write(2, 2, 3, 4)]), None, "the writes overlap");
+    assert_eq!(first_violation(&[write(1, 0, 1, 5), write(2, 2, 3, 6)]), None);
+    assert_eq!(first_violation(&[write(1, 0, 1, 5), write(2, 2, 3, 4)]), Some((Anomaly::VersionBack, vec![1, 0])));
+    assert_eq!(first_violation(&[write(1, 0, 2, 5), write(2, 2, 3, 4)]), None, "the writes overlap");
     assert_eq!(
-        judge(&[write(1, 0, 1, 5), write(2, 2, 3, 5)]),
+        first_violation(&[write(1, 0, 1, 5), write(2, 2, 3, 5)]),
         Some((Anomaly::VersionBack, vec![1, 0])),
         "a write must increase the version"
     );
@@ -295,9 +295,9 @@ fn versions_that_must_grow_do() {
         read.kind = Kind::Read;
         read
     };
-    assert_eq!(judge(&[write(1, 0, 1, 5), read(1, 2, 3, 5)]), None);
-    assert_eq!(judge(&[write(1, 0, 1, 5), read(1, 2, 3, 4)]), Some((Anomaly::VersionBack, vec![1, 0])));
+    assert_eq!(first_violation(&[write(1, 0, 1, 5), read(1, 2, 3, 5)]), None);
+    assert_eq!(first_violation(&[write(1, 0, 1, 5), read(1, 2, 3, 4)]), Some((Anomaly::VersionBack, vec![1, 0])));
     let known = write(1, 0, 1, 5);
-    let untold = Operation::new(known.client, known.key, Kind::Read, Value::Int(1), 2, 3);
-    assert_eq!(judge(&[known, untold, write(2, 4, 5, 6)]), None);
+    let unversioned = Operation::new(known.client, known.key, Kind::Read, Value::Int(1), 2, 3);
+    assert_eq!(first_violation(&[known, unversioned, write(2, 4, 5, 6)]), None);
 }

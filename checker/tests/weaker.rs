@@ -15,11 +15,11 @@ fn history(lines: &[&str]) -> History {
         let (client, calls) = line.split_once(':').expect("client: calls");
         let client = history.client(client);
         for call in calls.split(',') {
-            let words: Vec<&str> = call.split_whitespace().collect();
-            let key = history.key(words[1]);
-            let value = if words[2] == "nil" { Value::Absent } else { Value::text(words[2]) };
-            let kind = if words[0] == "w" { Kind::Write } else { Kind::Read };
-            let (start, end) = match words.get(3).and_then(|at| at.strip_prefix('@')?.split_once('-')) {
+            let fields: Vec<&str> = call.split_whitespace().collect();
+            let key = history.key(fields[1]);
+            let value = if fields[2] == "nil" { Value::Absent } else { Value::text(fields[2]) };
+            let kind = if fields[0] == "w" { Kind::Write } else { Kind::Read };
+            let (start, end) = match fields.get(3).and_then(|at| at.strip_prefix('@')?.split_once('-')) {
                 Some((start, end)) => (start.parse().expect("a time"), end.parse().expect("a time")),
                 None => (now, now + 5),
             };
@@ -31,81 +31,81 @@ fn history(lines: &[&str]) -> History {
 }
 
 /// Returns the names of the levels whose verdict is not ok.
-fn broken(history: &History) -> Vec<&'static str> {
+fn failing_levels(history: &History) -> Vec<&'static str> {
     let ladder = strongest(history, &Options::deterministic(1_000_000));
-    let broken = ladder.levels.iter().filter(|report| report.verdict != Verdict::Ok);
-    broken.map(|report| report.level.name()).collect()
+    let failing = ladder.levels.iter().filter(|report| report.verdict != Verdict::Ok);
+    failing.map(|report| report.level.name()).collect()
 }
 
 #[test]
-fn a_final_read_of_a_sum_may_miss_what_was_added_meanwhile() {
-    let judge = |shown| {
+fn final_counter_read_may_miss_concurrent_add() {
+    let verdict_for = |observed| {
         let mut history = History::new();
         let (a, b, key) = (history.client("a"), history.client("b"), history.key("k"));
         history.push(Operation::new(a, key, Kind::Add, Value::Int(5), 0, 10));
-        let mut read = Operation::new(b, key, Kind::Read, Value::Int(shown), 3, 4);
+        let mut read = Operation::new(b, key, Kind::Read, Value::Int(observed), 3, 4);
         read.is_final = true;
         history.push(read);
         let options = Options { model: ModelKind::Counter, ..Options::deterministic(1_000) };
         let ladder = strongest(&history, &options);
         ladder.levels.iter().find(|report| report.level == Level::NoThinAir).map(|report| report.verdict)
     };
-    assert_eq!([0, 5, 3].map(judge), [Verdict::Ok, Verdict::Ok, Verdict::Violation].map(Some));
+    assert_eq!([0, 5, 3].map(verdict_for), [Verdict::Ok, Verdict::Ok, Verdict::Violation].map(Some));
 }
 
 #[test]
-fn each_level_is_told_from_the_next() {
+fn each_level_is_separated_from_the_next() {
     // A stale read by another client violates only linearizability.
-    assert_eq!(broken(&history(&["a: w x 1, w x 2", "b: r x 1"])), ["linearizable"]);
+    assert_eq!(failing_levels(&history(&["a: w x 1, w x 2", "b: r x 1"])), ["linearizable"]);
     // Each client misses the other's write, so no total order exists (store buffering).
     let stores = ["a: w x 1 @0-1, r y nil @2-3", "b: w y 1 @4-5, r x nil @6-7"];
-    assert_eq!(broken(&history(&stores)), ["linearizable", "sequential"]);
+    assert_eq!(failing_levels(&history(&stores)), ["linearizable", "sequential"]);
     // Two clients permanently disagree on the order of two writes.
     let split = ["a: w x 1", "b: w x 2", "c: r x 1, r x 2", "d: r x 2, r x 1"];
     let expected = ["linearizable", "sequential", "causal-convergence", "per-key-sequential"];
-    assert_eq!(broken(&history(&split)), expected);
+    assert_eq!(failing_levels(&history(&split)), expected);
     // A dependency through a third client violates causality and, of the session guarantees, only writes-follow-reads.
-    let through = ["a: w x 1", "b: r x 1, w y 1", "c: r y 1, r x nil"];
+    let transitive = ["a: w x 1", "b: r x 1, w y 1", "c: r y 1, r x nil"];
     let above = ["linearizable", "sequential", "causal-convergence", "causal"];
     let with = |last: &[&'static str]| [&above[..], last].concat();
-    assert_eq!(broken(&history(&through)), with(&["writes-follow-reads"]));
+    assert_eq!(failing_levels(&history(&transitive)), with(&["writes-follow-reads"]));
     let per_key = "per-key-sequential";
-    assert_eq!(broken(&history(&["a: w x 1, r x nil"])), with(&[per_key, "read-your-writes"]));
-    assert_eq!(broken(&history(&["a: w x 1", "b: r x 1, r x nil"])), with(&[per_key, "monotonic-reads"]));
-    assert_eq!(broken(&history(&["a: w x 1, w y 1", "b: r y 1, r x nil"])), with(&["monotonic-writes"]));
-    assert_eq!(broken(&history(&["a: r x 7"])).len(), 10, "a thin-air value violates every level");
-    assert_eq!(broken(&history(&["a: w x 1", "b: r x 1"])).len(), 0);
+    assert_eq!(failing_levels(&history(&["a: w x 1, r x nil"])), with(&[per_key, "read-your-writes"]));
+    assert_eq!(failing_levels(&history(&["a: w x 1", "b: r x 1, r x nil"])), with(&[per_key, "monotonic-reads"]));
+    assert_eq!(failing_levels(&history(&["a: w x 1, w y 1", "b: r y 1, r x nil"])), with(&["monotonic-writes"]));
+    assert_eq!(failing_levels(&history(&["a: r x 7"])).len(), 10, "a thin-air value violates every level");
+    assert_eq!(failing_levels(&history(&["a: w x 1", "b: r x 1"])).len(), 0);
 }
 
 #[test]
-fn a_circle_of_reads_from_the_future_is_no_causal_order() {
-    let circle = ["a: r x 1 @0-1, w y 1 @2-3", "b: r y 1 @0-1, w x 1 @2-3"];
-    assert!(broken(&history(&circle)).contains(&"causal"));
+fn cycle_of_future_reads_violates_causality() {
+    let cycle = ["a: r x 1 @0-1, w y 1 @2-3", "b: r y 1 @0-1, w x 1 @2-3"];
+    assert!(failing_levels(&history(&cycle)).contains(&"causal"));
 }
 
 #[test]
-fn a_level_that_does_not_fit_into_the_memory_is_unknown() {
+fn level_over_memory_budget_is_unknown() {
     let lines: Vec<String> = (0..20).map(|client| format!("c{client}: w x {client}, r x {client}, r y nil")).collect();
     let all: Vec<String> = (0..20).map(|value| format!("r x {value}")).collect();
     let late = format!("late: {}", all.join(", "));
     // Two clients disagree on the order of two writes, so no stronger level can imply convergence.
     let split = ["p: r x 0, r x 1", "q: r x 1, r x 0", late.as_str()];
     let history = history(&lines.iter().map(String::as_str).chain(split).collect::<Vec<_>>());
-    let judged = |bytes: usize, level: Level| {
+    let verdict_with_memory = |bytes: usize, level: Level| {
         let mut options = Options::deterministic(1_000_000);
         options.budget.bytes = bytes;
         strongest(&history, &options).verdict(level)
     };
-    assert_eq!(judged(1 << 20, Level::CausalConvergence), Verdict::Violation);
-    assert_eq!(judged(1 << 20, Level::Causal), Verdict::Ok);
+    assert_eq!(verdict_with_memory(1 << 20, Level::CausalConvergence), Verdict::Violation);
+    assert_eq!(verdict_with_memory(1 << 20, Level::Causal), Verdict::Ok);
     // Enough memory for the vector clocks but not for the write-order constraints; then not even for the clocks.
-    assert_eq!(judged(8 << 10, Level::CausalConvergence), Verdict::Unknown);
-    assert_eq!(judged(8 << 10, Level::Causal), Verdict::Ok);
-    assert_eq!(judged(1 << 10, Level::Causal), Verdict::Unknown);
+    assert_eq!(verdict_with_memory(8 << 10, Level::CausalConvergence), Verdict::Unknown);
+    assert_eq!(verdict_with_memory(8 << 10, Level::Causal), Verdict::Ok);
+    assert_eq!(verdict_with_memory(1 << 10, Level::Causal), Verdict::Unknown);
 }
 
 #[test]
-fn staleness_counts_what_is_certain() {
+fn staleness_counts_only_non_overlapping_writes() {
     let history = history(&[
         "a: w x 1 @0-10, w x 2 @20-30, w x 3 @40-50, w x 4 @60-70",
         "b: r x 1 @80-90, r x 3 @100-110, r x 4 @120-130",
@@ -132,7 +132,7 @@ fn history_of(a: &str, b: &str) -> History {
 
 /// Generates a history of three clients and two keys with unique values. Reads return random values among those ever
 /// written.
-fn draw(random: &mut Random) -> History {
+fn generate(random: &mut Random) -> History {
     let mut history = History::new();
     let keys = [history.key("x"), history.key("y")];
     let clients: Vec<_> = ["a", "b", "c"].map(|name| history.client(name)).to_vec();
@@ -162,7 +162,7 @@ fn draw(random: &mut Random) -> History {
 }
 
 /// Searches exhaustively for a total order that respects each client's program order.
-fn is_sequential(history: &History, next: &mut Vec<usize>, sessions: &[Vec<u32>], held: &mut [Value; 2]) -> bool {
+fn is_sequential(history: &History, next: &mut Vec<usize>, sessions: &[Vec<u32>], registers: &mut [Value; 2]) -> bool {
     if (0..sessions.len()).all(|session| next[session] == sessions[session].len()) {
         return true;
     }
@@ -170,17 +170,17 @@ fn is_sequential(history: &History, next: &mut Vec<usize>, sessions: &[Vec<u32>]
         let Some(id) = sessions[session].get(next[session]) else { continue };
         let operation = history.operation(*id);
         let key = operation.key.0 as usize;
-        if operation.kind == Kind::Read && held[key] != operation.value {
+        if operation.kind == Kind::Read && registers[key] != operation.value {
             continue;
         }
-        let before = held[key].clone();
+        let before = registers[key].clone();
         if operation.kind == Kind::Write {
-            held[key] = operation.value.clone();
+            registers[key] = operation.value.clone();
         }
         next[session] += 1;
-        let found = is_sequential(history, next, sessions, held);
+        let found = is_sequential(history, next, sessions, registers);
         next[session] -= 1;
-        held[key] = before;
+        registers[key] = before;
         if found {
             return true;
         }
@@ -218,7 +218,7 @@ fn is_causal(history: &History) -> bool {
                 let newer = operation(other).kind == Kind::Write
                     && operation(other).key == operation(read).key
                     && before[other][read];
-                !newer || writer(read).is_some_and(|shown| shown == other || !before[shown][other])
+                !newer || writer(read).is_some_and(|observed| observed == other || !before[observed][other])
             })
         })
 }
@@ -228,7 +228,7 @@ fn sequential_and_causal_agree_with_brute_force() {
     let (mut tally, mut coherent) = ([0; 4], 0);
     for seed in 0..4_000 {
         let mut random = Random(seed);
-        let history = draw(&mut random);
+        let history = generate(&mut random);
         let ladder = strongest(&history, &Options::deterministic(1_000_000));
         let holds = |level: Level| match ladder.verdict(level) {
             Verdict::Ok => true,

@@ -16,7 +16,7 @@ use quorate_core::io::message::{Body, Message, RepairMessage};
 use quorate_core::io::storage_op::{Step, StoreOp};
 use quorate_core::io::wire;
 use quorate_core::storage::store::{self, MapTree};
-use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::{ClusterId, Key, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::row::Row;
@@ -27,7 +27,7 @@ use std::collections::VecDeque;
 
 const CLUSTER: ClusterId = ClusterId(1);
 const PARTITIONS: u16 = 256;
-const START_OF_WALLS: u64 = 1_700_000_000_000_000;
+const WALL_CLOCK_START_MICROS: u64 = 1_700_000_000_000_000;
 
 fn main() {
     let numbers: Vec<u64> =
@@ -39,59 +39,61 @@ fn main() {
         "keys", "differences", "diff bytes", "repair bytes", "messages", "rounds", "seconds"
     );
     for &differing in differences {
-        let mut pair = Pair::holding(keys, differing);
+        let mut pair = Pair::with_keys(keys, differing);
         let seconds = pair.run();
-        let Pair { compared, brought, messages, rounds, .. } = pair;
-        println!("{keys:>9} {differing:>11} {compared:>14} {brought:>14} {messages:>9} {rounds:>7} {seconds:>8.1}");
+        let Pair { diff_bytes, repair_bytes, messages, rounds, .. } = pair;
+        println!(
+            "{keys:>9} {differing:>11} {diff_bytes:>14} {repair_bytes:>14} {messages:>9} {rounds:>7} {seconds:>8.1}"
+        );
     }
 }
 
 struct Pair {
     nodes: Vec<Node>,
     disks: Vec<MapTree>,
-    waiting: VecDeque<(usize, Message)>,
+    in_flight: VecDeque<(usize, Message)>,
     now: Instant,
     is_equal: bool,
     /// Bytes of Merkle hashes and key lists. `repair_bytes` counts the resulting repair traffic.
-    compared: usize,
-    brought: usize,
+    diff_bytes: usize,
+    repair_bytes: usize,
     messages: usize,
     /// Comparisons started by either node, including the final one that finds no difference.
     rounds: usize,
 }
 
 impl Pair {
-    fn holding(keys: u64, differing: u64) -> Self {
+    fn with_keys(keys: u64, differing: u64) -> Self {
         let member = |id: u32| Member::new(NodeId(id), "z", format!("r{id}"));
         let all = Keyspace::new(Bytes::new(), Mode::Lww, [2, 1, 1]);
-        let founding = Founding::checked(CLUSTER, vec![member(1), member(2)], PARTITIONS, 2, vec![all]);
-        let founding = founding.expect("the bootstrap configuration is valid");
+        let bootstrap = BootstrapConfig::checked(CLUSTER, vec![member(1), member(2)], PARTITIONS, 2, vec![all]);
+        let bootstrap = bootstrap.expect("the bootstrap configuration is valid");
         let config = Config::default();
-        let nodes = [1, 2].map(|id| Node::found(NodeId(id), founding.clone(), config.clone(), u64::from(id)));
+        let nodes = [1, 2].map(|id| Node::bootstrap(NodeId(id), bootstrap.clone(), config.clone(), u64::from(id)));
         let mut pair = Self {
             nodes: nodes.into(),
             disks: vec![MapTree::default(), MapTree::default()],
-            waiting: VecDeque::new(),
+            in_flight: VecDeque::new(),
             now: Instant::ZERO,
             is_equal: false,
-            compared: 0,
-            brought: 0,
+            diff_bytes: 0,
+            repair_bytes: 0,
             messages: 0,
             rounds: 0,
         };
-        pair.pass(Duration::from_secs(5));
-        let cluster = ClusterState::founded(founding);
+        pair.advance(Duration::from_secs(5));
+        let cluster = ClusterState::bootstrapped(bootstrap);
         let value = Bytes::from(vec![7; 100]);
         for number in 0..keys {
             let key = Key::new(format!("user:{number:011}").into()).expect("the key is short enough");
-            let place = cluster.place(&key).expect("every key has a partition");
+            let place = cluster.locate(&key).expect("every key has a partition");
             let row = Row::data(place.group, place.partition, key);
             for (at, disk) in pair.disks.iter_mut().enumerate() {
                 let ticks = 1 + u64::from(at == 1 && number < differing);
                 let version =
                     Version { hlc: Hlc::from_ticks(ticks).expect("the timestamp is in range"), ..Version::ABSENT };
-                let record = Record::stamped(version, Content::Value(value.clone()));
-                disk.carry_out(StoreOp::step(Step::Merge { row: row.clone(), record }));
+                let record = Record::versioned(version, Content::Value(value.clone()));
+                disk.execute(StoreOp::step(Step::Merge { row: row.clone(), record }));
             }
         }
         for (at, disk) in pair.disks.iter().enumerate() {
@@ -103,35 +105,38 @@ impl Pair {
 
     /// Runs anti-entropy until the replicas converge, and returns the elapsed time in seconds.
     fn run(&mut self) -> f64 {
-        (self.is_equal, self.compared, self.brought, self.messages, self.rounds) = (false, 0, 0, 0, 0);
-        let began = self.now;
+        (self.is_equal, self.diff_bytes, self.repair_bytes, self.messages, self.rounds) = (false, 0, 0, 0, 0);
+        let started_at = self.now;
         while !self.is_equal {
-            self.pass(Duration::from_millis(10));
-            assert!(self.now.since(began) < Duration::from_secs(3_600), "the replicas did not converge within an hour");
+            self.advance(Duration::from_millis(10));
+            assert!(
+                self.now.since(started_at) < Duration::from_secs(3_600),
+                "the replicas did not converge within an hour"
+            );
         }
-        self.now.since(began).as_micros() as f64 / 1e6
+        self.now.since(started_at).as_micros() as f64 / 1e6
     }
 
-    fn pass(&mut self, span: Duration) {
+    fn advance(&mut self, span: Duration) {
         let until = self.now + span;
         while self.now < until {
             self.now = self.now + Duration::from_millis(10);
             for at in 0..2 {
-                let (peer, within, wall) = (NodeId(2 - at as u32), Duration::ZERO, self.wall());
-                self.handle(at, Input::PeerWall { peer, within, wall });
+                let (peer, within, wall_clock) = (NodeId(2 - at as u32), Duration::ZERO, self.wall_clock());
+                self.handle(at, Input::PeerWall { peer, within, wall: wall_clock });
                 self.handle(at, Input::Tick);
             }
-            while let Some((to, message)) = self.waiting.pop_front() {
+            while let Some((to, message)) = self.in_flight.pop_front() {
                 let bytes = wire::encode(CLUSTER, 0, &message).into_bytes().len();
                 self.rounds += usize::from(matches!(message.body, Body::Repair(RepairMessage::Compare { .. })));
-                let sum = match message.body {
-                    Body::Repair(_) => Some(&mut self.compared),
-                    Body::Hint(_) => Some(&mut self.brought),
+                let counter = match message.body {
+                    Body::Repair(_) => Some(&mut self.diff_bytes),
+                    Body::Hint(_) => Some(&mut self.repair_bytes),
                     // Identity handshake and other traffic is not counted.
                     _ => None,
                 };
-                if let Some(sum) = sum {
-                    *sum += bytes;
+                if let Some(counter) = counter {
+                    *counter += bytes;
                     self.messages += 1;
                 }
                 self.handle(to, Input::Message { from: NodeId(2 - to as u32), message });
@@ -139,20 +144,20 @@ impl Pair {
         }
     }
 
-    fn wall(&self) -> WallTime {
-        WallTime::from_micros(START_OF_WALLS + self.now.as_micros())
+    fn wall_clock(&self) -> WallTime {
+        WallTime::from_micros(WALL_CLOCK_START_MICROS + self.now.as_micros())
     }
 
     fn handle(&mut self, at: usize, input: Input) {
-        let now = Now { monotonic: self.now, wall: self.wall() };
+        let now = Now { monotonic: self.now, wall: self.wall_clock() };
         let mut effects = Effects::default();
         self.nodes[at].handle(now, input, &mut effects);
         let effects: Vec<Effect> = effects.drain().collect();
         for effect in effects {
             match effect {
-                Effect::Send { to, message } => self.waiting.push_back((to.0 as usize - 1, message)),
+                Effect::Send { to, message } => self.in_flight.push_back((to.0 as usize - 1, message)),
                 Effect::Store { token, op } => {
-                    let outcome = self.disks[at].carry_out(op);
+                    let outcome = self.disks[at].execute(op);
                     let synced = self.disks[at].applied();
                     self.handle(at, Input::Stored { token, outcome, synced });
                 }

@@ -18,7 +18,7 @@ use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use quorate_core::io::wire;
 use quorate_core::storage::store::{MapTree, Piece, Store, Tree, TreeBatch};
 use quorate_core::storage::wal::{Disk, DiskError, Options, SegmentId};
-use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::{CallId, ClusterId, GroupId, Key, LogPosition, NodeId, Owner, PartitionId, StoreToken};
 use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
 use quorate_core::types::row::{Row, RowRange, RowValue};
@@ -34,9 +34,9 @@ const NOW: Now = Now { monotonic: Instant::from_micros(1), wall: WallTime::from_
 
 fn main() {
     let mut arguments = std::env::args().skip(1);
-    let what = arguments.next().unwrap_or_default();
+    let benchmark = arguments.next().unwrap_or_default();
     let count = arguments.next().and_then(|count| count.parse().ok()).unwrap_or(1_000);
-    match &what[..] {
+    match &benchmark[..] {
         "encode" => encode(count),
         "decode" => decode(count),
         "coordinator" => coordinator(count),
@@ -47,9 +47,9 @@ fn main() {
 }
 
 /// A stub disk and tree that discard all writes.
-struct Nowhere;
+struct NullStorage;
 
-impl Disk for Nowhere {
+impl Disk for NullStorage {
     fn list(&mut self) -> Result<Vec<SegmentId>, DiskError> {
         Ok(Vec::new())
     }
@@ -76,7 +76,7 @@ impl Disk for Nowhere {
     }
 }
 
-impl Tree for Nowhere {
+impl Tree for NullStorage {
     fn get(&self, _: &Row) -> Result<Option<RowValue>, StoreError> {
         Ok(None)
     }
@@ -94,37 +94,38 @@ impl Tree for Nowhere {
 
 /// Commits `count` batches of 64 merges with 100-byte values.
 fn batches(count: u64) {
-    let (mut store, _) = Store::open(&mut Nowhere, Nowhere, Options::default()).expect("an empty disk can be opened");
+    let (mut store, _) =
+        Store::open(&mut NullStorage, NullStorage, Options::default()).expect("an empty disk can be opened");
     let value = Bytes::from(vec![7; 100]);
     let keys: Vec<Key> =
         (0..BATCH).map(|key| Key::new(format!("user:{key:016}").into()).expect("the key is short enough")).collect();
-    let mut ended = Vec::new();
+    let mut completed = Vec::new();
     for round in 1..=count {
         for (key, number) in keys.iter().zip(1..) {
             let version =
                 Version { hlc: Hlc::from_ticks(round).expect("the timestamp is in range"), ..Version::ABSENT };
-            let record = Record::stamped(version, Content::Value(value.clone()));
+            let record = Record::versioned(version, Content::Value(value.clone()));
             let row = Row::data(GroupId(0), PartitionId(number as u16), key.clone());
             let token = StoreToken { owner: Owner::Replica, number: round * BATCH + number };
             assert_eq!(store.submit(token, StoreOp::step(Step::Merge { row, record })), None);
         }
         let batch = store.seal().expect("records are pending");
-        store.committed(batch.id(), Ok(()), &mut ended).expect("the stub disk never fails");
-        assert_eq!(ended.len() as u64, BATCH);
-        ended.clear();
+        store.committed(batch.id(), Ok(()), &mut completed).expect("the stub disk never fails");
+        assert_eq!(completed.len() as u64, BATCH);
+        completed.clear();
         store.flushed(store.synced());
     }
 }
 
 fn encode(count: u64) {
-    let message = Cluster::founded().store_message();
+    let message = Cluster::bootstrapped().store_message();
     for _ in 0..count {
         black_box(wire::encode(CLUSTER, 0, black_box(&message)));
     }
 }
 
 fn decode(count: u64) {
-    let bytes = wire::encode(CLUSTER, 0, &Cluster::founded().store_message()).into_bytes();
+    let bytes = wire::encode(CLUSTER, 0, &Cluster::bootstrapped().store_message()).into_bytes();
     for _ in 0..count {
         black_box(wire::decode_whole(CLUSTER, black_box(bytes.clone())).expect("an encoded message decodes"));
     }
@@ -132,15 +133,15 @@ fn decode(count: u64) {
 
 /// Runs `count` puts on a coordinator that is not a replica of the key, including the replies of all three replicas.
 fn coordinator(count: u64) {
-    let mut cluster = Cluster::founded();
-    let said = cluster.store_message();
-    let mut effects = Effects::of_results();
+    let mut cluster = Cluster::bootstrapped();
+    let template = cluster.store_message();
+    let mut effects = Effects::without_tracing();
     for sequence in 0..count {
         cluster.nodes[0].handle(NOW, put(sequence + 3), &mut effects);
-        let asked: Vec<(NodeId, Message)> = effects.drain().filter_map(sent).collect();
-        assert_eq!(asked.len(), 3, "the coordinator sends to exactly three replicas");
+        let requests: Vec<(NodeId, Message)> = effects.drain().filter_map(as_sent_message).collect();
+        assert_eq!(requests.len(), 3, "the coordinator sends to exactly three replicas");
         let mut replies = 0;
-        for (from, message) in asked {
+        for (from, message) in requests {
             let Body::Replica(ReplicaRequest::Store { round, record, .. }) = message.body else {
                 panic!("a put sends store requests")
             };
@@ -148,7 +149,7 @@ fn coordinator(count: u64) {
             let body = Body::ReplicaReply(ReplicaReply::Stored { round, held: record.summary() });
             cluster.nodes[0].handle(
                 NOW,
-                Input::Message { from, message: Message { sender, body, ..said } },
+                Input::Message { from, message: Message { sender, body, ..template } },
                 &mut effects,
             );
             replies += black_box(effects.drain()).filter(|effect| matches!(effect, Effect::Reply { .. })).count();
@@ -159,20 +160,20 @@ fn coordinator(count: u64) {
 
 /// Handles the same store message and the completion of its merge `count` times.
 fn replica(count: u64) {
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     let (to, message) = cluster.first_put();
-    let home = &mut cluster.nodes[to.0 as usize - 1];
+    let replica = &mut cluster.nodes[to.0 as usize - 1];
     let mut rows = MapTree::default();
-    let mut effects = Effects::of_results();
+    let mut effects = Effects::without_tracing();
     let mut outcome: Option<StoreOutcome> = None;
     for _ in 0..count {
-        home.handle(NOW, Input::Message { from: NodeId(1), message: message.clone() }, &mut effects);
+        replica.handle(NOW, Input::Message { from: NodeId(1), message: message.clone() }, &mut effects);
         let Some(Effect::Store { token, op }) = effects.drain().next() else {
             panic!("a store request causes a storage operation")
         };
-        let outcome = outcome.get_or_insert_with(|| rows.carry_out(op)).clone();
+        let outcome = outcome.get_or_insert_with(|| rows.execute(op)).clone();
         let synced = LogPosition(1 << 40);
-        home.handle(NOW, Input::Stored { token, outcome, synced }, &mut effects);
+        replica.handle(NOW, Input::Stored { token, outcome, synced }, &mut effects);
         assert_eq!(black_box(effects.drain()).count(), 1);
     }
 }
@@ -183,19 +184,19 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn founded() -> Self {
+    fn bootstrapped() -> Self {
         let member = |id: u32| Member::new(NodeId(id), "z", format!("r{id}"));
         let all = Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]);
-        let founding = Founding::checked(CLUSTER, (1..=4).map(member).collect(), 256, 3, vec![all]);
-        let founding = founding.expect("the bootstrap configuration is valid");
-        let node = |id: u32| Node::found(NodeId(id), founding.clone(), Config::default(), u64::from(id));
+        let bootstrap = BootstrapConfig::checked(CLUSTER, (1..=4).map(member).collect(), 256, 3, vec![all]);
+        let bootstrap = bootstrap.expect("the bootstrap configuration is valid");
+        let node = |id: u32| Node::bootstrap(NodeId(id), bootstrap.clone(), Config::default(), u64::from(id));
         let mut nodes: Vec<Node> = (1..=4).map(node).collect();
         let mut disks = vec![MapTree::default(); nodes.len()];
         let mut inputs: VecDeque<(usize, Input)> = (0..nodes.len()).map(|at| (at, Input::Tick)).collect();
         // All clocks agree.
         let others = |at: usize| (0..4).filter(move |&peer| peer != at).map(move |peer| (at, NodeId(peer as u32 + 1)));
-        let told = |(at, peer)| (at, Input::PeerWall { peer, within: Duration::ZERO, wall: NOW.wall });
-        inputs.extend((0..4).flat_map(others).map(told));
+        let peer_clock_input = |(at, peer)| (at, Input::PeerWall { peer, within: Duration::ZERO, wall: NOW.wall });
+        inputs.extend((0..4).flat_map(others).map(peer_clock_input));
         let mut effects = Effects::default();
         let mut has_put = false;
         loop {
@@ -215,7 +216,7 @@ impl Cluster {
                         inputs.push_back((to.0 as usize - 1, Input::Message { from, message }));
                     }
                     Effect::Store { token, op } => {
-                        let outcome = disks[at].carry_out(op);
+                        let outcome = disks[at].execute(op);
                         let synced = disks[at].applied();
                         inputs.push_back((at, Input::Stored { token, outcome, synced }));
                     }
@@ -229,7 +230,7 @@ impl Cluster {
     fn first_put(&mut self) -> (NodeId, Message) {
         let mut effects = Effects::default();
         self.nodes[0].handle(NOW, put(2), &mut effects);
-        effects.drain().find_map(sent).expect("a put sends store messages")
+        effects.drain().find_map(as_sent_message).expect("a put sends store messages")
     }
 
     fn store_message(&mut self) -> Message {
@@ -245,7 +246,7 @@ fn put(sequence: u64) -> Input {
     Input::Client { call: CallId { connection: 1, sequence }, request }
 }
 
-fn sent(effect: Effect) -> Option<(NodeId, Message)> {
+fn as_sent_message(effect: Effect) -> Option<(NodeId, Message)> {
     match effect {
         Effect::Send { to, message } => Some((to, message)),
         Effect::Reply { .. } | Effect::Store { .. } | Effect::Notice(_) => None,

@@ -5,7 +5,9 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the benchmark times the core from outside")]
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::io::message::{Body, Message, ReplicaReply, ReplicaRequest, Round, Route, Sender, StampRule, Wanted};
+use quorate_core::io::message::{
+    Body, Message, QueryDetail, ReplicaReply, ReplicaRequest, Round, Route, Sender, TimestampRule,
+};
 use quorate_core::io::wire::{self, Decoder, Limits};
 use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, LogPosition, NodeId, RequestId};
 use quorate_core::types::time::Duration;
@@ -28,20 +30,20 @@ fn main() {
         dot: Dot { actor: Actor { node: NodeId(3), incarnation: Incarnation(u64::MAX / 3) }, sequence: 9_000_000 },
     };
     let store = |bytes: usize| {
-        let record = Record::stamped(version, Content::Value(vec![7; bytes].into()));
+        let record = Record::versioned(version, Content::Value(vec![7; bytes].into()));
         Body::Replica(ReplicaRequest::Store {
             round,
             within,
             key: key.clone(),
             record,
-            stamp: StampRule::Fresh,
+            stamp: TimestampRule::Fresh,
             keep_for: vec![],
             route: Route::Direct,
         })
     };
-    let query = ReplicaRequest::Query { round, within, key: key.clone(), wanted: Wanted::Record, of_hints: false };
+    let query = ReplicaRequest::Query { round, within, key: key.clone(), wanted: QueryDetail::Record, of_hints: false };
     println!("{:<22} {:>8} {:>12} {:>16} {:>14}", "message", "bytes", "encode", "decode (stream)", "decode (whole)");
-    for (name, body, times) in [
+    for (name, body, iterations) in [
         ("Query", Body::Replica(query), 1_000),
         ("Store of 100 B", store(100), 1_000),
         ("Store of 1 KiB", store(1 << 10), 1_000),
@@ -49,22 +51,22 @@ fn main() {
         ("Store of 1 MiB", store(1 << 20), 10),
         ("Stored", Body::ReplicaReply(ReplicaReply::Stored { round, held: Summary::of(version) }), 1_000),
     ] {
-        measure(name, body, times);
+        measure(name, body, iterations);
     }
 }
 
-fn measure(name: &str, body: Body, times: u32) {
+fn measure(name: &str, body: Body, iterations: u32) {
     let sender = Sender { incarnation: Incarnation(u64::MAX / 5), boot: Boot(12), position: LogPosition(1 << 34) };
     let message =
         Message { sender, clock: Hlc::from_ticks(1 << 60).expect("the timestamp is in range"), epoch: Epoch(4), body };
     let bytes = wire::encode(CLUSTER, 0, &message).into_bytes();
-    let encode = best(times, || {
-        for _ in 0..times {
+    let encode = fastest_nanos(iterations, || {
+        for _ in 0..iterations {
             black_box(wire::encode(CLUSTER, 0, black_box(&message)));
         }
     });
-    let whole = best(times, || {
-        for _ in 0..times {
+    let whole = fastest_nanos(iterations, || {
+        for _ in 0..iterations {
             black_box(wire::decode_whole(CLUSTER, black_box(bytes.clone())).expect("an encoded message decodes"));
         }
     });
@@ -72,7 +74,7 @@ fn measure(name: &str, body: Body, times: u32) {
     let per_read = (64 << 10) / bytes.len() + 1;
     let mut stream = f64::MAX;
     for _ in 0..ROUNDS {
-        let reads = times as usize / per_read + 1;
+        let reads = iterations as usize / per_read + 1;
         let mut inputs: Vec<_> = (0..reads).map(|_| BytesMut::from(&bytes.repeat(per_read)[..])).collect();
         let mut decoder = Decoder::new(CLUSTER, Limits::default());
         let begin = Instant::now();
@@ -87,11 +89,11 @@ fn measure(name: &str, body: Body, times: u32) {
 }
 
 /// Returns the nanoseconds per iteration in the fastest round, which excludes interference from other processes.
-fn best(times: u32, mut run: impl FnMut()) -> f64 {
+fn fastest_nanos(iterations: u32, mut run: impl FnMut()) -> f64 {
     let round = |_| {
         let begin = Instant::now();
         run();
-        begin.elapsed().as_nanos() as f64 / f64::from(times)
+        begin.elapsed().as_nanos() as f64 / f64::from(iterations)
     };
     (0..ROUNDS).map(round).fold(f64::MAX, f64::min)
 }

@@ -1,4 +1,4 @@
-//! The list of all coverage points in this crate, collected from the tables that the modules declare with `marks!`.
+//! The list of all coverage points in this crate, collected from the tables that the modules declare with `table!`.
 
 use crate::protocol::{
     anti_entropy, chain, cleanup, config_apply, coordinator, data_loss, hints, identity, raft, rebuild, region_relay,
@@ -6,79 +6,81 @@ use crate::protocol::{
 };
 use crate::state::clocks;
 use crate::storage::{store, wal};
-use crate::types::coverage::{Marks, Reached};
+use crate::types::coverage::{CoverageTable, Reached};
 
 /// All coverage tables. A new module with coverage points needs a line here or in the `TABLES` of its parent module.
-const TABLES: &[&[&Marks]] = &[
+const TABLES: &[&[&CoverageTable]] = &[
     &[
-        &clocks::MARKS,
-        &config_apply::MARKS,
-        &ttl::MARKS,
-        &data_loss::MARKS,
-        &rebuild::MARKS,
-        &cleanup::MARKS,
-        &region_relay::MARKS,
-        &replica::MARKS,
+        &clocks::COVERAGE_POINTS,
+        &config_apply::COVERAGE_POINTS,
+        &ttl::COVERAGE_POINTS,
+        &data_loss::COVERAGE_POINTS,
+        &rebuild::COVERAGE_POINTS,
+        &cleanup::COVERAGE_POINTS,
+        &region_relay::COVERAGE_POINTS,
+        &replica::COVERAGE_POINTS,
     ],
     chain::TABLES,
     coordinator::TABLES,
     raft::TABLES,
     hints::TABLES,
-    identity::TABLES,
+    identity::COVERAGE_TABLES,
     swim::TABLES,
     anti_entropy::TABLES,
-    wal::TABLES,
-    &[&store::MARKS],
+    wal::COVERAGE_TABLES,
+    &[&store::COVERAGE_POINTS],
 ];
 
 const COUNT: usize = {
     let mut count = 0;
-    let mut folder = 0;
-    while folder < TABLES.len() {
-        let mut file = 0;
-        while file < TABLES[folder].len() {
-            let marks = TABLES[folder][file];
+    let mut group = 0;
+    while group < TABLES.len() {
+        let mut module = 0;
+        while module < TABLES[group].len() {
+            let table = TABLES[group][module];
             assert!(
-                marks.first.is_none() || Reached::has_room_for(marks),
+                table.first_bit.is_none() || Reached::can_hold(table),
                 "more coverage points than `Reached` has bits"
             );
-            count += marks.words.len();
-            file += 1;
+            count += table.names.len();
+            module += 1;
         }
-        folder += 1;
+        group += 1;
     }
     count
 };
 
 /// The names of all coverage points, grouped by module.
-pub const MARKS: [&str; COUNT] = {
+pub const COVERAGE_POINTS: [&str; COUNT] = {
     let mut all = [""; COUNT];
     let mut at = 0;
-    let mut folder = 0;
-    while folder < TABLES.len() {
-        let mut file = 0;
-        while file < TABLES[folder].len() {
-            let words = TABLES[folder][file].words;
-            let mut of_file = 0;
-            while of_file < words.len() {
-                all[at] = words[of_file];
+    let mut group = 0;
+    while group < TABLES.len() {
+        let mut module = 0;
+        while module < TABLES[group].len() {
+            let names = TABLES[group][module].names;
+            let mut index = 0;
+            while index < names.len() {
+                all[at] = names[index];
                 at += 1;
-                of_file += 1;
+                index += 1;
             }
-            file += 1;
+            module += 1;
         }
-        folder += 1;
+        group += 1;
     }
     all
 };
 
 impl Reached {
     /// Returns the name of each coverage point reached.
-    pub fn words(self) -> impl Iterator<Item = &'static str> {
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
         self.bits().map(|bit| {
-            let of = |marks: &&&Marks| marks.first.is_some_and(|first| (first..marks.end()).contains(&bit));
-            let marks = TABLES.iter().copied().flatten().find(of).expect("every reached bit belongs to a table");
-            marks.words[bit - marks.first.expect("the table was selected for having bits")]
+            let contains_bit =
+                |table: &&&CoverageTable| table.first_bit.is_some_and(|first| (first..table.end_bit()).contains(&bit));
+            let table =
+                TABLES.iter().copied().flatten().find(contains_bit).expect("every reached bit belongs to a table");
+            table.names[bit - table.first_bit.expect("the table was selected for having bits")]
         })
     }
 }
@@ -90,27 +92,28 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn each_mark_has_words_of_its_own() {
-        let distinct: BTreeSet<&str> = MARKS.iter().copied().collect();
-        assert_eq!(distinct.len(), MARKS.len());
-        assert!(MARKS.len() >= 100, "{}", MARKS.len());
+    fn coverage_point_names_are_distinct() {
+        let distinct: BTreeSet<&str> = COVERAGE_POINTS.iter().copied().collect();
+        assert_eq!(distinct.len(), COVERAGE_POINTS.len());
+        assert!(COVERAGE_POINTS.len() >= 100, "{}", COVERAGE_POINTS.len());
     }
 
     #[test]
-    fn each_bit_is_one_mark() {
-        let with_bits = TABLES.iter().copied().flatten().filter(|marks| marks.first.is_some());
-        let mut bits: Vec<_> = with_bits.flat_map(|marks| marks.first.unwrap()..marks.end()).collect();
+    fn coverage_bits_are_dense_and_unique() {
+        let with_bits = TABLES.iter().copied().flatten().filter(|table| table.first_bit.is_some());
+        let mut bits: Vec<_> = with_bits.flat_map(|table| table.first_bit.unwrap()..table.end_bit()).collect();
         bits.sort_unstable();
         assert_eq!(bits, (0..bits.len()).collect::<Vec<_>>());
     }
 
     #[test]
-    fn what_was_passed_is_handed_over_once() {
+    fn reached_points_are_reported_once() {
         let mut reached = Reached::default();
-        let (first, last) = (wal::TABLES[0].words[0], store::MARKS.words[store::MARKS.words.len() - 1]);
-        reached.sometimes(store::MARKS.named(last));
-        reached.sometimes(wal::TABLES[0].named(first));
-        assert_eq!(reached.take().words().collect::<Vec<_>>(), [first, last]);
+        let (first, last) =
+            (wal::COVERAGE_TABLES[0].names[0], store::COVERAGE_POINTS.names[store::COVERAGE_POINTS.names.len() - 1]);
+        reached.sometimes(store::COVERAGE_POINTS.point(last));
+        reached.sometimes(wal::COVERAGE_TABLES[0].point(first));
+        assert_eq!(reached.take().names().collect::<Vec<_>>(), [first, last]);
         assert!(reached.is_empty());
     }
 }

@@ -45,8 +45,8 @@ pub use compat::*;
 pub use io::effect::{Effect, Effects};
 pub use io::input::Input;
 pub use node::Node;
-pub use protocol::hints::who_missed;
-pub use protocol::identity::Standing;
+pub use protocol::hints::hint_target;
+pub use protocol::identity::IdentityStatus;
 
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.
 #[doc(hidden)]

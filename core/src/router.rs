@@ -10,14 +10,14 @@ use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::Timer;
 use crate::protocol::anti_entropy::Repair;
 use crate::protocol::chain::Chain;
-use crate::protocol::cleanup::Vacate;
+use crate::protocol::cleanup::Cleanup;
 use crate::protocol::config_apply::{Configuration, Reconfigured};
-use crate::protocol::coordinator::{Caller, Coordinator, Heard};
-use crate::protocol::data_loss::Losses;
+use crate::protocol::coordinator::{Caller, Coordinator, EpochMismatch};
+use crate::protocol::data_loss::DataLoss;
 use crate::protocol::hints::{self, Hints};
-use crate::protocol::identity::{Identity, Standing};
-use crate::protocol::raft::ConfigLog;
-use crate::protocol::rebuild::Refill;
+use crate::protocol::identity::{Identity, IdentityStatus};
+use crate::protocol::raft::Raft;
+use crate::protocol::rebuild::Rebuild;
 use crate::protocol::replica::Replica;
 use crate::protocol::swim::Membership;
 use crate::protocol::ttl::Expiry;
@@ -30,17 +30,17 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Protocols {
     pub(crate) identity: Identity,
     pub(crate) configuration: Configuration,
-    pub(crate) config_log: ConfigLog,
+    pub(crate) config_log: Raft,
     pub(crate) membership: Membership,
     pub(crate) coordinator: Coordinator,
     pub(crate) replica: Replica,
     pub(crate) hints: Hints,
     pub(crate) repair: Repair,
-    pub(crate) refill: Refill,
-    pub(crate) vacate: Vacate,
+    pub(crate) refill: Rebuild,
+    pub(crate) vacate: Cleanup,
     pub(crate) expiry: Expiry,
     pub(crate) chain: Chain,
-    pub(crate) losses: Losses,
+    pub(crate) losses: DataLoss,
 }
 
 impl Protocols {
@@ -48,7 +48,7 @@ impl Protocols {
         match input {
             Input::Client { call, request } => {
                 let allowed = self.identity.admits_clients(cx);
-                match Chain::keeps(cx.shared, &request.key) {
+                match Chain::owns_key(cx.shared, &request.key) {
                     true => self.chain.on_client(cx, call, request, allowed),
                     false => self.coordinator.on_client(cx, Caller::Client(call), request, allowed),
                 }
@@ -60,45 +60,45 @@ impl Protocols {
             Input::Propose { change } => self.on_propose(cx, change),
             Input::ClientGone { call } => self.coordinator.on_client_gone(cx, call),
             Input::Message { from, message } => {
-                cx.shared.liveness.spoke(from, cx.now.monotonic);
+                cx.shared.reachability.on_message(from, cx.now.monotonic);
                 if self.identity.admits(cx, from, &message) {
                     if message.epoch > cx.shared.cluster.epoch() {
-                        self.config_log.on_behind(cx, from, message.epoch);
+                        self.config_log.on_peer_ahead(cx, from, message.epoch);
                     }
                     self.route(cx, from, (message.sender, message.epoch), message.body);
-                } else if self.identity.has_left(cx, from, &message) {
+                } else if self.identity.is_from_removed_member(cx, from, &message) {
                     self.config_log.on_fetch(cx, from, message.epoch);
                 }
             }
             Input::Stored { token, outcome, synced } => {
                 // Advertise the durable log position only as a full member. Earlier writes acknowledge nothing and may
                 // be lost.
-                if self.identity.standing() == Standing::Member {
-                    cx.synced(synced);
+                if self.identity.status() == IdentityStatus::Member {
+                    cx.set_durable_position(synced);
                 }
-                cx.shared.hashes.ended(token, &outcome);
+                cx.shared.merkle.on_completed(token, &outcome);
                 self.on_stored(cx, token, outcome);
             }
             // Reachability only affects which peers are contacted. Quorums are decided by responses and deadlines
             // alone.
             Input::PeerLost { peer } => {
-                cx.shared.liveness.lost(peer);
+                cx.shared.reachability.mark_unreachable(peer);
                 self.coordinator.on_peer_lost(cx, peer);
                 self.chain.on_peer_lost(cx);
             }
             Input::PeerBack { peer } => {
-                cx.shared.liveness.heard(peer);
+                cx.shared.reachability.mark_reachable(peer);
                 self.identity.on_peer_back(cx, peer);
             }
-            Input::PeerWall { peer, within, wall } => {
-                if cx.hear_wall(peer, within, wall) {
-                    self.coordinator.on_stamps(cx, true);
+            Input::PeerWall { peer, within, wall: wall_clock } => {
+                if cx.on_peer_wall_clock(peer, within, wall_clock) {
+                    self.coordinator.retry_waiting_writes(cx, true);
                 }
             }
-            Input::HandOver => drop(self.config_log.hand_over(cx)),
+            Input::HandOver => drop(self.config_log.transfer_leadership(cx)),
             Input::Compare => {
-                let counts = self.identity.standing() == Standing::Member;
-                self.repair.compare_now(cx, counts);
+                let is_serving = self.identity.status() == IdentityStatus::Member;
+                self.repair.compare_now(cx, is_serving);
             }
             Input::Tick => {
                 while let Some(timer) = cx.shared.timers.pop_due(cx.now.monotonic) {
@@ -109,14 +109,14 @@ impl Protocols {
     }
 
     fn on_propose(&mut self, cx: &mut Context<'_>, change: Change) {
-        match (self.identity.standing(), &change) {
-            (Standing::Member, _) => {
+        match (self.identity.status(), &change) {
+            (IdentityStatus::Member, _) => {
                 if matches!(change, Change::Alone(_)) {
-                    Identity::doubt_peers(cx);
+                    Identity::require_reintroduction(cx);
                 }
                 self.config_log.propose(cx, change);
             }
-            (Standing::Returning, Change::Alone(voter)) => self.identity.force_return(cx, *voter),
+            (IdentityStatus::Returning, Change::Alone(voter)) => self.identity.force_return(cx, *voter),
             // Only a member proposes. The caller sees that nothing changed and retries.
             _ => {}
         }
@@ -125,28 +125,30 @@ impl Protocols {
     fn route(&mut self, cx: &mut Context<'_>, from: NodeId, sender: (Sender, Epoch), body: Body) {
         match body {
             Body::Identity(message) => {
-                let (_, read) = sender;
+                let (_, applied_epoch) = sender;
                 if self.identity.on_message(cx, from, sender, message) {
                     // The changes committed since bootstrap may not fit in one message.
-                    self.config_log.on_fetch(cx, from, read.max(ClusterState::FOUNDED));
+                    self.config_log.on_fetch(cx, from, applied_epoch.max(ClusterState::BOOTSTRAP_EPOCH));
                 }
             }
             Body::Configuration(message) => {
-                if let Some(told) = self.configuration.on_message(cx, from, message) {
-                    self.coordinator.on_home_configured(cx, &told);
+                if let Some(configured) = self.configuration.on_message(cx, from, message) {
+                    self.coordinator.on_replica_configured(cx, &configured);
                 }
             }
-            Body::Replica(asked) => {
-                let Some(admitted) = self.replica.on_message(cx, from, asked) else { return };
-                match self.hints.hold(cx, &admitted) {
-                    Some(more) => self.replica.carry_out(cx, admitted, more),
-                    None => Replica::no_room(cx, &admitted),
+            Body::Replica(request) => {
+                let Some(admitted) = self.replica.on_message(cx, from, request) else { return };
+                match self.hints.fallback_steps(cx, &admitted) {
+                    Some(more) => self.replica.execute(cx, admitted, more),
+                    None => Replica::reject_hint_quota(cx, &admitted),
                 }
             }
             Body::ReplicaReply(reply) => match self.coordinator.on_message(cx, from, reply) {
-                Heard::Nothing => {}
-                Heard::Newer(config) => self.configuration.learn(cx, from, config),
-                Heard::Behind(group, partition) => self.configuration.on_behind(cx, from, group, partition),
+                EpochMismatch::None => {}
+                EpochMismatch::ReplicaAhead(config) => self.configuration.learn(cx, from, config),
+                EpochMismatch::ReplicaBehind(group, partition) => {
+                    self.configuration.on_replica_behind(cx, from, group, partition)
+                }
             },
             Body::Forward(message) => self.coordinator.on_forward(cx, from, message),
             Body::Repair(message) => self.repair.on_message(cx, from, message),
@@ -154,37 +156,39 @@ impl Protocols {
             Body::Chain(message) => self.chain.on_message(cx, from, message),
             Body::ConfigLog(message) => {
                 self.config_log.on_message(cx, from, message);
-                self.act_by_changes(cx);
+                self.apply_committed(cx);
             }
             Body::Hint(message) => match self.hints.on_message(cx, from, message) {
-                hints::Heard::Nothing => {}
-                hints::Heard::Moved(config) => self.configuration.learn(cx, from, config),
-                hints::Heard::Filled(place, life) => self.refill.filled(cx, from, place, life),
+                hints::HintEvent::None => {}
+                hints::HintEvent::NewerConfig(config) => self.configuration.learn(cx, from, config),
+                hints::HintEvent::RebuildSourceDone(partition_ref, generation) => {
+                    self.refill.on_source_done(cx, from, partition_ref, generation)
+                }
             },
         }
     }
 
     /// Passes committed Raft entries and snapshots on to be persisted and applied.
-    fn act_by_changes(&mut self, cx: &mut Context<'_>) {
-        if let Some((read, rows)) = self.config_log.take_state() {
-            self.configuration.catch_up(cx, read, rows);
+    fn apply_committed(&mut self, cx: &mut Context<'_>) {
+        if let Some((last_applied, rows)) = self.config_log.take_snapshot() {
+            self.configuration.catch_up(cx, last_applied, rows);
         }
-        while self.configuration.has_room()
-            && let Some((id, entry)) = self.config_log.decided(self.configuration.next(cx.shared))
+        while self.configuration.has_capacity()
+            && let Some((id, entry)) = self.config_log.committed_entry(self.configuration.next_epoch(cx.shared))
         {
             self.configuration.on_committed(cx, id, entry.known, entry.change);
         }
     }
 
-    pub(crate) fn on_said(&mut self, cx: &mut Context<'_>, said: ToSelf) {
-        match said {
+    pub(crate) fn on_self_message(&mut self, cx: &mut Context<'_>, message: ToSelf) {
+        match message {
             ToSelf::Message(body) => {
                 let (me, sender) = (cx.shared.me, (cx.shared.sender, cx.shared.cluster.epoch()));
                 self.route(cx, me, sender, body);
             }
-            ToSelf::Mint { request, version, held } => {
-                let notes = self.hints.stand_in(cx, &held);
-                self.coordinator.mint_for_homes(cx, request, version, notes);
+            ToSelf::AssignDot { request, version, fallback } => {
+                let hint_steps = self.hints.accept_as_fallback(cx, &fallback);
+                self.coordinator.assign_dot_as_fallback(cx, request, version, hint_steps);
             }
         }
     }
@@ -204,15 +208,15 @@ impl Protocols {
                 self.vacate.on_reconfigured(cx, &partitions);
                 self.coordinator.on_reconfigured(cx, &partitions);
                 self.chain.on_reconfigured(cx, &partitions);
-                self.config_log.on_read(cx);
-                self.act_by_changes(cx);
+                self.config_log.on_applied(cx);
+                self.apply_committed(cx);
             }
             Owner::ConfigLog => {
                 self.config_log.on_stored(cx, token, outcome);
-                self.act_by_changes(cx);
+                self.apply_committed(cx);
             }
             Owner::Replica => self.replica.on_stored(cx, token, outcome),
-            Owner::Coordinator => self.coordinator.on_minted(cx, token, outcome),
+            Owner::Coordinator => self.coordinator.on_dot_assigned(cx, token, outcome),
             Owner::Hints => self.hints.on_stored(cx, token, outcome),
             Owner::Repair => self.repair.on_stored(cx, token, outcome),
             Owner::Expiry => self.expiry.on_stored(cx, token, outcome),
@@ -221,62 +225,64 @@ impl Protocols {
             Owner::Losses => self.losses.on_stored(cx, token, &outcome),
             Owner::Host => unreachable!("the host must not deliver completions of its own storage operations"),
             Owner::Stamps => {
-                let lease = cx.lease_ended(&outcome);
-                self.coordinator.on_stamps(cx, lease);
+                let is_leased = cx.on_lease_stored(&outcome);
+                self.coordinator.retry_waiting_writes(cx, is_leased);
             }
         }
     }
 
     fn on_timeout(&mut self, cx: &mut Context<'_>, timer: Timer) {
-        let counts = self.identity.standing() == Standing::Member;
+        let is_serving = self.identity.status() == IdentityStatus::Member;
         match timer {
             Timer::Identity(timer) => {
                 self.identity.on_timeout(cx, timer);
-                if let Some((reader, epoch)) = self.identity.behind(cx) {
-                    self.config_log.on_behind(cx, reader, epoch);
+                if let Some((peer, epoch)) = self.identity.catch_up_source(cx) {
+                    self.config_log.on_peer_ahead(cx, peer, epoch);
                 }
             }
             Timer::Configuration(timer) => self.configuration.on_timeout(cx, timer),
             Timer::Coordinator(timer) => self.coordinator.on_timeout(cx, timer),
             Timer::Hints(timer) => {
-                self.hints.on_equal(cx, self.repair.equal());
-                self.hints.on_timeout(cx, timer, counts);
-                self.repair.compare_with(cx, &self.hints.take_those_to_compare());
+                self.hints.on_peers_equal(cx, self.repair.in_sync_peers());
+                self.hints.on_timeout(cx, timer, is_serving);
+                self.repair.compare_with(cx, &self.hints.take_replicas_to_compare());
             }
-            Timer::Repair(timer) => self.repair.on_timeout(cx, timer, counts),
+            Timer::Repair(timer) => self.repair.on_timeout(cx, timer, is_serving),
             Timer::Expiry(timer) => self.expiry.on_timeout(cx, timer),
             Timer::Refill(timer) => {
-                if let Some(change) = self.refill.on_timeout(cx, timer, counts) {
+                if let Some(change) = self.refill.on_timeout(cx, timer, is_serving) {
                     self.config_log.propose(cx, change);
                 }
             }
             Timer::Chain(timer) => {
-                if let Some(change) = self.chain.on_timeout(cx, timer, counts) {
+                if let Some(change) = self.chain.on_timeout(cx, timer, is_serving) {
                     self.config_log.propose(cx, change);
                 }
                 if self.chain.wants_lease(cx) {
-                    self.config_log.ask_for_lease(cx);
+                    self.config_log.request_lease(cx);
                 }
             }
             Timer::Vacate(timer) => {
-                self.vacate.on_timeout(cx, timer, |place| self.hints.keeps_of(place));
-                if let Some(change) = Vacate::goes(cx, self.hints.stands_in_for_some()).filter(|_| counts) {
+                self.vacate.on_timeout(cx, timer, |partition_ref| self.hints.has_hints_for(partition_ref));
+                if let Some(change) =
+                    Cleanup::removal_change(cx, self.hints.holds_fallback_records()).filter(|_| is_serving)
+                {
                     self.config_log.propose(cx, change);
                 }
             }
             Timer::Losses(timer) => {
-                if let Some(change) = self.losses.on_timeout(cx, timer, counts) {
+                if let Some(change) = self.losses.on_timeout(cx, timer, is_serving) {
                     self.config_log.propose(cx, change);
                 }
-                if let Some(off) = self.losses.next(cx).filter(|_| counts) {
-                    let notes = self.hints.have_holes(&off.partitions);
-                    self.losses.write_off(cx, off, notes);
+                if let Some(written_off) = self.losses.next_write_off(cx).filter(|_| is_serving) {
+                    let hint_steps = self.hints.overflow_partitions(&written_off.partitions);
+                    self.losses.write_off(cx, written_off, hint_steps);
                 }
             }
-            Timer::Membership(timer) => self.membership.on_timeout(cx, timer, counts),
+            Timer::Membership(timer) => self.membership.on_timeout(cx, timer, is_serving),
             Timer::ConfigLog(timer) => {
-                self.config_log.on_timeout(cx, timer, counts);
-                self.act_by_changes(cx);
+                self.config_log.on_timeout(cx, timer, is_serving);
+                self.apply_committed(cx);
             }
         }
     }

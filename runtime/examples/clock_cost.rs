@@ -15,10 +15,10 @@ fn main() {
 }
 
 fn measure(name: &str, read: impl Fn() -> u64) {
-    let begun = Instant::now();
+    let started = Instant::now();
     for _ in 0..READINGS {
         black_box(read());
     }
-    let nanos = begun.elapsed().as_nanos() as f64 / f64::from(READINGS);
+    let nanos = started.elapsed().as_nanos() as f64 / f64::from(READINGS);
     println!("{name:16} {nanos:6.1} ns per read");
 }

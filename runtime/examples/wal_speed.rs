@@ -19,7 +19,7 @@ use quorate_storage::disk::FileDisk;
 const FILE_BYTES: u64 = 64 << 20;
 const BLOCK_BYTES: u64 = 4_096;
 const RECORD_BYTES: usize = 100;
-const TURN: usize = 50;
+const SAMPLES_PER_ROUND: usize = 50;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
@@ -37,27 +37,27 @@ fn main() -> Outcome<()> {
 fn measure(directory: &Path, rounds: usize) -> Outcome<()> {
     let mut preallocated = RawFile::new(&directory.join("preallocated"), true)?;
     let mut growing = RawFile::new(&directory.join("growing"), false)?;
-    let mut one = Logged::open(&directory.join("one"))?;
-    let mut many = Logged::open(&directory.join("many"))?;
+    let mut one = FileLog::open(&directory.join("one"))?;
+    let mut many = FileLog::open(&directory.join("many"))?;
     let mut times = [const { Vec::new() }; 4];
     for round in 0..rounds + 1 {
         // The first round is a warm-up.
-        let mut take = |case: usize, time: Duration| {
+        let mut record_sample = |case: usize, time: Duration| {
             if round > 0 {
                 times[case].push(time);
             }
         };
-        for _ in 0..TURN {
-            take(0, preallocated.write()?);
+        for _ in 0..SAMPLES_PER_ROUND {
+            record_sample(0, preallocated.write()?);
         }
-        for _ in 0..TURN {
-            take(1, one.commit(1)?);
+        for _ in 0..SAMPLES_PER_ROUND {
+            record_sample(1, one.commit(1)?);
         }
-        for _ in 0..TURN {
-            take(2, many.commit(64)?);
+        for _ in 0..SAMPLES_PER_ROUND {
+            record_sample(2, many.commit(64)?);
         }
-        for _ in 0..TURN {
-            take(3, growing.write()?);
+        for _ in 0..SAMPLES_PER_ROUND {
+            record_sample(3, growing.write()?);
         }
     }
     let names = ["4 KiB, preallocated", "log, batch of 1", "log, batch of 64", "4 KiB, growing file"];
@@ -69,8 +69,8 @@ fn measure(directory: &Path, rounds: usize) -> Outcome<()> {
         let rate = records * times.len() as f64 / times.iter().sum::<Duration>().as_secs_f64();
         println!("{name:<22} {:>9.1} {:>9.1} {:>9.1} {rate:>12.0}", micros(500), micros(900), micros(990));
     }
-    processor_share(&directory.join("processor"))?;
-    reopen(&directory.join("reopened"))
+    measure_cpu_cost(&directory.join("processor"))?;
+    measure_recovery(&directory.join("reopened"))
 }
 
 /// A file that is written and synced block by block.
@@ -92,7 +92,7 @@ impl RawFile {
     }
 
     fn write(&mut self) -> std::io::Result<Duration> {
-        let begun = Instant::now();
+        let started = Instant::now();
         self.file.seek(SeekFrom::Start(self.at))?;
         self.file.write_all(&self.block)?;
         self.file.sync_data()?;
@@ -100,30 +100,30 @@ impl RawFile {
         if self.wraps {
             self.at %= FILE_BYTES;
         }
-        Ok(begun.elapsed())
+        Ok(started.elapsed())
     }
 }
 
 /// A write-ahead log on real files.
-struct Logged {
+struct FileLog {
     disk: FileDisk,
     log: Log,
 }
 
-impl Logged {
+impl FileLog {
     fn open(path: &Path) -> Outcome<Self> {
         let mut disk = FileDisk::open(path)?;
         let (log, _) = Log::open(&mut disk, Options::default(), LogPosition::ZERO, &mut |_| ())?;
-        let mut logged = Self { disk, log };
+        let mut file_log = Self { disk, log };
         // The first batch creates the segment.
-        logged.commit(1)?;
-        Ok(logged)
+        file_log.commit(1)?;
+        Ok(file_log)
     }
 
     /// Times one batch, from the first append to the acknowledgement.
     fn commit(&mut self, records: usize) -> Outcome<Duration> {
         let value = Bytes::from_static(&[42; RECORD_BYTES]);
-        let begun = Instant::now();
+        let started = Instant::now();
         for _ in 0..records {
             self.log.append(0, std::slice::from_ref(&value));
         }
@@ -132,9 +132,9 @@ impl Logged {
         let Committed::Synced(_) = self.log.committed(batch.id(), result) else {
             return Err("the disk failed".into());
         };
-        let time = begun.elapsed();
+        let time = started.elapsed();
         if let Some(prepare) = self.log.prepare() {
-            let result = prepare.carry_out(&mut self.disk);
+            let result = prepare.execute(&mut self.disk);
             let _ = self.log.prepared(result);
         }
         for segment in self.log.release(self.log.synced()) {
@@ -145,11 +145,11 @@ impl Logged {
 }
 
 /// Measures the CPU cost of appending and sealing, without any I/O.
-fn processor_share(path: &Path) -> Outcome<()> {
-    let mut log = Logged::open(path)?.log;
+fn measure_cpu_cost(path: &Path) -> Outcome<()> {
+    let mut log = FileLog::open(path)?.log;
     let value = Bytes::from_static(&[42; RECORD_BYTES]);
     let batches = 20_000;
-    let begun = Instant::now();
+    let started = Instant::now();
     for _ in 0..batches {
         for _ in 0..64 {
             log.append(0, std::slice::from_ref(&value));
@@ -157,32 +157,32 @@ fn processor_share(path: &Path) -> Outcome<()> {
         let batch = log.seal().ok_or("a batch is in flight")?;
         let _ = log.committed(batch.id(), Ok(()));
     }
-    let nanos = begun.elapsed().as_nanos() / (64 * batches);
+    let nanos = started.elapsed().as_nanos() / (64 * batches);
     println!("append and seal, batches of 64, no I/O: {nanos} ns per record");
     Ok(())
 }
 
 /// Writes a million records in large batches, and times their recovery.
-fn reopen(path: &Path) -> Outcome<()> {
-    let mut logged = Logged::open(path)?;
+fn measure_recovery(path: &Path) -> Outcome<()> {
+    let mut file_log = FileLog::open(path)?;
     let value = Bytes::from_static(&[42; RECORD_BYTES]);
     for _ in 0..1_000 {
         for _ in 0..1_000 {
-            logged.log.append(0, std::slice::from_ref(&value));
+            file_log.log.append(0, std::slice::from_ref(&value));
         }
-        let batch = logged.log.seal().ok_or("a batch is in flight")?;
-        let result = batch.write(&mut logged.disk).and_then(|()| batch.sync(&mut logged.disk));
-        let _ = logged.log.committed(batch.id(), result);
+        let batch = file_log.log.seal().ok_or("a batch is in flight")?;
+        let result = batch.write(&mut file_log.disk).and_then(|()| batch.sync(&mut file_log.disk));
+        let _ = file_log.log.committed(batch.id(), result);
     }
-    let held = logged.log.bytes_held();
-    let begun = Instant::now();
+    let log_bytes = file_log.log.bytes_held();
+    let started = Instant::now();
     let mut count = 0_u64;
-    let (_, recovered) = Log::open(&mut logged.disk, Options::default(), LogPosition::ZERO, &mut |_| count += 1)?;
-    let time = begun.elapsed();
+    let (_, recovered) = Log::open(&mut file_log.disk, Options::default(), LogPosition::ZERO, &mut |_| count += 1)?;
+    let time = started.elapsed();
     assert_eq!((count, recovered.lost.len()), (recovered.last.0, 0));
     println!(
         "reopened: {count} records of {RECORD_BYTES} B, {} MiB of log, in {time:.1?} (page cache warm)",
-        held >> 20
+        log_bytes >> 20
     );
     Ok(())
 }

@@ -5,28 +5,31 @@
 
 #[cfg(feature = "store")]
 pub mod admin {
-    pub use quorate_server::admin::{Data, STANDSTILL_MAX, Status, bind, spawn};
+    pub use quorate_server::admin::{KeyAccess as Data, STANDSTILL_MAX, Status, bind, spawn};
 }
 
 #[cfg(feature = "store")]
 pub mod applicant {
-    pub use quorate_server::join_request::Applicant;
+    pub use quorate_server::join_request::JoinRequest as Applicant;
 }
 
 pub mod bad_ends {
-    pub use quorate_console::failure_counts::{BadEnd, BadEnds, SIBLINGS_MANY, SLOW_MICROS};
+    pub use quorate_console::failure_counts::{
+        FailureCounts as BadEnds, FailureKind as BadEnd, SIBLINGS_MANY, SLOW_MICROS,
+    };
 }
 
 #[cfg(feature = "store")]
 pub mod caller {
     pub use quorate_server::client::{
-        Answer, Answered, Asked, Connection, Reply, Verb, ask, dial, encode, pairs, text_or_base64, word,
+        Answer, Connection, KeyRequest as Asked, KeyResponse as Answered, Reply, Verb, dial, encode,
+        map_entries as pairs, reply_text as word, send_request as ask, text_or_base64,
     };
 }
 
 #[cfg(feature = "store")]
 pub mod cluster {
-    pub use quorate_server::view::{Cluster, ClusterView, Figures, KeyPlace, MemberView};
+    pub use quorate_server::view::{Cluster, ClusterView, KeyPlacement as KeyPlace, MemberView, NodeStats as Figures};
 }
 
 #[cfg(feature = "store")]
@@ -39,29 +42,37 @@ pub mod config {
 
 #[cfg(feature = "store")]
 pub mod disk {
-    pub use quorate_storage::disk::{Claim, DirectoryError, DirectoryLock, Failure, FileDisk, is_passing};
+    pub use quorate_storage::disk::{
+        DirectoryError, DirectoryGuard as Claim, DirectoryLock, Failure, FileDisk, is_transient as is_passing,
+    };
 }
 
 #[cfg(feature = "store")]
 pub mod driver {
-    pub use quorate_server::driver::{Host, NodeFigures, Pulse, accept_clients, accept_inside};
+    pub use quorate_server::driver::{
+        Host, LoopProgress as Pulse, NodeFigures, accept_clients, accept_internal as accept_inside,
+    };
 }
 
 #[cfg(feature = "store")]
 pub mod epochs {
     pub use quorate_server::observe::epoch_history::{
-        CHANGES_MAX, EpochChange, Epochs, MemberChange, Steps, is_moving,
+        CHANGES_MAX, EpochChange, EpochHistory as Epochs, MemberChange, PartitionSteps as Steps, is_moving,
     };
 }
 
 #[cfg(feature = "store")]
 pub mod health {
-    pub use quorate_server::observe::health::{Copies, Health, MemberHealth, PartitionHealth, Verdict};
+    pub use quorate_server::observe::health::{
+        Health, MemberHealth, PartitionHealth, ReplicationStatus as Copies, Verdict,
+    };
 }
 
 #[cfg(feature = "store")]
 pub mod load {
-    pub use quorate_server::observe::load::{Busy, Load, SECONDS, Served, together};
+    pub use quorate_server::observe::load::{
+        LatencySummary as Served, Load, LoadSample as Busy, SECONDS, merge_samples as together,
+    };
 }
 
 #[cfg(feature = "store")]
@@ -72,21 +83,21 @@ pub mod log_tail {
 #[cfg(feature = "store")]
 pub mod metrics {
     pub use quorate_server::observe::metrics::{
-        Direction, DropReason, HomeFigures, HomeOp, HomeResult, Level, MerkleResult, Metrics, NodeState, Op,
-        PeerChange, RequestResult, StallCause,
+        Direction, DropReason, Level, MerkleResult, Metrics, NodeState, Op, PeerChange, ReplicaOp as HomeOp,
+        ReplicaResult as HomeResult, ReplicaStats as HomeFigures, RequestResult, StallCause,
     };
 }
 
 #[cfg(feature = "store")]
 pub mod peer {
     pub use quorate_server::peer::{
-        HALF_OPEN_AFTER, Invitation, InvitationError, PeerCounters, PeerFigures, PeerHost, PeerState, Peers,
-        SILENT_AFTER, call, listen,
+        HALF_OPEN_AFTER, Invitation, InvitationError, PeerCounters, PeerHost, PeerLinkStats as PeerFigures, PeerState,
+        Peers, SILENT_AFTER, call, listen,
     };
 }
 
 pub mod readable {
-    pub use quorate_console::format::{grouped, lasted, show, size};
+    pub use quorate_console::format::{format_duration as show, format_elapsed as lasted, grouped, size};
 }
 
 #[cfg(feature = "store")]
@@ -97,8 +108,8 @@ pub mod recorder {
 #[cfg(feature = "store")]
 pub mod resp {
     pub use quorate_server::resp::{
-        Bounds, CallRequest, Close, CloseReason, Decoder, Endpoint, Listed, Malformed, Output, Progress, Protocol,
-        Request, Session, SessionCall, SessionLimits, Wanted, Writer,
+        Bounds, CallRequest, Close, CloseReason, Decoder, Endpoint, ListingResult as Listed, Malformed, Output,
+        Progress, Protocol, Request, ScanRequest as Wanted, Session, SessionCall, SessionLimits, Writer,
     };
 
     pub mod token {
@@ -114,19 +125,19 @@ pub mod secret {
 #[cfg(feature = "store")]
 pub mod server {
     pub use quorate_server::process::{
-        Ended, ServeError, Serving, Stopped, check_data_dir, locate_data_dir, run, serve,
+        ServeError, Serving, ShutdownSignal as Ended, Stopped, check_data_dir, locate_data_dir, run, serve,
     };
 }
 
 pub mod side_channel {
-    pub use quorate_console::stderr::{READER_PATIENCE, SideChannel, WAITING_BYTES_MAX, stderr};
+    pub use quorate_console::stderr::{READER_TIMEOUT as READER_PATIENCE, SideChannel, WAITING_BYTES_MAX, stderr};
 }
 
 #[cfg(feature = "store")]
 pub mod storage {
     pub use quorate_storage::{
         DiskOptions, DiskStore, Engine, Failure, Fault, LsmOptions, LsmTree, MemoryStore, Space, StartError,
-        StorageFigures, Wake, is_fenced,
+        StorageStats as StorageFigures, Wake, is_catching_panics as is_fenced,
     };
 }
 
@@ -137,5 +148,5 @@ pub mod stream {
 
 #[cfg(feature = "store")]
 pub mod trouble {
-    pub use quorate_storage::alarms::{Trouble, TroubleKind, Troubles};
+    pub use quorate_storage::alarms::{Alarm as Trouble, AlarmKind as TroubleKind, Alarms as Troubles};
 }

@@ -16,7 +16,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use cli::console::{Console, Globals};
-use cli::exit::{Ended, Exit, Failure};
+use cli::exit::{CommandResult, Exit, Failure};
 use cli::files::Files;
 
 /// A distributed key-value store with a deterministic simulator, trace replay and a history checker
@@ -72,7 +72,7 @@ enum Command {
 
 /// Parses the command line and runs the command.
 fn main() -> ExitCode {
-    let matches = cli::examples::under(Cli::command()).try_get_matches();
+    let matches = cli::examples::with_examples(Cli::command()).try_get_matches();
     let (cli, matches) = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
         Ok(parsed) => parsed,
         Err(error) => {
@@ -82,16 +82,16 @@ fn main() -> ExitCode {
         }
     };
     let console = Console::new(&cli.globals);
-    match Files::of_shared_flags(&matches).check().and_then(|()| dispatch(cli.command, &console)) {
+    match Files::from_shared_flags(&matches).check().and_then(|()| dispatch(cli.command, &console)) {
         Ok(exit) => exit.into(),
         Err(Failure { exit, error }) => {
-            console.complain("error", cli::exit::words(&error));
+            console.print_diagnostic("error", cli::exit::error_message(&error));
             exit.into()
         }
     }
 }
 
-fn dispatch(command: Command, console: &Console) -> Ended {
+fn dispatch(command: Command, console: &Console) -> CommandResult {
     match command {
         Command::Sim(sim) => sim.run(console),
         Command::Replay(replay) => replay.run(console),
@@ -123,6 +123,6 @@ fn dispatch(command: Command, console: &Console) -> Ended {
         Command::Bench(bench) => bench.run(console),
         Command::Version(version) => version.run(console),
         Command::Completion(completion) => completion.run(),
-        Command::Help(help) => help.run(cli::examples::under(Cli::command())),
+        Command::Help(help) => help.run(cli::examples::with_examples(Cli::command())),
     }
 }

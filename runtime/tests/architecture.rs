@@ -71,7 +71,7 @@ fn sources(folder: &Path) -> Vec<(PathBuf, String)> {
 }
 
 /// Returns the source text without comments and without the trailing test module.
-fn code(text: &str) -> String {
+fn strip_comments_and_tests(text: &str) -> String {
     let text = text.split("#[cfg(test)]\nmod tests {").next().expect("split yields at least one part");
     text.lines()
         .map(|line| line.split("//").next().expect("split yields at least one part").to_owned() + "\n")
@@ -79,15 +79,15 @@ fn code(text: &str) -> String {
 }
 
 #[test]
-fn each_crate_depends_only_on_what_the_table_allows() {
+fn crates_have_only_allowed_dependencies() {
     let metadata = MetadataCommand::new().no_deps().manifest_path(root().join("Cargo.toml")).exec().unwrap();
-    let ours: BTreeSet<&str> = CRATES.iter().map(|(name, ..)| *name).collect();
+    let expected_crates: BTreeSet<&str> = CRATES.iter().map(|(name, ..)| *name).collect();
     let found: BTreeSet<&str> = metadata.packages.iter().map(|package| package.name.as_str()).collect();
-    assert_eq!(found, ours, "the workspace must contain exactly the crates in the table");
+    assert_eq!(found, expected_crates, "the workspace must contain exactly the crates in the table");
     for package in &metadata.packages {
         let (_, _, allowed, _) = CRATES.iter().find(|(name, ..)| *name == package.name.as_str()).unwrap();
         let normal = package.dependencies.iter().filter(|dependency| dependency.kind == DependencyKind::Normal);
-        for dependency in normal.clone().filter(|dependency| ours.contains(dependency.name.as_str())) {
+        for dependency in normal.clone().filter(|dependency| expected_crates.contains(dependency.name.as_str())) {
             assert!(
                 allowed.contains(&dependency.name.as_str()),
                 "{} must not depend on {}",
@@ -108,7 +108,7 @@ fn each_crate_depends_only_on_what_the_table_allows() {
 }
 
 #[test]
-fn there_is_one_binary() {
+fn workspace_has_one_binary() {
     let metadata = MetadataCommand::new().no_deps().manifest_path(root().join("Cargo.toml")).exec().unwrap();
     let targets = metadata.packages.iter().flat_map(|package| &package.targets);
     let binaries: Vec<_> =
@@ -117,21 +117,21 @@ fn there_is_one_binary() {
 }
 
 #[test]
-fn no_crate_names_what_it_must_not_know() {
-    let mut wrong = Vec::new();
+fn sources_contain_no_forbidden_strings() {
+    let mut violations = Vec::new();
     for (name, folder, _, forbidden) in CRATES {
         for (file, text) in sources(&root().join(folder).join("src")) {
-            let code = code(&text);
-            for word in forbidden.iter().filter(|word| code.contains(**word)) {
-                wrong.push(format!("{name}: {} contains the forbidden string {word}", file.display()));
+            let source_code = strip_comments_and_tests(&text);
+            for word in forbidden.iter().filter(|word| source_code.contains(**word)) {
+                violations.push(format!("{name}: {} contains the forbidden string {word}", file.display()));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]
-fn core_is_free_of_std_and_nobody_is_unsafe() {
+fn core_is_no_std_and_all_crates_forbid_unsafe() {
     let core = fs::read_to_string(root().join("core/src/lib.rs")).unwrap();
     assert!(core.lines().any(|line| line == "#![no_std]"));
     let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
@@ -143,9 +143,13 @@ fn core_is_free_of_std_and_nobody_is_unsafe() {
 }
 
 #[test]
-fn threads_of_the_simulator_stay_outside_a_run() {
+fn simulator_uses_threads_only_in_the_sweep_runner() {
     for (file, text) in sources(&root().join("sim/src")) {
         let is_sweep = file.file_name().is_some_and(|name| name == "runner.rs");
-        assert!(is_sweep || !code(&text).contains("std::thread"), "{} must not use threads", file.display());
+        assert!(
+            is_sweep || !strip_comments_and_tests(&text).contains("std::thread"),
+            "{} must not use threads",
+            file.display()
+        );
     }
 }

@@ -52,9 +52,9 @@ fn check(folder: &Path, line: &str) -> (i32, String, String) {
 }
 
 #[test]
-fn each_line_ends_with_its_code_and_says_why() {
+fn each_invocation_has_the_expected_exit_code_and_message() {
     let folder = folder();
-    for (line, code, says) in [
+    for (line, code, expected_text) in [
         ("ok.jsonl", 0, "OK  ok.jsonl: linearizable"),
         ("stale.jsonl", 1, "✗ no order of {"),
         ("stale.jsonl --verify --minimize", 1, "1 certificate verified"),
@@ -96,14 +96,17 @@ fn each_line_ends_with_its_code_and_says_why() {
         ("test --nil perhaps", 2, "perhaps"),
         ("events.jsonl --stream --order times", 2, "--order"),
     ] {
-        let (ended, stdout, stderr) = check(folder.path(), line);
-        assert_eq!(ended, code, "quorate check {line}\n{stdout}\n{stderr}");
-        assert!(stdout.contains(says) || stderr.contains(says), "quorate check {line}: {says}\n{stdout}\n{stderr}");
+        let (exit_code, stdout, stderr) = check(folder.path(), line);
+        assert_eq!(exit_code, code, "quorate check {line}\n{stdout}\n{stderr}");
+        assert!(
+            stdout.contains(expected_text) || stderr.contains(expected_text),
+            "quorate check {line}: {expected_text}\n{stdout}\n{stderr}"
+        );
     }
 }
 
 #[test]
-fn json_holds_what_a_picture_needs() {
+fn json_output_has_the_fields_needed_for_visualization() {
     let folder = folder();
     let (_, stdout, _) = check(folder.path(), "stale.jsonl ok.jsonl --level strongest --verify --format json");
     let document: Value = serde_json::from_str(&stdout).unwrap();
@@ -128,13 +131,13 @@ fn json_holds_what_a_picture_needs() {
 }
 
 #[test]
-fn an_export_is_read_back_with_the_same_verdict() {
+fn exported_edn_history_has_the_same_verdict() {
     let folder = folder();
     for (file, code) in [("ok.jsonl", 0), ("stale.jsonl", 1)] {
-        let (ended, ..) = check(folder.path(), &format!("{file} --export-edn out.edn"));
-        assert_eq!(ended, code);
-        let (ended, stdout, stderr) = check(folder.path(), "out.edn");
-        assert_eq!(ended, code, "{stdout}{stderr}");
+        let (exit_code, ..) = check(folder.path(), &format!("{file} --export-edn out.edn"));
+        assert_eq!(exit_code, code);
+        let (exit_code, stdout, stderr) = check(folder.path(), "out.edn");
+        assert_eq!(exit_code, code, "{stdout}{stderr}");
         assert!(stdout.contains("jepsen-edn"), "{stdout}");
     }
 }

@@ -20,7 +20,7 @@ fn run(folder: &Path, arguments: &[&str]) -> (i32, String, String) {
 }
 
 /// Like `run`, but writes `commands` to stdin.
-fn walk(folder: &Path, arguments: &[&str], commands: &str) -> (i32, String, String) {
+fn run_with_stdin(folder: &Path, arguments: &[&str], commands: &str) -> (i32, String, String) {
     let mut command = command(folder, arguments);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(commands.as_bytes()).unwrap();
@@ -35,7 +35,7 @@ fn digests(text: &str) -> Vec<&str> {
 }
 
 /// Returns a failing seed of the `unsafe-quorum` scenario, as text.
-fn failing(folder: &Path) -> String {
+fn failing_seed(folder: &Path) -> String {
     let line = ["sim", "--scenario", "unsafe-quorum", "--seeds", "0..60", "--format", "jsonl", "-q", "--shrink", "0s"];
     let (code, stdout, _) = run(folder, &line);
     assert_eq!(code, 1);
@@ -48,15 +48,15 @@ fn failing(folder: &Path) -> String {
 const TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/read-writes-back.trace.jsonl");
 
 #[test]
-fn a_run_is_told_event_by_event() {
+fn trace_show_prints_and_filters_events() {
     let folder = TempDir::new().unwrap();
-    let told = |more: &[&str]| {
-        let (code, stdout, stderr) = run(folder.path(), &[&["trace", "show", TRACE, "--events"], more].concat());
+    let show_events = |extra_args: &[&str]| {
+        let (code, stdout, stderr) = run(folder.path(), &[&["trace", "show", TRACE, "--events"], extra_args].concat());
         assert_eq!(code, 0, "{stderr}");
         stdout
     };
-    let whole = told(&[]);
-    for words in [
+    let full_output = show_events(&[]);
+    for expected in [
         "begins: flap n2 n3 | n1 period 512.392ms until 1.021658s",
         "n3 sends n3>n1/Store#1  key lww/k0, record",
         "tombstone, stamp Fresh  lost: flap",
@@ -64,24 +64,24 @@ fn a_run_is_told_event_by_event() {
         "n3>n1/Found#1  found",
         "n1 answers Missing",
     ] {
-        assert!(whole.contains(words), "{words}:\n{whole}");
+        assert!(full_output.contains(expected), "{expected}:\n{full_output}");
     }
     let lines = |text: &str| text.lines().filter(|line| line.contains("s  ")).count();
-    let followed = told(&["--follow", "op40"]);
+    let followed = show_events(&["--follow", "op40"]);
     assert!(followed.contains("n2>n3/Stored#1 arrives") && !followed.contains("Query"), "{followed}");
-    assert_eq!(told(&["--follow", "n3>n2/Store#1"]).matches("Stored#1 arrives").count(), 1);
-    assert!(lines(&followed) < lines(&whole) / 4, "{followed}");
-    assert!(lines(&told(&["--kind", "Store", "--to", "1.2s"])) <= 2);
-    assert!(told(&["--node", "n2", "--from", "1.1s"]).lines().next().unwrap().contains("s  "));
-    assert_eq!(told(&["--key", "lww/k"]), "", "a filter on another key must match no events");
-    for line in told(&["--format", "jsonl"]).lines() {
+    assert_eq!(show_events(&["--follow", "n3>n2/Store#1"]).matches("Stored#1 arrives").count(), 1);
+    assert!(lines(&followed) < lines(&full_output) / 4, "{followed}");
+    assert!(lines(&show_events(&["--kind", "Store", "--to", "1.2s"])) <= 2);
+    assert!(show_events(&["--node", "n2", "--from", "1.1s"]).lines().next().unwrap().contains("s  "));
+    assert_eq!(show_events(&["--key", "lww/k"]), "", "a filter on another key must match no events");
+    for line in show_events(&["--format", "jsonl"]).lines() {
         assert!(line.starts_with('{') && line.contains("\"at_us\":") && line.ends_with('}'), "{line}");
     }
     // JSON output is one document for any number of events. `replay` prints only the verdict document, without events.
-    for more in [&["--format", "json"][..], &["--format", "json", "--key", "nobody's"]] {
+    for extra_args in [&["--format", "json"][..], &["--format", "json", "--key", "nobody's"]] {
         let document: serde_json::Value =
-            serde_json::from_str(&told(more)).expect("the output is a single JSON document");
-        assert_eq!(document["events"].as_array().unwrap().is_empty(), more.len() > 2);
+            serde_json::from_str(&show_events(extra_args)).expect("the output is a single JSON document");
+        assert_eq!(document["events"].as_array().unwrap().is_empty(), extra_args.len() > 2);
     }
     let (_, verdict, _) = run(folder.path(), &["replay", TRACE, "-v", "--format", "json"]);
     assert_eq!(
@@ -89,27 +89,28 @@ fn a_run_is_told_event_by_event() {
         "ok"
     );
     // The event log shows the reply to each read.
-    for words in [" answers v", " answers ClockDoubted ahead_micros"] {
-        let tells = |seed: u32| run(folder.path(), &["replay", &seed.to_string(), "-v"]).1.contains(words);
-        assert!((0..100).any(tells), "{words}");
+    for expected in [" answers v", " answers ClockDoubted ahead_micros"] {
+        let output_contains = |seed: u32| run(folder.path(), &["replay", &seed.to_string(), "-v"]).1.contains(expected);
+        assert!((0..100).any(output_contains), "{expected}");
     }
     // A verbose replay prints the same events.
     let (_, replayed, _) = run(folder.path(), &["replay", TRACE, "-v"]);
-    assert!(replayed.starts_with(&whole) && replayed.contains("ok, "), "{replayed}");
+    assert!(replayed.starts_with(&full_output) && replayed.contains("ok, "), "{replayed}");
     let commands = "until 1012500us\nshow key lww/k0\nuntil 1012990us\nstep\nchanges\nshow key lww\n";
-    let (_, walked, complaint) = walk(folder.path(), &["replay", TRACE, "--interactive"], commands);
+    let (_, session_output, stderr) = run_with_stdin(folder.path(), &["replay", TRACE, "--interactive"], commands);
     assert!(
-        walked.contains("protocols.replica.pending.[0]") && walked.contains("shared.store_bytes_waiting: 6 → 0"),
-        "{walked}"
+        session_output.contains("protocols.replica.pending.[0]")
+            && session_output.contains("shared.store_bytes_waiting: 6 → 0"),
+        "{session_output}"
     );
-    assert!(walked.contains("n1 holds nothing\n") && walked.contains("on its way"), "{walked}");
-    assert!(complaint.contains("no operation in this run uses that key"), "{complaint}");
+    assert!(session_output.contains("n1 holds nothing\n") && session_output.contains("on its way"), "{session_output}");
+    assert!(stderr.contains("no operation in this run uses that key"), "{stderr}");
 }
 
 #[test]
-fn a_run_is_walked_through_forward_and_back_by_commands_from_a_pipe() {
+fn piped_debugger_commands_step_forward_and_back() {
     let folder = TempDir::new().unwrap();
-    let (code, stdout, stderr) = walk(
+    let (code, stdout, stderr) = run_with_stdin(
         folder.path(),
         &["replay", "7", "--interactive"],
         "until 100\nstep 3\nback 3\nstep 3\nbreak event=deliver & node=n2\nbreaks\ngo\nshow n2\nuntil 40\nfly\n\
@@ -134,15 +135,15 @@ fn a_run_is_walked_through_forward_and_back_by_commands_from_a_pipe() {
     assert!(stdout.contains("== n2 after event"), "{stdout}");
     assert!(stdout.contains("the run is over") && stdout.contains("\nok  "), "{stdout}");
     // The session ends with the same digest as a non-interactive replay.
-    let (_, whole, _) = run(folder.path(), &["replay", "7"]);
+    let (_, full_output, _) = run(folder.path(), &["replay", "7"]);
     let end = stdout.lines().rfind(|line| line.starts_with("after event")).unwrap();
-    assert_eq!(digests(end), digests(&whole));
+    assert_eq!(digests(end), digests(&full_output));
 }
 
 #[test]
-fn a_run_stops_where_it_is_told_to_and_goes_on_from_its_snapshot() {
+fn replay_stops_at_requested_point_and_resumes_from_snapshot() {
     let folder = TempDir::new().unwrap();
-    let (_, whole, _) = run(folder.path(), &["replay", "9"]);
+    let (_, full_output, _) = run(folder.path(), &["replay", "9"]);
     for until in [&["--until", "300"][..], &["--until", "60ms"], &["--break", "event=op & op=5"]] {
         let (code, early, stderr) =
             run(folder.path(), &[&["replay", "9", "--save-snapshot", "a.snap"], until].concat());
@@ -150,7 +151,7 @@ fn a_run_stops_where_it_is_told_to_and_goes_on_from_its_snapshot() {
         assert!(early.contains("not checked: the run was stopped early") && early.contains("next "), "{early}");
         assert_eq!(early.starts_with("stop "), until[0] == "--break", "{early}");
         let (code, rest, _) = run(folder.path(), &["replay", "a.snap"]);
-        assert_eq!((code, &rest), (0, &whole), "{until:?}");
+        assert_eq!((code, &rest), (0, &full_output), "{until:?}");
         let (code, same, _) = run(folder.path(), &["trace", "diff", "a.snap", "a.snap"]);
         assert_eq!((code, same.as_str()), (0, "OK  the two runs are identical\n"));
     }
@@ -160,15 +161,15 @@ fn a_run_stops_where_it_is_told_to_and_goes_on_from_its_snapshot() {
         let (code, _, stderr) = run(folder.path(), &["replay", file]);
         assert_eq!(code, expected, "{stderr}");
     }
-    for wrong in [["--until", "soon"], ["--break", "colour=red"]] {
-        assert_eq!(run(folder.path(), &[&["replay", "9"], &wrong[..]].concat()).0, 2);
+    for invalid_args in [["--until", "soon"], ["--break", "colour=red"]] {
+        assert_eq!(run(folder.path(), &[&["replay", "9"], &invalid_args[..]].concat()).0, 2);
     }
 }
 
 #[test]
 fn snapshot_of_another_build_continues_after_a_rerun() {
     let folder = TempDir::new().unwrap();
-    walk(folder.path(), &["replay", "9", "--interactive"], "until 320\nback 20\nsave own.snap\n");
+    run_with_stdin(folder.path(), &["replay", "9", "--interactive"], "until 320\nback 20\nsave own.snap\n");
     let own = std::fs::read(folder.path().join("own.snap")).unwrap();
     let session = quorate_sim::Session::load(&own, &quorate_sim::build_fingerprint()).unwrap();
     std::fs::write(folder.path().join("other.snap"), session.save("other")).unwrap();
@@ -182,11 +183,11 @@ fn snapshot_of_another_build_continues_after_a_rerun() {
 }
 
 #[test]
-fn a_failure_is_explained_and_its_other_futures_are_run() {
+fn failure_can_be_explained_and_branched() {
     let folder = TempDir::new().unwrap();
-    let seed = failing(folder.path());
-    let small = ["sim", "shrink", &seed, "--scenario", "unsafe-quorum", "--time", "5s", "-o", "s.trace.jsonl"];
-    assert_eq!(run(folder.path(), &small).0, 1);
+    let seed = failing_seed(folder.path());
+    let shrink_args = ["sim", "shrink", &seed, "--scenario", "unsafe-quorum", "--time", "5s", "-o", "s.trace.jsonl"];
+    assert_eq!(run(folder.path(), &shrink_args).0, 1);
     let (code, why, stderr) = run(folder.path(), &["trace", "why", "s.trace.jsonl"]);
     assert_eq!(code, 1, "{stderr}");
     assert!(why.contains("necessary operations") && why.contains("nevitable"), "{why}");
@@ -200,46 +201,46 @@ fn a_failure_is_explained_and_its_other_futures_are_run() {
     // Branches from the last event fail for every seed. Branches from the first event can have other outcomes.
     let events = object["events"].as_u64().unwrap();
     let last = format!("s.trace.jsonl@{}", events - 1);
-    let (code, futures, stderr) = run(folder.path(), &["sim", "branch", &last]);
-    assert_eq!(code, 1, "{futures}{stderr}");
-    assert!(futures.contains("16 of 16 other futures fail"), "{futures}");
+    let (code, branch_output, stderr) = run(folder.path(), &["sim", "branch", &last]);
+    assert_eq!(code, 1, "{branch_output}{stderr}");
+    assert!(branch_output.contains("16 of 16 other futures fail"), "{branch_output}");
     let (code, healed, _) = run(folder.path(), &["sim", "branch", "7@200", "--set", "heal", "--set", "ops=40"]);
     assert_eq!(code, 0, "{healed}");
     assert!(healed.contains("  heal "), "{healed}");
-    let done = format!("s.trace.jsonl@{}", events + 1);
+    let past_end = format!("s.trace.jsonl@{}", events + 1);
     for (arguments, expected) in [
-        (["sim", "branch", &done, "--set", "heal"], 4),
+        (["sim", "branch", &past_end, "--set", "heal"], 4),
         (["sim", "branch", "7@10", "--set", "crash n99"], 2),
         (["sim", "branch", "7@10", "--set", "explode n1"], 2),
         (["sim", "branch", "7", "--set", "heal"], 2),
     ] {
         assert_eq!(run(folder.path(), &arguments).0, expected, "{arguments:?}");
     }
-    let (code, parted, _) = run(folder.path(), &["trace", "diff", "s.trace.jsonl", "7"]);
+    let (code, diff_output, _) = run(folder.path(), &["trace", "diff", "s.trace.jsonl", "7"]);
     assert_eq!(code, 1);
-    assert!(parted.starts_with("the runs part at event "), "{parted}");
+    assert!(diff_output.starts_with("the runs part at event "), "{diff_output}");
 }
 
 #[test]
-fn two_processes_are_walked_side_by_side_to_where_they_part() {
+fn diff_in_separate_processes_finds_the_divergence() {
     let folder = TempDir::new().unwrap();
     let (code, same, _) = run(folder.path(), &["trace", "diff", "7", "7", "--apart"]);
     assert_eq!((code, same.as_str()), (0, "OK  the two runs are identical\n"));
     // Snapshots of one run at different events are compared like two different runs.
     run(folder.path(), &["replay", "7", "--until", "200", "--save-snapshot", "a.snap"]);
     run(folder.path(), &["replay", "7", "--until", "203", "--save-snapshot", "b.snap"]);
-    let (code, parted, _) = run(folder.path(), &["trace", "diff", "a.snap", "b.snap", "--apart"]);
-    assert_eq!(code, 1, "{parted}");
-    assert!(parted.starts_with("they differ from the beginning\n"), "{parted}");
-    assert!(parted.contains(" differs\n") && parted.contains("      first   "), "{parted}");
+    let (code, diff_output, _) = run(folder.path(), &["trace", "diff", "a.snap", "b.snap", "--apart"]);
+    assert_eq!(code, 1, "{diff_output}");
+    assert!(diff_output.starts_with("they differ from the beginning\n"), "{diff_output}");
+    assert!(diff_output.contains(" differs\n") && diff_output.contains("      first   "), "{diff_output}");
 }
 
 #[test]
-fn runs_that_cannot_be_read_are_not_called_one() {
+fn unreadable_runs_are_not_reported_as_identical() {
     let folder = TempDir::new().unwrap();
     std::fs::write(folder.path().join("torn.snap"), "no snapshot").unwrap();
     for file in ["torn.snap", "missing.trace.jsonl"] {
-        let (code, said, error) = run(folder.path(), &["trace", "diff", file, file, "--apart"]);
-        assert!(code > 1 && said.is_empty() && error.contains(file), "{code} {said} {error}");
+        let (code, stdout, error) = run(folder.path(), &["trace", "diff", file, file, "--apart"]);
+        assert!(code > 1 && stdout.is_empty() && error.contains(file), "{code} {stdout} {error}");
     }
 }

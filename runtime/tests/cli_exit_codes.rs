@@ -40,7 +40,7 @@ fn folder() -> TempDir {
 }
 
 #[test]
-fn commands_end_as_the_table_says() {
+fn commands_exit_with_documented_codes() {
     let folder = folder();
     for (line, code) in [
         ("version", 0),
@@ -73,19 +73,19 @@ fn commands_end_as_the_table_says() {
         ("serve --config nowhere.toml", 2),
         ("get k --addr 127.0.0.1:1", 69),
     ] {
-        let (ended, stdout, stderr) = run(folder.path(), line);
-        assert_eq!(ended, code, "quorate {line}\n{stdout}\n{stderr}");
+        let (exit_code, stdout, stderr) = run(folder.path(), line);
+        assert_eq!(exit_code, code, "quorate {line}\n{stdout}\n{stderr}");
         assert!(code == 0 || !stderr.is_empty() || !stdout.is_empty(), "quorate {line} must explain its failure");
-        let reasons = |line: &str| line.matches("(os error").count();
+        let count_os_errors = |line: &str| line.matches("(os error").count();
         assert!(
-            stderr.lines().all(|line| reasons(line) <= 1),
+            stderr.lines().all(|line| count_os_errors(line) <= 1),
             "quorate {line} must print the OS error only once:\n{stderr}"
         );
     }
 }
 
 #[test]
-fn commands_in_an_empty_folder_say_what_they_need() {
+fn commands_in_an_empty_directory_name_the_missing_input() {
     let folder = TempDir::new().unwrap();
     for (line, advice) in
         [("trace check-all", "quorate trace check-all FOLDER"), ("sim merge . -o all", "--report json")]
@@ -96,7 +96,7 @@ fn commands_in_an_empty_folder_say_what_they_need() {
 }
 
 #[test]
-fn the_table_that_is_printed_has_every_code() {
+fn help_lists_every_exit_code() {
     let folder = folder();
     let (_, table, _) = run(folder.path(), "help exit-codes");
     for code in [0, 1, 2, 3, 4, 5, 6, 69, 70, 74, 75, 77, 130, 143] {
@@ -107,7 +107,7 @@ fn the_table_that_is_printed_has_every_code() {
 /// Runs a failing sweep and the replay command that it prints, then checks the exit codes for modified copies of the
 /// trace.
 #[test]
-fn a_failing_seed_is_written_down_and_its_replay_line_fails_the_same_way() {
+fn failing_seed_is_saved_and_its_replay_command_reproduces_it() {
     let folder = folder();
     let line = "sim --scenario unsafe-quorum --seeds 0..40 --fail-fast 1 --shrink 2s --no-progress -j 1";
     let (code, stdout, _) = run(folder.path(), line);
@@ -118,13 +118,13 @@ fn a_failing_seed_is_written_down_and_its_replay_line_fails_the_same_way() {
         line.trim_start()[name.len()..].trim().to_string()
     };
     let (replay, digest) = (field("replay"), field("digest"));
-    let (code, again, _) = run(folder.path(), replay.strip_prefix("quorate ").unwrap());
+    let (code, replay_stdout, _) = run(folder.path(), replay.strip_prefix("quorate ").unwrap());
     assert_eq!(code, 1);
-    assert!(again.contains(&digest), "{digest} in {again}");
+    assert!(replay_stdout.contains(&digest), "{digest} in {replay_stdout}");
     let file = folder.path().join(replay.split(' ').next_back().unwrap());
     let trace = std::fs::read_to_string(&file).unwrap();
     std::fs::create_dir(folder.path().join("traces")).unwrap();
-    let kept = folder.path().join("traces/kept.trace.jsonl");
+    let saved_trace = folder.path().join("traces/kept.trace.jsonl");
     for (title, text, check_code, replay_code) in [
         ("unmodified", trace.clone(), 0, 1),
         ("different expected verdict", trace.replace(r#""verdict":"violation""#, r#""verdict":"ok""#), 1, 1),
@@ -132,7 +132,7 @@ fn a_failing_seed_is_written_down_and_its_replay_line_fails_the_same_way() {
         ("newer format version", trace.replace(r#""quorate_trace":1"#, r#""quorate_trace":2"#), 6, 6),
         ("not a trace", "{}\n".to_string(), 2, 2),
     ] {
-        std::fs::write(&kept, &text).unwrap();
+        std::fs::write(&saved_trace, &text).unwrap();
         let (code, stdout, stderr) = run(folder.path(), "trace check-all traces");
         assert_eq!(code, check_code, "{title}\n{stdout}\n{stderr}");
         let (code, stdout, stderr) = run(folder.path(), "replay traces/kept.trace.jsonl");
@@ -141,7 +141,7 @@ fn a_failing_seed_is_written_down_and_its_replay_line_fails_the_same_way() {
 }
 
 #[test]
-fn the_same_seeds_have_the_same_digests_in_two_processes() {
+fn same_seeds_have_same_digests_across_processes() {
     let folder = folder();
     let digests = |jobs: &str| {
         let (_, stdout, _) = run(folder.path(), &format!("sim --seeds 0..12 --format jsonl --shrink 0s -q -j {jobs}"));
@@ -159,7 +159,7 @@ fn the_same_seeds_have_the_same_digests_in_two_processes() {
 }
 
 #[test]
-fn an_interrupted_sweep_says_what_it_found() {
+fn interrupted_sweep_prints_partial_results() {
     let folder = folder();
     let mut child = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(["sim", "--seeds", "0..100000000", "--scenario", "quiet", "--no-verify-determinism"])
@@ -186,7 +186,7 @@ mod clients {
     use std::net::TcpListener;
 
     /// Starts a server that replies to one connection with `answer`, regardless of the request. Returns its address.
-    fn answering(answer: &'static [u8]) -> String {
+    fn start_mock_server(answer: &'static [u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || {
@@ -198,55 +198,55 @@ mod clients {
     }
 
     #[test]
-    fn clients_end_as_the_table_says() {
+    fn client_commands_exit_with_documented_codes() {
         let folder = folder();
         const VALUE: &[u8] =
             b"*6\r\n$6\r\nvalues\r\n*1\r\n$2\r\nhi\r\n$3\r\nctx\r\n$3\r\nq1a\r\n$7\r\nversion\r\n$9\r\n1.n1.i1.1\r\n";
         const MISS: &[u8] =
             b"*6\r\n$6\r\nvalues\r\n*0\r\n$3\r\nctx\r\n$3\r\nq1a\r\n$7\r\nversion\r\n$9\r\n0.n0.i0.0\r\n";
-        const OPEN: &[u8] = b"-QUORUM have 1 need 2 (indeterminate) version=1.n1.i1.1\r\n";
+        const INDETERMINATE: &[u8] = b"-QUORUM have 1 need 2 (indeterminate) version=1.n1.i1.1\r\n";
         const NO_QUORUM: &[u8] = b"-QUORUM have 1 need 2 (timed out)\r\n";
-        for (line, answer, code, said) in [
+        for (line, answer, code, expected_stdout) in [
             ("get k", VALUE, 0, "hi"),
             ("get k", MISS, 1, ""),
             ("get k", NO_QUORUM, 75, ""),
             ("get k", b"-NOAUTH Authentication required.\r\n", 77, ""),
             ("get k", b"-LEVEL 9 copies were asked for\r\n", 2, ""),
-            ("put k v", OPEN, 75, ""),
+            ("put k v", INDETERMINATE, 75, ""),
             // The connection closes without a reply, so the outcome is indeterminate.
             ("put k v", b"", 75, ""),
             ("del k", VALUE, 0, "q1a\n"),
         ] {
-            let address = answering(answer);
-            let (ended, stdout, stderr) = run(folder.path(), &format!("{line} --addr {address}"));
-            assert_eq!((ended, stdout.as_str()), (code, said), "quorate {line}: {stderr}");
+            let address = start_mock_server(answer);
+            let (exit_code, stdout, stderr) = run(folder.path(), &format!("{line} --addr {address}"));
+            assert_eq!((exit_code, stdout.as_str()), (code, expected_stdout), "quorate {line}: {stderr}");
         }
         let (code, _, stderr) = run(folder.path(), "put k v --addr 127.0.0.1:1,127.0.0.1:2");
         assert_eq!(code, 69, "{stderr}");
     }
 
     #[test]
-    fn a_value_comes_out_byte_for_byte() {
+    fn binary_value_is_output_unchanged() {
         const BINARY: &[u8] = b"*2\r\n$6\r\nvalues\r\n*1\r\n$4\r\n\0\xff\r\n\r\n";
         let folder = folder();
-        let piped = quorate(folder.path()).args(["get", "k", "--addr", &answering(BINARY)]).output().unwrap();
+        let piped = quorate(folder.path()).args(["get", "k", "--addr", &start_mock_server(BINARY)]).output().unwrap();
         assert_eq!(piped.stdout, b"\0\xff\r\n");
-        assert_eq!(run(folder.path(), &format!("get k -o value --addr {}", answering(BINARY))).0, 0);
+        assert_eq!(run(folder.path(), &format!("get k -o value --addr {}", start_mock_server(BINARY))).0, 0);
         assert_eq!(std::fs::read(folder.path().join("value")).unwrap(), b"\0\xff\r\n");
-        let (_, json, _) = run(folder.path(), &format!("get k --format json --addr {}", answering(BINARY)));
+        let (_, json, _) = run(folder.path(), &format!("get k --format json --addr {}", start_mock_server(BINARY)));
         assert!(json.contains(r#""value":{"b64":"AP8NCg=="}"#), "{json}");
     }
 
     #[test]
-    fn a_retry_of_an_open_write_is_named() {
+    fn indeterminate_write_prints_the_retry_flag() {
         let folder = folder();
-        let address = answering(b"-QUORUM have 1 need 2 (indeterminate) version=1.n1.i1.1\r\n");
+        let address = start_mock_server(b"-QUORUM have 1 need 2 (indeterminate) version=1.n1.i1.1\r\n");
         let (_, _, stderr) = run(folder.path(), &format!("put k v --addr {address}"));
         assert!(stderr.contains("--present 1.n1.i1.1"), "{stderr}");
     }
 
     #[test]
-    fn a_configuration_that_cannot_be_used_starts_nothing() {
+    fn invalid_configuration_prevents_startup() {
         let folder = folder();
         std::fs::write(folder.path().join("quorate.toml"), "[nodes]\nid = \"n1\"\n").unwrap();
         for line in ["serve", "serve --check-config", "serve --config nowhere.toml", "serve --set x"] {
@@ -263,7 +263,7 @@ mod clients {
 }
 
 #[test]
-fn another_future_in_which_nothing_is_changed_proves_nothing() {
+fn branch_that_changes_nothing_exits_with_code_4() {
     let folder = folder();
     let branch = |change: &str| {
         let output = quorate(folder.path()).args(["sim", "branch", "7@40", "--set", change]).output().unwrap();
@@ -271,13 +271,13 @@ fn another_future_in_which_nothing_is_changed_proves_nothing() {
     };
     assert_eq!(branch("heal").0, Some(0));
     for message in ["n1>n2/Store#9999", "n1>n2/Introduce#1"] {
-        let (code, said) = branch(&format!("drop {message}"));
-        assert!(code == Some(4) && said.contains("nothing would be changed"), "{message}: {code:?} {said}");
+        let (code, stderr) = branch(&format!("drop {message}"));
+        assert!(code == Some(4) && stderr.contains("nothing would be changed"), "{message}: {code:?} {stderr}");
     }
 }
 
 #[test]
-fn each_failing_seed_names_its_trace_and_one_alone_leaves_the_list() {
+fn failing_seeds_name_their_traces_and_single_seed_run_keeps_failure_list() {
     let folder = folder();
     let sweep = "sim --scenario unsafe-quorum --shrink 0s --no-progress --out out --format jsonl";
     let (code, lines, _) = run(folder.path(), &format!("{sweep} --seeds 0..12"));

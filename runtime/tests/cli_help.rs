@@ -58,7 +58,7 @@ fn help(command: &str) -> String {
 }
 
 #[test]
-fn every_command_explains_itself() {
+fn help_text_matches_snapshots() {
     for command in COMMANDS {
         let name = if command.is_empty() { "quorate".to_string() } else { command.replace(' ', "-") };
         insta::assert_snapshot!(name, help(command));
@@ -66,15 +66,15 @@ fn every_command_explains_itself() {
 }
 
 #[test]
-fn no_command_is_missing_from_the_table() {
+fn command_list_covers_every_subcommand() {
     for command in COMMANDS {
         let text = help(command);
         let Some((_, listed)) = text.split_once("Commands:\n") else { continue };
         for line in listed.lines().take_while(|line| !line.is_empty()) {
             // Skip continuation lines, which are indented further.
-            let Some(below) = line.strip_prefix("  ").filter(|rest| !rest.starts_with(' ')) else { continue };
-            let below = below.split_whitespace().next().unwrap();
-            let path = format!("{command} {below}");
+            let Some(subcommand) = line.strip_prefix("  ").filter(|rest| !rest.starts_with(' ')) else { continue };
+            let subcommand = subcommand.split_whitespace().next().unwrap();
+            let path = format!("{command} {subcommand}");
             assert!(COMMANDS.contains(&path.trim()), "{path} is missing from COMMANDS");
         }
     }

@@ -87,7 +87,7 @@ fn released_traces_replay_to_a_verdict() {
 }
 
 #[test]
-fn released_snapshots_give_their_event_and_digest() {
+fn released_snapshots_keep_their_event_and_digest() {
     for commit in RELEASES {
         let release = Release::unpack(commit);
         for name in SNAPSHOTS {
@@ -101,7 +101,7 @@ fn released_snapshots_give_their_event_and_digest() {
 }
 
 #[test]
-fn released_snapshots_replay_to_the_end_and_say_whether_the_run_differs() {
+fn released_snapshots_replay_to_the_end_and_report_divergence() {
     for commit in RELEASES {
         let release = Release::unpack(commit);
         for name in SNAPSHOTS {
@@ -156,18 +156,18 @@ fn released_node_recordings_show_every_step() {
 }
 
 #[test]
-fn released_node_recordings_replay_or_name_the_build_that_they_need() {
+fn released_node_recordings_replay_or_name_the_required_build() {
     for (commit, name) in RECORDINGS {
         let release = Release::unpack(commit);
         let steps = release.text(name).lines().count() - 1;
         let line = format!("replay {name}");
         assert!(commit == "303aaef" || NodeTrace::read(&release.text(name)).is_ok(), "{commit}/{name} must load");
-        let (said, expected) = match NodeTrace::read(&release.text(name)).map(|trace| trace.replay()) {
+        let (output, expected) = match NodeTrace::read(&release.text(name)).map(|trace| trace.replay()) {
             Ok(Ok(_)) => (release.run(&line, &[0]).0, format!("OK  {steps} steps")),
             Ok(Err(divergence)) => (release.run(&line, &[5]).0, format!("step {} of {steps}", divergence.step)),
             Err(_) => (release.run(&line, &[6]).1, format!("read its {steps} steps with `quorate trace show {name}`")),
         };
-        assert!(said.contains(&expected), "{commit}/{name}: {said}");
+        assert!(output.contains(&expected), "{commit}/{name}: {output}");
 
         // A trace in the same directory may have a different verdict in this build.
         let (checked, _) = release.run("trace check-all .", &[0, 1]);

@@ -17,7 +17,7 @@ fn quorate(folder: &Path) -> Command {
     command
 }
 
-fn code(command: &mut Command) -> i32 {
+fn exit_code(command: &mut Command) -> i32 {
     command.stdout(Stdio::null()).stderr(Stdio::null()).status().unwrap().code().unwrap()
 }
 
@@ -27,10 +27,10 @@ fn reports(folder: &Path) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn eight_shards_merged_are_the_sweep_that_was_not_split_byte_for_byte() {
+fn merged_shard_reports_equal_the_unsharded_reports() {
     let folder = TempDir::new().unwrap();
     let path = folder.path();
-    assert_eq!(code(quorate(path).args(SWEEP).args(["--out", "whole", "-j", "1"])), 1);
+    assert_eq!(exit_code(quorate(path).args(SWEEP).args(["--out", "whole", "-j", "1"])), 1);
     // Use GNU parallel if it is installed, as the manual recommends. Otherwise run the shards sequentially.
     let line = format!("{} {} --shard {{}}/8 --out part{{}} -j 2", env!("CARGO_BIN_EXE_quorate"), SWEEP.join(" "));
     let parallel = Command::new("parallel")
@@ -42,20 +42,24 @@ fn eight_shards_merged_are_the_sweep_that_was_not_split_byte_for_byte() {
     if parallel.is_err() {
         for part in 0..8 {
             let (shard, out) = (format!("{part}/8"), format!("part{part}"));
-            code(quorate(path).args(SWEEP).args(["--shard", &shard, "--out", &out]));
+            exit_code(quorate(path).args(SWEEP).args(["--shard", &shard, "--out", &out]));
         }
     }
     let parts: Vec<String> = (0..8).map(|part| format!("part{part}")).collect();
-    assert_eq!(code(quorate(path).args(["sim", "merge", "-o", "few"]).args(&parts[..7])), 3, "one shard is missing");
-    let twice = parts.iter().rev().chain(&parts[2..3]);
-    assert_eq!(code(quorate(path).args(["sim", "merge", "-o", "merged"]).args(twice)), 1);
-    let (whole, merged) = (reports(&path.join("whole")), reports(&path.join("merged")));
-    assert!(whole == merged, "{}", String::from_utf8_lossy(&merged[0]));
+    assert_eq!(
+        exit_code(quorate(path).args(["sim", "merge", "-o", "few"]).args(&parts[..7])),
+        3,
+        "one shard is missing"
+    );
+    let parts_with_duplicate = parts.iter().rev().chain(&parts[2..3]);
+    assert_eq!(exit_code(quorate(path).args(["sim", "merge", "-o", "merged"]).args(parts_with_duplicate)), 1);
+    let (unsharded, merged) = (reports(&path.join("whole")), reports(&path.join("merged")));
+    assert!(unsharded == merged, "{}", String::from_utf8_lossy(&merged[0]));
     let lines = |name: &str| std::fs::read_to_string(path.join(name).join("failures.txt")).unwrap().lines().count();
     assert_eq!(lines("whole"), lines("merged"));
     // A shard from a different sweep is rejected.
     assert_eq!(
-        code(quorate(path).args([
+        exit_code(quorate(path).args([
             "sim",
             "--scenario",
             "quiet",
@@ -68,14 +72,14 @@ fn eight_shards_merged_are_the_sweep_that_was_not_split_byte_for_byte() {
         ])),
         0
     );
-    assert_eq!(code(quorate(path).args(["sim", "merge", "-o", "few", "part0", "other"])), 2);
+    assert_eq!(exit_code(quorate(path).args(["sim", "merge", "-o", "few", "part0", "other"])), 2);
 }
 
 #[test]
-fn a_job_array_needs_no_flag() {
+fn shard_is_inferred_from_job_array_environment() {
     let folder = TempDir::new().unwrap();
     let path = folder.path();
-    let mut tallies = Vec::new();
+    let mut shard_reports = Vec::new();
     let base = ["sim", "--scenario", "quiet", "--seeds", "0..20", "-q", "--report", "json", "--out"];
     for (out, variables) in [
         ("flag", &[][..]),
@@ -87,17 +91,17 @@ fn a_job_array_needs_no_flag() {
         if variables.is_empty() {
             command.args(["--shard", "2/4"]);
         }
-        assert_eq!(code(&mut command), 0);
-        tallies.push(std::fs::read(path.join(out).join("report.json")).unwrap());
+        assert_eq!(exit_code(&mut command), 0);
+        shard_reports.push(std::fs::read(path.join(out).join("report.json")).unwrap());
     }
-    assert!(tallies[0] == tallies[1] && tallies[0] == tallies[2]);
-    let mut wrong = quorate(path);
-    wrong.args(base).arg("wrong").env("SLURM_ARRAY_TASK_ID", "9").env("SLURM_ARRAY_TASK_COUNT", "4");
-    assert_eq!(code(&mut wrong), 2);
+    assert!(shard_reports[0] == shard_reports[1] && shard_reports[0] == shard_reports[2]);
+    let mut out_of_range = quorate(path);
+    out_of_range.args(base).arg("wrong").env("SLURM_ARRAY_TASK_ID", "9").env("SLURM_ARRAY_TASK_COUNT", "4");
+    assert_eq!(exit_code(&mut out_of_range), 2);
 }
 
 #[test]
-fn on_github_a_failure_is_an_annotation_and_the_step_has_a_summary() {
+fn failure_on_github_writes_annotation_and_step_summary() {
     let folder = TempDir::new().unwrap();
     let summary = folder.path().join("step.md");
     let mut command = quorate(folder.path());
@@ -113,7 +117,7 @@ fn on_github_a_failure_is_an_annotation_and_the_step_has_a_summary() {
 }
 
 #[test]
-fn an_interrupted_sweep_leaves_a_partial_report() {
+fn interrupted_sweep_writes_a_partial_report() {
     let folder = TempDir::new().unwrap();
     let mut command = quorate(folder.path());
     command.args(["sim", "--seeds", "0..100000000", "--scenario", "quiet", "--report", "json,junit", "--out", "o"]);

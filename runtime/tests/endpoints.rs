@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// Capacity of a pipe.
 const PIPE_BYTES: usize = 64 << 10;
 /// Timeout for anything that must eventually happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Server {
     process: Child,
@@ -45,24 +45,24 @@ impl Server {
             .unwrap();
         let mut server = Self { process, folder, client, peer, admin };
         server.wait_until("the node serves requests", |server| {
-            server.try_ask(b"SET a 1\r\n").is_ok_and(|answer| answer == "+OK\r\n")
+            server.try_request(b"SET a 1\r\n").is_ok_and(|answer| answer == "+OK\r\n")
         });
         server
     }
 
-    fn wait_until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) {
-        let until = Instant::now() + PATIENCE;
-        while !is_so(self) {
-            assert_eq!(self.process.try_wait().unwrap(), None, "the process exited before {what}");
-            assert!(Instant::now() < until, "timed out waiting until {what}");
+    fn wait_until(&mut self, description: &str, condition: impl Fn(&Self) -> bool) {
+        let deadline = Instant::now() + TIMEOUT;
+        while !condition(self) {
+            assert_eq!(self.process.try_wait().unwrap(), None, "the process exited before {description}");
+            assert!(Instant::now() < deadline, "timed out waiting until {description}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
     /// Sends `request` on a new connection and returns the result of the first read.
-    fn try_ask(&self, request: &[u8]) -> std::io::Result<String> {
+    fn try_request(&self, request: &[u8]) -> std::io::Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.client))?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.write_all(request)?;
         let mut answer = [0; 1_024];
         let length = stream.read(&mut answer)?;
@@ -70,7 +70,7 @@ impl Server {
     }
 
     /// Makes the node log `lines` lines, by sending that many invalid handshakes to its peer port.
-    fn provoke(&self, lines: usize) {
+    fn trigger_log_lines(&self, lines: usize) {
         for _ in 0..lines {
             let mut stream = TcpStream::connect(("127.0.0.1", self.peer)).unwrap();
             stream.write_all(&[b'x'; 140]).unwrap();
@@ -88,14 +88,14 @@ impl Server {
         self.folder.path().join("log")
     }
 
-    fn logged(&self, words: &str) -> bool {
-        std::fs::read_to_string(self.log_path()).is_ok_and(|log| log.contains(words))
+    fn log_contains(&self, text: &str) -> bool {
+        std::fs::read_to_string(self.log_path()).is_ok_and(|log| log.contains(text))
     }
 
     /// Returns the value of the metric `name` from `/metrics`.
     fn metric(&self, name: &str) -> f64 {
         let mut stream = TcpStream::connect(("127.0.0.1", self.admin)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
         let mut text = String::new();
         stream.read_to_string(&mut text).unwrap();
@@ -103,8 +103,8 @@ impl Server {
         line.rsplit(' ').next().unwrap().parse().unwrap()
     }
 
-    fn serves_on(&mut self) {
-        assert_eq!(self.try_ask(b"SET b 2\r\n").unwrap(), "+OK\r\n");
+    fn assert_still_serving(&mut self) {
+        assert_eq!(self.try_request(b"SET b 2\r\n").unwrap(), "+OK\r\n");
         assert_eq!(self.process.try_wait().unwrap(), None);
     }
 }
@@ -118,22 +118,22 @@ impl Drop for Server {
 }
 
 #[test]
-fn whoever_reads_the_log_can_neither_end_nor_hold_up_a_node() {
+fn closed_or_full_log_output_does_not_stop_the_node() {
     // The readers of stdout and stderr go away.
     let ((out, to_out), (err, to_err)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
     let mut server = Server::start("", to_out, to_err);
     drop((out, err));
-    server.provoke(5);
-    server.serves_on();
+    server.trigger_log_lines(5);
+    server.assert_still_serving();
     // Streams that are closed from the start, then a full disk. In both cases every log line is lost.
     let mut server = Server::start(">&- 2>&-", Stdio::null(), Stdio::null());
-    server.provoke(5);
-    server.serves_on();
+    server.trigger_log_lines(5);
+    server.assert_still_serving();
     if cfg!(target_os = "linux") {
         let full = || File::options().write(true).open("/dev/full").unwrap();
         let mut server = Server::start("", full(), full());
-        server.provoke(5);
-        server.serves_on();
+        server.trigger_log_lines(5);
+        server.assert_still_serving();
         server.wait_until("the lost log lines are counted", |server| {
             server.metric("quorate_log_lines_lost_total") >= 1.0
         });
@@ -141,38 +141,41 @@ fn whoever_reads_the_log_can_neither_end_nor_hold_up_a_node() {
 }
 
 #[test]
-fn a_reader_that_stops_reading_holds_up_nobody_not_even_the_end() {
+fn blocked_log_pipe_delays_neither_requests_nor_shutdown() {
     let (mut log, mut to_log) = std::io::pipe().unwrap();
     to_log.write_all(&[b'x'; PIPE_BYTES]).unwrap();
     let mut server = Server::start("", Stdio::null(), to_log);
-    server.provoke(5);
-    server.serves_on();
+    server.trigger_log_lines(5);
+    server.assert_still_serving();
     server.signal("TERM");
     assert_eq!(server.process.wait().unwrap().code(), Some(143));
-    let mut heard = Vec::new();
-    log.read_to_end(&mut heard).unwrap();
-    assert_eq!(heard.len(), PIPE_BYTES, "the pipe must have stayed full throughout");
+    let mut received = Vec::new();
+    log.read_to_end(&mut received).unwrap();
+    assert_eq!(received.len(), PIPE_BYTES, "the pipe must have stayed full throughout");
 }
 
 #[test]
-fn signals_end_a_node_in_order_reload_it_or_mean_nothing() {
+fn signals_shut_down_reload_or_are_ignored() {
     let mut server = Server::start("2>log", Stdio::null(), Stdio::null());
     for signal in ["PIPE", "USR1", "USR2", "ALRM", "VTALRM", "PROF", "XFSZ", "XCPU", "IO"] {
         server.signal(signal);
     }
-    server.wait_until("the ignored signal is logged", |server| server.logged("means nothing"));
+    server.wait_until("the ignored signal is logged", |server| server.log_contains("means nothing"));
     let path = server.folder.path().join("quorate.toml");
     let before = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, format!("{before}[limits]\nmax_clients = 0\n")).unwrap();
     server.signal("HUP");
-    server.wait_until("the invalid setting is logged", |server| server.logged("the old one stays: limits.max_clients"));
+    server.wait_until("the invalid setting is logged", |server| {
+        server.log_contains("the old one stays: limits.max_clients")
+    });
     std::fs::write(&path, format!("{before}[limits]\nmax_clients = 1\n[storage]\nmemtable = \"32MiB\"\n")).unwrap();
     server.signal("HUP");
-    server.wait_until("the configuration is reloaded", |server| server.logged("needs a restart: storage.memtable"));
-    assert!(server.logged("changed: limits.max_clients"));
+    server
+        .wait_until("the configuration is reloaded", |server| server.log_contains("needs a restart: storage.memtable"));
+    assert!(server.log_contains("changed: limits.max_clients"));
     let held = TcpStream::connect(("127.0.0.1", server.client)).unwrap();
     server.wait_until("the limit of one client applies", |server| {
-        server.try_ask(b"PING\r\n").is_ok_and(|answer| answer.contains("max number of clients"))
+        server.try_request(b"PING\r\n").is_ok_and(|answer| answer.contains("max number of clients"))
     });
     drop(held);
     server.signal("QUIT");
@@ -180,7 +183,7 @@ fn signals_end_a_node_in_order_reload_it_or_mean_nothing() {
 }
 
 #[test]
-fn offline_commands_go_on_when_nobody_listens() {
+fn offline_commands_finish_when_output_fails() {
     if !cfg!(target_os = "linux") {
         return;
     }
@@ -199,24 +202,25 @@ fn offline_commands_go_on_when_nobody_listens() {
 
 /// Sends `request` and returns everything received until the node closes the connection. With `half_close`, the client
 /// shuts down its write side before reading.
-fn converse(server: &Server, request: &[u8], half_close: bool) -> String {
+fn exchange(server: &Server, request: &[u8], half_close: bool) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", server.client)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     // Write the whole request before reading anything, as a simple blocking client does.
     stream.write_all(request).unwrap();
     if half_close {
         stream.shutdown(std::net::Shutdown::Write).unwrap();
     }
-    let mut heard = Vec::new();
-    stream.read_to_end(&mut heard).expect("the connection closes gracefully, without a reset");
-    String::from_utf8(heard).unwrap()
+    let mut received = Vec::new();
+    stream.read_to_end(&mut received).expect("the connection closes gracefully, without a reset");
+    String::from_utf8(received).unwrap()
 }
 
 #[test]
-fn what_was_executed_is_answered_before_the_connection_ends() {
+fn executed_commands_are_answered_before_the_connection_closes() {
     let server = Server::start("", Stdio::null(), Stdio::null());
-    let long = |bytes: usize| [format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${bytes}\r\n").into_bytes(), vec![b'v'; bytes]];
-    let behind = b"SET never 1\r\n".repeat(20_000);
+    let large_set =
+        |bytes: usize| [format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${bytes}\r\n").into_bytes(), vec![b'v'; bytes]];
+    let trailing_commands = b"SET never 1\r\n".repeat(20_000);
     let many_arguments = [b"*3000\r\n".to_vec(), b"$1\r\nx\r\n".repeat(3_000)].concat();
     for (name, end, expected) in [
         ("invalid bulk length", b"*1\r\n$x\r\n".to_vec(), "-ERR Protocol error: invalid bulk length\r\n"),
@@ -234,82 +238,85 @@ fn what_was_executed_is_answered_before_the_connection_ends() {
     ] {
         // A write, a read and a register write, whose replies are still pending when the connection ends.
         let executed = b"SET a 1\r\nGET a\r\nSET lin:a 2\r\n";
-        let heard = converse(&server, &[&executed[..], &end, &behind].concat(), false);
+        let received = exchange(&server, &[&executed[..], &end, &trailing_commands].concat(), false);
         let answers = "+OK\r\n$1\r\n1\r\n+OK\r\n";
-        assert!(heard.starts_with(&format!("{answers}{expected}")), "{name}: {heard:?}");
-        assert_eq!(heard.lines().count(), 5, "{name}: {heard:?}");
+        assert!(received.starts_with(&format!("{answers}{expected}")), "{name}: {received:?}");
+        assert_eq!(received.lines().count(), 5, "{name}: {received:?}");
     }
     assert_eq!(
-        converse(&server, b"GET never\r\n", true),
+        exchange(&server, b"GET never\r\n", true),
         "$-1\r\n",
         "commands after the closing request must not be executed"
     );
     // A client that half-closes still receives every reply, however long its pipeline is.
     let pipeline = b"SET b 3\r\nGET b\r\n".repeat(5_000);
-    assert_eq!(converse(&server, &pipeline, true), "+OK\r\n$1\r\n3\r\n".repeat(5_000));
+    assert_eq!(exchange(&server, &pipeline, true), "+OK\r\n$1\r\n3\r\n".repeat(5_000));
     // An oversized value gets an error reply in pipeline order, and the connection stays open.
-    let request = [&b"SET a 4\r\n"[..], &long(2 << 20).concat(), b"\r\nGET a\r\n"].concat();
-    let heard = converse(&server, &request, true);
+    let request = [&b"SET a 4\r\n"[..], &large_set(2 << 20).concat(), b"\r\nGET a\r\n"].concat();
+    let received = exchange(&server, &request, true);
     assert!(
-        heard.starts_with("+OK\r\n-ERR the request is too long") && heard.ends_with("\r\n$1\r\n4\r\n"),
-        "{heard:?}"
+        received.starts_with("+OK\r\n-ERR the request is too long") && received.ends_with("\r\n$1\r\n4\r\n"),
+        "{received:?}"
     );
 }
 
 /// Sends an HTTP request to the admin port. Returns the status code, the lower-cased headers and the body.
 fn http(server: &Server, request: &str, headers: &str, body: &str) -> (u16, String, String) {
     let mut stream = TcpStream::connect(("127.0.0.1", server.admin)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let (length, host) = (body.len(), if headers.contains("Host") { "" } else { "Host: 127.0.0.1\r\n" });
     let text =
         format!("{request} HTTP/1.1\r\n{host}Connection: close\r\nContent-Length: {length}\r\n{headers}\r\n{body}");
     stream.write_all(text.as_bytes()).unwrap();
-    let mut heard = String::new();
-    stream.read_to_string(&mut heard).unwrap();
-    let (head, body) = heard.split_once("\r\n\r\n").unwrap();
+    let mut received = String::new();
+    stream.read_to_string(&mut received).unwrap();
+    let (head, body) = received.split_once("\r\n\r\n").unwrap();
     (head[9..12].parse().unwrap(), head.to_ascii_lowercase(), body.to_owned())
 }
 
 #[test]
 fn keys_are_read_and_written_over_http() {
     let server = Server::start("", Stdio::null(), Stdio::null());
-    let ask = |request: &str, headers: &str, body: &str| http(&server, request, headers, body);
+    let send = |request: &str, headers: &str, body: &str| http(&server, request, headers, body);
     let header = |head: &str, name: &str| {
         let line = head.lines().find_map(|line| line.strip_prefix(&format!("{name}: "))).map(str::to_owned);
         line.unwrap_or_else(|| panic!("{name} is missing: {head}"))
     };
-    assert_eq!(ask("GET /v1/kv/none", "", "").0, 404);
-    assert_eq!(ask("PUT /v1/kv/a%20b/c", "", "one\r\ntwo").0, 204);
-    let (code, head, body) = ask("GET /v1/kv/a%20b/c?level=all", "", "");
+    assert_eq!(send("GET /v1/kv/none", "", "").0, 404);
+    assert_eq!(send("PUT /v1/kv/a%20b/c", "", "one\r\ntwo").0, 204);
+    let (code, head, body) = send("GET /v1/kv/a%20b/c?level=all", "", "");
     assert_eq!((code, &body[..]), (200, "one\r\ntwo"));
-    let known = format!("If-None-Match: {}\r\n", header(&head, "etag"));
-    assert_eq!(ask("GET /v1/kv/a%20b/c", &known, "").0, 304);
-    assert_eq!((ask("DELETE /v1/kv/a%20b/c", "", "").0, ask("GET /v1/kv/a%20b/c", "", "").0), (204, 404));
+    let if_none_match = format!("If-None-Match: {}\r\n", header(&head, "etag"));
+    assert_eq!(send("GET /v1/kv/a%20b/c", &if_none_match, "").0, 304);
+    assert_eq!((send("DELETE /v1/kv/a%20b/c", "", "").0, send("GET /v1/kv/a%20b/c", "", "").0), (204, 404));
 
     // Conditional writes are atomic, and only chain keys support them.
-    let created = "If-None-Match: *\r\n";
+    let if_absent = "If-None-Match: *\r\n";
     assert_eq!(
-        [ask("GET /v1/kv/cas:a", created, "").0, ask("GET /v1/kv/cas:a", "", "").0],
+        [send("GET /v1/kv/cas:a", if_absent, "").0, send("GET /v1/kv/cas:a", "", "").0],
         [404, 404],
         "a conditional read must not create the key"
     );
-    assert_eq!(ask("PUT /v1/kv/a", created, "x").0, 400);
-    assert_eq!([ask("PUT /v1/kv/cas:a", created, "1").0, ask("PUT /v1/kv/cas:a", created, "2").0], [204, 412]);
-    let tag = header(&ask("GET /v1/kv/cas:a", "", "").1, "etag");
-    let still = format!("If-Match: {tag}\r\n");
-    assert_eq!([ask("PUT /v1/kv/cas:a", &still, "3").0, ask("PUT /v1/kv/cas:a", &still, "4").0], [204, 412]);
+    assert_eq!(send("PUT /v1/kv/a", if_absent, "x").0, 400);
+    assert_eq!([send("PUT /v1/kv/cas:a", if_absent, "1").0, send("PUT /v1/kv/cas:a", if_absent, "2").0], [204, 412]);
+    let tag = header(&send("GET /v1/kv/cas:a", "", "").1, "etag");
+    let if_match = format!("If-Match: {tag}\r\n");
+    assert_eq!([send("PUT /v1/kv/cas:a", &if_match, "3").0, send("PUT /v1/kv/cas:a", &if_match, "4").0], [204, 412]);
     assert_eq!(
-        [ask("DELETE /v1/kv/cas:a", &still, "").0, ask("DELETE /v1/kv/cas:a", "If-Match: *\r\n", "").0],
+        [send("DELETE /v1/kv/cas:a", &if_match, "").0, send("DELETE /v1/kv/cas:a", "If-Match: *\r\n", "").0],
         [412, 204]
     );
-    assert_eq!(ask("PUT /v1/kv/cas:a", "If-Match: *\r\n", "5").0, 412);
+    assert_eq!(send("PUT /v1/kv/cas:a", "If-Match: *\r\n", "5").0, 412);
 
     // Two concurrent writes create siblings. A write whose context covers both replaces both.
-    assert_eq!([ask("PUT /v1/kv/sib:a", "", "l").0, ask("PUT /v1/kv/sib:a", "", "r").0], [204, 204]);
-    let (code, head, body) = ask("GET /v1/kv/sib:a", "", "");
+    assert_eq!([send("PUT /v1/kv/sib:a", "", "l").0, send("PUT /v1/kv/sib:a", "", "r").0], [204, 204]);
+    let (code, head, body) = send("GET /v1/kv/sib:a", "", "");
     assert!(code == 300 && body.contains("\"l\"") && body.contains("\"r\""), "{code} {body}");
-    let seen = format!("X-Quorate-Context: {}\r\n", header(&head, "x-quorate-context"));
-    assert_eq!((ask("PUT /v1/kv/sib:a", &seen, "lr").0, &ask("GET /v1/kv/sib:a", "", "").2[..]), (204, "lr"));
+    let context_header = format!("X-Quorate-Context: {}\r\n", header(&head, "x-quorate-context"));
+    assert_eq!(
+        (send("PUT /v1/kv/sib:a", &context_header, "lr").0, &send("GET /v1/kv/sib:a", "", "").2[..]),
+        (204, "lr")
+    );
 
     for (request, headers, code) in [
         ("GET /v1/kv/a?level=most", "", 400),
@@ -320,27 +327,27 @@ fn keys_are_read_and_written_over_http() {
         ("GET /v1/kv/", "", 404),
         ("GET /v1/kv/a", "Host: evil.example\r\n", 403),
     ] {
-        assert_eq!(ask(request, headers, "").0, code, "{request} {headers}");
+        assert_eq!(send(request, headers, "").0, code, "{request} {headers}");
     }
     assert_eq!(
-        ask("PUT /v1/kv/a", "", &"v".repeat((1 << 20) + 1)).0,
+        send("PUT /v1/kv/a", "", &"v".repeat((1 << 20) + 1)).0,
         413,
         "a value longer than storage.max_value must be rejected"
     );
 }
 
 #[test]
-fn every_key_is_told_by_and_by() {
+fn scan_eventually_returns_every_live_key() {
     let server = Server::start("", Stdio::null(), Stdio::null());
     let writes: String = (0..3_000).map(|number| format!("SET user:{number} {number}\r\n")).collect();
     assert_eq!(
-        converse(&server, format!("{writes}DEL user:7\r\nSET user:8 x PX 1\r\n").as_bytes(), true).lines().count(),
+        exchange(&server, format!("{writes}DEL user:7\r\nSET user:8 x PX 1\r\n").as_bytes(), true).lines().count(),
         3_002
     );
     let mut seen = std::collections::BTreeSet::new();
     let (mut cursor, mut rounds) = ("0".to_owned(), 0);
     loop {
-        let answer = converse(&server, format!("SCAN {cursor} COUNT 100 MATCH user:*\r\n").as_bytes(), true);
+        let answer = exchange(&server, format!("SCAN {cursor} COUNT 100 MATCH user:*\r\n").as_bytes(), true);
         let mut lines = answer.lines().filter(|line| !line.starts_with(['*', '$']));
         cursor = lines.next().unwrap().to_owned();
         seen.extend(lines.map(str::to_owned));
@@ -365,7 +372,7 @@ fn every_key_is_told_by_and_by() {
         ("SCAN 18446744073709551615", "*2"),
         ("SCAN 0 TYPE list COUNT 10000", "*2"),
     ] {
-        let answer = converse(&server, format!("{line}\r\n").as_bytes(), true);
+        let answer = exchange(&server, format!("{line}\r\n").as_bytes(), true);
         assert!(answer.starts_with(expected), "{line}: {answer}");
     }
 }

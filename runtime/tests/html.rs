@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// A three-node run in which a read from one replica misses a write.
-const BROKEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/unsafe-quorum.trace.jsonl");
+const VIOLATING_TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/unsafe-quorum.trace.jsonl");
 /// A run with two network partitions in which all properties hold.
-const SOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/read-writes-back.trace.jsonl");
+const PASSING_TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/read-writes-back.trace.jsonl");
 /// A run of about two hundred events.
-const LONGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/dots-outlive-a-power-loss.trace.jsonl");
+const LONG_TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/dots-outlive-a-power-loss.trace.jsonl");
 /// Text for a key and a value that would run scripts if it were inserted as markup.
 const HOSTILE: &str = r#"</script><script>complain('run')</script><!--<img src=x onerror=complain(1)>&\"'"#;
 
@@ -30,9 +30,10 @@ fn quorate(folder: &Path, arguments: &[&str]) -> (i32, String) {
 
 fn browser() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let named = |name: &str| std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.exists());
+    let find_on_path =
+        |name: &str| std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.exists());
     let found = std::env::var_os("CHROMIUM").map(PathBuf::from);
-    let found = found.or_else(|| ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(named));
+    let found = found.or_else(|| ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(find_on_path));
     if found.is_none() {
         eprintln!("skipped: Chromium not found; set CHROMIUM=/path to select a browser");
     }
@@ -41,7 +42,7 @@ fn browser() -> Option<PathBuf> {
 
 /// Opens `page` in the browser and returns its DOM after all scripts have run. Asserts that the page reported no
 /// errors.
-fn opened(browser: &Path, page: &Path, fragment: &str) -> String {
+fn render_dom(browser: &Path, page: &Path, fragment: &str) -> String {
     let profile = TempDir::new().unwrap();
     let out = profile.path().join("dom");
     let mut child = Command::new(browser)
@@ -81,28 +82,28 @@ fn rows<'d>(dom: &'d str, id: &str) -> Vec<&'d str> {
 }
 
 /// Writes a copy of `page` that runs `script` after the page's own script, and returns its path.
-fn touched(page: &Path, script: &str) -> PathBuf {
+fn with_script(page: &Path, script: &str) -> PathBuf {
     let html = std::fs::read_to_string(page).unwrap();
     let copy = page.with_extension("touched.html");
     std::fs::write(&copy, html.replace("</body>", &format!("<script>{script}</script></body>"))).unwrap();
     copy
 }
 
-fn press(keys: &str) -> String {
+fn key_press_script(keys: &str) -> String {
     format!(
         "for (const key of {keys}) document.body.dispatchEvent(new KeyboardEvent('keydown', {{ key, bubbles: true }}));"
     )
 }
 
 #[test]
-fn a_run_shows_its_lanes_its_anomaly_and_what_led_there() {
+fn run_page_shows_lanes_anomaly_and_causal_past() {
     let folder = TempDir::new().unwrap();
-    let (code, said) = quorate(folder.path(), &["trace", "html", BROKEN]);
-    assert_eq!(code, 0, "{said}");
-    assert!(said.starts_with("run.html  "), "{said}");
+    let (code, output) = quorate(folder.path(), &["trace", "html", VIOLATING_TRACE]);
+    assert_eq!(code, 0, "{output}");
+    assert!(output.starts_with("run.html  "), "{output}");
     let page = folder.path().join("run.html");
     let Some(browser) = browser() else { return };
-    let dom = opened(&browser, &page, "");
+    let dom = render_dom(&browser, &page, "");
     assert!(!dom.contains("id=\"left-out\""), "the whole run must fit in the page");
     let lanes: Vec<&str> = rows(&dom, "lanes");
     let nodes = lanes.iter().filter(|lane| lane.contains("<td>n")).count();
@@ -113,18 +114,23 @@ fn a_run_shows_its_lanes_its_anomaly_and_what_led_there() {
     for sign in ["✗ ", "◆ ", "class=\"bad\"", "aria-selected=\"true\""] {
         assert!(events.contains(sign), "{sign}: {events}");
     }
-    let past = opened(&browser, &page, "show=past");
-    let of = |dom: &str| rows(dom, "events").len();
-    assert!(0 < of(&past) && of(&past) < of(&dom), "{} of {}", of(&past), of(&dom));
+    let past = render_dom(&browser, &page, "show=past");
+    let event_count = |dom: &str| rows(dom, "events").len();
+    assert!(
+        0 < event_count(&past) && event_count(&past) < event_count(&dom),
+        "{} of {}",
+        event_count(&past),
+        event_count(&dom)
+    );
 }
 
 #[test]
-fn the_address_is_the_whole_view_and_keys_change_it() {
+fn url_fragment_defines_the_view_and_keys_update_it() {
     let Some(browser) = browser() else { return };
     let folder = TempDir::new().unwrap();
-    assert_eq!(quorate(folder.path(), &["trace", "html", SOUND, "-o", "sound.html"]).0, 0);
+    assert_eq!(quorate(folder.path(), &["trace", "html", PASSING_TRACE, "-o", "sound.html"]).0, 0);
     let page = folder.path().join("sound.html");
-    let dom = opened(&browser, &page, "step=54&filter=store&node=n3&axis=time");
+    let dom = render_dom(&browser, &page, "step=54&filter=store&node=n3&axis=time");
     assert!(
         element(&dom, "event", "section").contains("op 40 arrives at n3"),
         "the event in the URL fragment must be selected"
@@ -136,14 +142,14 @@ fn the_address_is_the_whole_view_and_keys_change_it() {
     assert!(element(&dom, "event", "section").contains("in_flight"), "the state change of n3 must be shown");
     assert!(rows(&dom, "state").len() > 20, "the full state of n3 must be shown");
     // n2 syncs the write that n3 sent it for op 40. A network partition healed in between.
-    let dom = opened(&browser, &page, "step=66&show=past");
+    let dom = render_dom(&browser, &page, "step=66&show=past");
     assert!(
         element(&dom, "events", "table").contains("op 40 arrives at n3"),
         "the causal past of n2's sync must include the operation"
     );
     let steps = "['ArrowRight', 'ArrowRight', 'ArrowLeft', 'a', 'p', '+']";
-    let say = "document.body.append(document.createTextNode('now ' + location.hash + ' end'));";
-    let dom = opened(&browser, &touched(&page, &(press(steps) + say)), "step=54");
+    let print_fragment = "document.body.append(document.createTextNode('now ' + location.hash + ' end'));";
+    let dom = render_dom(&browser, &with_script(&page, &(key_press_script(steps) + print_fragment)), "step=54");
     let now = dom.split("now #").nth(1).unwrap().split(" end").next().unwrap();
     for part in ["step=55", "axis=time", "show=past", "from="] {
         assert!(now.contains(part), "{part}: {now}");
@@ -152,20 +158,20 @@ fn the_address_is_the_whole_view_and_keys_change_it() {
 }
 
 #[test]
-fn what_has_no_room_is_left_out_and_named_with_the_command_for_more() {
+fn events_over_budget_are_omitted_with_a_command_to_see_them() {
     let folder = TempDir::new().unwrap();
-    let line = ["trace", "html", LONGER, "--budget", "60kB"];
-    let (code, said) = quorate(folder.path(), &line);
-    assert_eq!(code, 0, "{said}");
+    let line = ["trace", "html", LONG_TRACE, "--budget", "60kB"];
+    let (code, output) = quorate(folder.path(), &line);
+    assert_eq!(code, 0, "{output}");
     let html = std::fs::read_to_string(folder.path().join("run.html")).unwrap();
     assert!(html.len() <= 60_000, "{}", html.len());
     let banner = element(&html, "left-out", "p");
-    let more = format!("quorate trace html {LONGER} --at");
+    let more = format!("quorate trace html {LONG_TRACE} --at");
     assert!(banner.contains("Only events ") && banner.contains(&more), "{banner}");
-    let (code, said) = quorate(folder.path(), &[&line[..], &["--at", "0.54s", "-o", "there.html"]].concat());
-    assert_eq!(code, 0, "{said}");
+    let (code, output) = quorate(folder.path(), &[&line[..], &["--at", "0.54s", "-o", "there.html"]].concat());
+    assert_eq!(code, 0, "{output}");
     let Some(browser) = browser() else { return };
-    let dom = opened(&browser, &folder.path().join("there.html"), "");
+    let dom = render_dom(&browser, &folder.path().join("there.html"), "");
     let listed = |time: &str| rows(&dom, "events").iter().any(|row| row.contains(time));
     assert!(
         listed(">0.54") && !listed(">0.00"),
@@ -175,7 +181,7 @@ fn what_has_no_room_is_left_out_and_named_with_the_command_for_more() {
 
 /// Writes a history with two keys, one with a stale read and one with `HOSTILE` as its name and value, followed by
 /// `more` filler writes.
-fn histories(folder: &Path, more: usize) -> PathBuf {
+fn write_history(folder: &Path, more: usize) -> PathBuf {
     let mut text = String::from("{\"quorate_history\":1,\"model\":\"kv\",\"clock\":\"us\"}\n");
     let mut call = |p: &str, f: &str, k: &str, v: &str, inv: usize, ret: &str, r: &str| {
         text += &format!(
@@ -205,29 +211,29 @@ fn histories(folder: &Path, more: usize) -> PathBuf {
 }
 
 #[test]
-fn a_history_shows_its_counterexample_first_and_no_key_becomes_markup() {
+fn history_page_shows_counterexample_first_and_escapes_keys() {
     let folder = TempDir::new().unwrap();
-    histories(folder.path(), 0);
-    let (code, said) = quorate(folder.path(), &["check", "history.jsonl", "--html", "history.html"]);
-    assert!(code == 1 && said.contains("FAIL  key cart"), "{said}");
+    write_history(folder.path(), 0);
+    let (code, output) = quorate(folder.path(), &["check", "history.jsonl", "--html", "history.html"]);
+    assert!(code == 1 && output.contains("FAIL  key cart"), "{output}");
     let Some(browser) = browser() else { return };
     let page = folder.path().join("history.html");
-    let dom = opened(&browser, &page, "order=1");
+    let dom = render_dom(&browser, &page, "order=1");
     assert!(!dom.contains("<img"), "a value was inserted as markup");
     let findings = element(&dom, "findings", "section");
     assert!(findings.contains("key cart") && findings.contains("c1 read cart → apple"), "{findings}");
     let calls = rows(&dom, "operations");
     assert!(calls.len() == 4 && calls[3].contains("unknown") && calls[3].contains("never"), "{calls:?}");
     assert_eq!(rows(&dom, "keys").len(), 2);
-    let dom = opened(&browser, &page, "client=c2&key=*");
+    let dom = render_dom(&browser, &page, "client=c2&key=*");
     assert_eq!(rows(&dom, "operations").len(), 2, "c2 has two operations, on two keys");
     assert!(element(&dom, "operations", "table").contains("&lt;img"), "the hostile value must be escaped");
 }
 
 #[test]
-fn a_long_history_keeps_what_lies_around_the_finding() {
+fn long_history_page_keeps_operations_around_the_violation() {
     let folder = TempDir::new().unwrap();
-    histories(folder.path(), 20_000);
+    write_history(folder.path(), 20_000);
     let line = ["check", "history.jsonl", "--html", "history.html", "--html-budget", "200kB"];
     assert_eq!(quorate(folder.path(), &line).0, 1);
     let html = std::fs::read_to_string(folder.path().join("history.html")).unwrap();
@@ -235,7 +241,7 @@ fn a_long_history_keeps_what_lies_around_the_finding() {
     let banner = element(&html, "left-out", "p");
     assert!(banner.contains("of 20,006 operations") && banner.contains("--html-budget"), "{banner}");
     let Some(browser) = browser() else { return };
-    let dom = opened(&browser, &folder.path().join("history.html"), "");
+    let dom = render_dom(&browser, &folder.path().join("history.html"), "");
     assert!(element(&dom, "findings", "section").contains("key cart"));
     assert!(
         element(&dom, "sums", "table").contains(">20,003<"),
@@ -245,22 +251,22 @@ fn a_long_history_keeps_what_lies_around_the_finding() {
 }
 
 #[test]
-fn a_long_run_keeps_within_its_budget_with_the_operations_of_its_events() {
+fn long_run_page_fits_budget_and_includes_operations_of_its_events() {
     let folder = TempDir::new().unwrap();
     let line = ["trace", "html", "3", "--set", "ops=4000", "--set", "nodes=5", "--budget", "300kB", "-o", "run.html"];
-    let (code, said) = quorate(folder.path(), &line);
-    assert_eq!(code, 0, "{said}");
+    let (code, output) = quorate(folder.path(), &line);
+    assert_eq!(code, 0, "{output}");
     let page = folder.path().join("run.html");
     let bytes = std::fs::metadata(&page).unwrap().len();
     assert!((100_000..=300_000).contains(&bytes), "{bytes} bytes");
     let Some(browser) = browser() else { return };
-    let dom = opened(&browser, &page, "");
+    let dom = render_dom(&browser, &page, "");
     assert!(dom.contains("are in this file, with their operations and all faults"));
     assert!(element(&dom, "event", "section").contains("op "), "{}", element(&dom, "event", "section"));
 }
 
 #[test]
-fn a_sweep_leads_to_the_pages_of_its_failures_and_names_what_was_never_reached() {
+fn sweep_report_links_failures_and_lists_unreached_coverage_points() {
     let folder = TempDir::new().unwrap();
     let line = [
         "sim",
@@ -275,10 +281,10 @@ fn a_sweep_leads_to_the_pages_of_its_failures_and_names_what_was_never_reached()
         "--out",
         "out",
     ];
-    let (code, said) = quorate(folder.path(), &line);
-    assert_eq!(code, 1, "{said}");
+    let (code, output) = quorate(folder.path(), &line);
+    assert_eq!(code, 1, "{output}");
     let Some(browser) = browser() else { return };
-    let dom = opened(&browser, &folder.path().join("out/report.html"), "");
+    let dom = render_dom(&browser, &folder.path().join("out/report.html"), "");
     let failures = element(&dom, "failures", "section");
     let linked: Vec<&str> = failures.split("href=\"").skip(1).map(|rest| rest.split('"').next().unwrap()).collect();
     assert!(!linked.is_empty(), "{failures}");
@@ -293,6 +299,6 @@ fn a_sweep_leads_to_the_pages_of_its_failures_and_names_what_was_never_reached()
     );
     assert!(element(&dom, "properties", "table").contains("broken in"));
     assert!(rows(&dom, "longest").len() == 12);
-    let run = opened(&browser, &folder.path().join("out").join(linked[0]), "");
+    let run = render_dom(&browser, &folder.path().join("out").join(linked[0]), "");
     assert!(element(&run, "event", "section").contains("✗ linearizable"));
 }

@@ -16,13 +16,13 @@ use wal_model::{TestDisk, World, steps};
 
 /// A test disk backed by files in a temporary directory. A crash is modelled as a process kill: the page cache
 /// survives, so everything written is still readable.
-struct Files {
+struct TempFileDisk {
     directory: TempDir,
     disk: Option<FileDisk>,
     full: bool,
 }
 
-impl Files {
+impl TempFileDisk {
     fn new() -> Self {
         let directory = TempDir::new().expect("a temporary directory can be created");
         let disk = FileDisk::open(directory.path()).expect("the directory is not locked");
@@ -34,7 +34,7 @@ impl Files {
     }
 }
 
-impl TestDisk for Files {
+impl TestDisk for TempFileDisk {
     fn kill(&mut self) {
         // Release the directory lock before reopening.
         self.disk = None;
@@ -52,7 +52,7 @@ impl TestDisk for Files {
     fn arm(&mut self, _: u64) {}
 }
 
-impl Disk for Files {
+impl Disk for TempFileDisk {
     fn list(&mut self) -> Result<Vec<SegmentId>, DiskError> {
         self.disk().list()
     }
@@ -83,22 +83,22 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 40, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn files_keep_what_the_model_keeps(steps in steps()) {
-        World::new(Files::new()).run(&steps);
+    fn file_disk_matches_the_model(steps in steps()) {
+        World::new(TempFileDisk::new()).run(&steps);
     }
 }
 
 const SEGMENT: SegmentId = SegmentId { sequence: 1, salt: 2, bytes: 65_536 };
 
 #[test]
-fn a_second_process_is_told_who_has_the_directory() {
+fn second_open_reports_the_lock_holder() {
     let directory = TempDir::new().expect("a temporary directory can be created");
     let path = directory.path().join("wal");
     let held = FileDisk::open(&path).expect("the directory is not locked");
-    let another = held.another();
+    let another = held.clone_handle();
     let refused = FileDisk::open(&path).expect_err("the directory is already locked");
-    let us = format!("process {}", std::process::id());
-    assert!(matches!(&refused, DirectoryError::InUse { holder, .. } if *holder == us), "{refused}");
+    let this_process = format!("process {}", std::process::id());
+    assert!(matches!(&refused, DirectoryError::InUse { holder, .. } if *holder == this_process), "{refused}");
     drop(held);
     assert!(FileDisk::open(&path).is_err(), "the lock must be held while another handle exists");
     drop(another);
@@ -106,8 +106,8 @@ fn a_second_process_is_told_who_has_the_directory() {
 }
 
 #[test]
-fn what_the_next_start_would_not_find_is_not_synced() {
-    for harm in ["deleted", "moved", "exchanged"] {
+fn sync_fails_if_the_segment_was_deleted_moved_or_replaced() {
+    for tampering in ["deleted", "moved", "exchanged"] {
         let directory = TempDir::new().expect("a temporary directory can be created");
         let path = directory.path().join("wal");
         let mut disk = FileDisk::open(&path).expect("the directory is not locked");
@@ -115,7 +115,7 @@ fn what_the_next_start_would_not_find_is_not_synced() {
         disk.write(SEGMENT, 0, &[Bytes::from_static(b"x")]).unwrap();
         disk.sync(SEGMENT).unwrap();
         let aside = directory.path().join("aside");
-        match harm {
+        match tampering {
             "deleted" => fs::remove_dir_all(&path).unwrap(),
             "moved" => fs::rename(&path, aside).unwrap(),
             _ => {
@@ -124,13 +124,13 @@ fn what_the_next_start_would_not_find_is_not_synced() {
                 fs::rename(aside, segment).unwrap();
             }
         }
-        assert!(disk.sync(SEGMENT).is_err(), "{harm}");
+        assert!(disk.sync(SEGMENT).is_err(), "{tampering}");
     }
 }
 
 #[test]
-fn what_is_written_is_read_and_never_beyond_the_end() {
-    let mut files = Files::new();
+fn reads_return_written_data_and_stop_at_the_segment_end() {
+    let mut files = TempFileDisk::new();
     let disk = files.disk();
     disk.create(SEGMENT).expect("the disk has free space");
     let large = Bytes::from(vec![b'x'; 10_000]);
@@ -146,8 +146,8 @@ fn what_is_written_is_read_and_never_beyond_the_end() {
 }
 
 #[test]
-fn a_missing_segment_is_missing_and_the_operator_learns_which() {
-    let mut files = Files::new();
+fn missing_segment_error_names_the_segment() {
+    let mut files = TempFileDisk::new();
     let disk = files.disk();
     assert_eq!(disk.sync(SEGMENT), Err(DiskError::Missing));
     assert_eq!(disk.delete(SEGMENT), Err(DiskError::Missing));
@@ -156,20 +156,20 @@ fn a_missing_segment_is_missing_and_the_operator_learns_which() {
 }
 
 #[test]
-fn an_unfinished_segment_is_removed_and_strange_files_are_left_alone() {
-    let mut files = Files::new();
+fn open_removes_unfinished_segment_and_keeps_unrelated_files() {
+    let mut files = TempFileDisk::new();
     let path = |name: &str| -> PathBuf { files.directory.path().join(name) };
-    let (unfinished, strange) = (path("0000000000000001-0000000000000002-00010000.new"), path("notes.txt"));
+    let (unfinished, unrelated) = (path("0000000000000001-0000000000000002-00010000.new"), path("notes.txt"));
     fs::write(&unfinished, "half").expect("the file system works");
-    fs::write(&strange, "mine").expect("the file system works");
+    fs::write(&unrelated, "mine").expect("the file system works");
     files.kill();
-    assert!(!unfinished.exists() && strange.exists());
+    assert!(!unfinished.exists() && unrelated.exists());
     assert_eq!(files.disk().list(), Ok(vec![]));
 }
 
 #[test]
-fn a_name_is_never_overwritten() {
-    let mut files = Files::new();
+fn existing_segment_is_never_overwritten() {
+    let mut files = TempFileDisk::new();
     let disk = files.disk();
     let other = SegmentId { sequence: 2, ..SEGMENT };
     disk.create(SEGMENT).expect("the disk has free space");
@@ -183,7 +183,7 @@ fn a_name_is_never_overwritten() {
 #[test]
 fn files_are_private() {
     use std::os::unix::fs::PermissionsExt;
-    let mut files = Files::new();
+    let mut files = TempFileDisk::new();
     files.disk().create(SEGMENT).expect("the disk has free space");
     for entry in fs::read_dir(files.directory.path()).expect("the file exists") {
         let mode = entry.and_then(|entry| entry.metadata()).expect("the file exists").permissions().mode();
@@ -194,8 +194,8 @@ fn files_are_private() {
 /// Uses `/dev/full` to simulate a full disk.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_disk_without_space_says_full_and_leaves_nothing_behind() {
-    let mut files = Files::new();
+fn create_on_full_disk_returns_full_and_leaves_no_file() {
+    let mut files = TempFileDisk::new();
     let unfinished = files.directory.path().join("0000000000000001-0000000000000002-00010000.new");
     std::os::unix::fs::symlink("/dev/full", &unfinished).expect("the file system works");
     assert_eq!(files.disk().create(SEGMENT), Err(DiskError::Full));

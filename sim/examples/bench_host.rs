@@ -15,13 +15,13 @@
 use bytes::Bytes;
 use quorate_core::io::input::{ClientRequest, Command, Lifetime};
 use quorate_core::io::storage_op::StoreError;
-use quorate_core::storage::store::{Piece, Tree, TreeBatch, carry_out};
-use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::storage::store::{Piece, Tree, TreeBatch, execute};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::{CallId, ClusterId, Key, LogPosition, NodeId};
 use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_core::types::time::{Duration, Instant, Now, WallTime};
-use quorate_core::{Effect, Effects, Input, Node, Standing};
+use quorate_core::{Effect, Effects, IdentityStatus, Input, Node};
 use slab::Slab;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -32,12 +32,12 @@ const KEYS: u64 = 10_000;
 
 /// A hash table, as in the programs it is compared with. It is never iterated, so its order has no effect.
 #[derive(Default)]
-struct Rows {
-    all: HashMap<Row, RowValue, BuildHasherDefault<Folded>>,
+struct HashTree {
+    all: HashMap<Row, RowValue, BuildHasherDefault<FoldedMultiplyHasher>>,
     applied: LogPosition,
 }
 
-impl Tree for Rows {
+impl Tree for HashTree {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
         Ok(self.all.get(row).cloned())
     }
@@ -65,9 +65,9 @@ impl Tree for Rows {
 
 /// A hasher with one multiplication per 8 bytes. The keys here are not adversarial.
 #[derive(Default)]
-struct Folded(u64);
+struct FoldedMultiplyHasher(u64);
 
-impl Hasher for Folded {
+impl Hasher for FoldedMultiplyHasher {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
@@ -92,7 +92,7 @@ impl Hasher for Folded {
 
 struct Host {
     node: Node,
-    rows: Rows,
+    rows: HashTree,
     wake: Option<Instant>,
 }
 
@@ -126,7 +126,7 @@ impl World {
         z ^ (z >> 31)
     }
 
-    fn after(&mut self, delay: u64, to: u32, input: Input) {
+    fn schedule(&mut self, delay: u64, to: u32, input: Input) {
         let slot = self.events.insert(Event { to, input });
         self.sequence += 1;
         self.heap.push(Reverse(u128::from(self.now + delay) << 64 | u128::from(self.sequence << 24 | slot as u64)));
@@ -136,13 +136,13 @@ impl World {
         1_000 + self.random() % 9_000
     }
 
-    fn ask(&mut self, client: u64) {
-        let dice = self.random();
-        let key = self.keys[(dice >> 8) as usize % self.keys.len()].clone();
-        let to = (dice >> 40) as u32 % SERVERS;
-        let command = if dice & 1 == 0 {
+    fn submit_request(&mut self, client: u64) {
+        let bits = self.random();
+        let key = self.keys[(bits >> 8) as usize % self.keys.len()].clone();
+        let to = (bits >> 40) as u32 % SERVERS;
+        let command = if bits & 1 == 0 {
             Command::Put {
-                value: Bytes::copy_from_slice(&dice.to_le_bytes()),
+                value: Bytes::copy_from_slice(&bits.to_le_bytes()),
                 lasts: Lifetime::Forever,
                 context: None,
                 presented: None,
@@ -154,18 +154,18 @@ impl World {
         let call = CallId { connection: client, sequence: self.ops };
         let request = ClientRequest { id: None, key, timeout: None, consistency: Consistency::Quorum, command };
         let delay = self.latency();
-        self.after(delay, to, Input::Client { call, request });
+        self.schedule(delay, to, Input::Client { call, request });
     }
 
     fn step(&mut self) -> bool {
         let Some(Reverse(key)) = self.heap.pop() else { return false };
         let Event { to, input } = self.events.remove(key as usize & 0xff_ffff);
         self.now = (key >> 64) as u64;
-        self.feed(to, input);
+        self.handle(to, input);
         true
     }
 
-    fn feed(&mut self, to: u32, input: Input) {
+    fn handle(&mut self, to: u32, input: Input) {
         let now = Now {
             monotonic: Instant::from_micros(self.now),
             wall: WallTime::from_micros(1_700_000_000_000_000 + self.now),
@@ -177,17 +177,17 @@ impl World {
                 Effect::Send { to: peer, message } => {
                     let delay = self.latency();
                     let from = NodeId(to + 1);
-                    self.after(delay, peer.0 - 1, Input::Message { from, message });
+                    self.schedule(delay, peer.0 - 1, Input::Message { from, message });
                 }
                 Effect::Store { token, op } => {
                     let host = &mut self.hosts[to as usize];
-                    let outcome = carry_out(&mut host.rows, op);
+                    let outcome = execute(&mut host.rows, op);
                     let synced = host.rows.applied;
-                    self.after(0, to, Input::Stored { token, outcome, synced });
+                    self.schedule(0, to, Input::Stored { token, outcome, synced });
                 }
                 Effect::Reply { call, .. } => {
                     self.done += 1;
-                    self.ask(call.connection);
+                    self.submit_request(call.connection);
                 }
                 Effect::Notice(_) => {}
             }
@@ -199,7 +199,7 @@ impl World {
         {
             host.wake = Some(deadline);
             let delay = deadline.as_micros().saturating_sub(self.now);
-            self.after(delay, to, Input::Tick);
+            self.schedule(delay, to, Input::Tick);
         }
     }
 }
@@ -208,14 +208,14 @@ fn world() -> World {
     let member = |id: u32| Member::new(NodeId(id), "z", format!("r{id}"));
     let all = Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]);
     let members = (1..=SERVERS).map(member).collect();
-    let founding =
-        Founding::checked(ClusterId(1), members, 256, 3, vec![all]).expect("the bootstrap configuration is valid");
+    let bootstrap = BootstrapConfig::checked(ClusterId(1), members, 256, 3, vec![all])
+        .expect("the bootstrap configuration is valid");
     // Disable anti-entropy, which needs ordered scans.
     let config = Config { repair_interval: Duration::ZERO, ..Config::default() };
     let hosts = (1..=SERVERS)
         .map(|id| Host {
-            node: Node::found(NodeId(id), founding.clone(), config.clone(), u64::from(id)),
-            rows: Rows::default(),
+            node: Node::bootstrap(NodeId(id), bootstrap.clone(), config.clone(), u64::from(id)),
+            rows: HashTree::default(),
             wake: None,
         })
         .collect();
@@ -232,7 +232,7 @@ fn world() -> World {
         deliveries: 0,
         done: 0,
         ops: 0,
-        effects: Effects::of_results(),
+        effects: Effects::without_tracing(),
         keys,
     }
 }
@@ -264,19 +264,19 @@ fn main() {
     let (ops, clients) = (argument("--ops", 400_000), argument("--clients", 64));
     let mut world = world();
     for server in 0..SERVERS {
-        world.feed(server, Input::Tick);
+        world.handle(server, Input::Tick);
     }
-    while world.hosts.iter().any(|host| host.node.standing() != Standing::Member) {
+    while world.hosts.iter().any(|host| host.node.standing() != IdentityStatus::Member) {
         assert!(world.step(), "bootstrap completes");
     }
     // All clocks agree.
     for (server, peer) in pairs() {
-        let wall = WallTime::from_micros(1_700_000_000_000_000 + world.now);
+        let wall_clock = WallTime::from_micros(1_700_000_000_000_000 + world.now);
         let (peer, within) = (NodeId(peer + 1), Duration::ZERO);
-        world.feed(server, Input::PeerWall { peer, within, wall });
+        world.handle(server, Input::PeerWall { peer, within, wall: wall_clock });
     }
     for client in 0..clients {
-        world.ask(client);
+        world.submit_request(client);
     }
     let (start, start_at) = (cpu_seconds(), world.now);
     while world.done < ops {

@@ -11,11 +11,11 @@
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_sim::generate::Scenario;
-use quorate_sim::{DrawOptions, EVENTS_MAX, Report, Session, VerdictWord, draw, run};
+use quorate_sim::{EVENTS_MAX, GenerateOptions, Report, Session, VerdictWord, generate, run};
 use quorate_traces::names::Blob;
 use quorate_traces::{
-    ClockPlan, Cluster, CrashPoint, DiskFate, DiskPlan, Do, Fault, FaultRecord, KeyspacePlan, Latency, Level,
-    NetworkPlan, Op, Patience, Phases, Plan, Scheduler, Shape,
+    ClockPlan, Cluster, CrashPoint, DiskFate, DiskPlan, Fault, FaultRecord, KeyspacePlan, Latency, Level, NetworkPlan,
+    Op, OpKind, Phases, Plan, Scheduler, Shape, Timeouts,
 };
 
 const MS: u64 = 1_000;
@@ -39,8 +39,8 @@ fn timed<T>(work: impl FnOnce() -> T) -> (f64, T) {
 }
 
 /// Returns the fastest of three rounds. With `--once` it runs a single round, for instruction counting.
-fn best<T>(mut work: impl FnMut() -> T) -> (f64, T) {
-    let rounds = if std::env::args().any(|word| word == "--once") { 1 } else { 3 };
+fn fastest<T>(mut work: impl FnMut() -> T) -> (f64, T) {
+    let rounds = if std::env::args().any(|argument| argument == "--once") { 1 } else { 3 };
     (0..rounds).map(|_| timed(&mut work)).min_by(|a, b| a.0.total_cmp(&b.0)).expect("there is at least one round")
 }
 
@@ -73,7 +73,7 @@ fn plan(nodes: u32, ops: Vec<Op>, faults: Vec<FaultRecord>, end: u64) -> Plan {
         flush_after_batches: 1_000,
         flush: 5 * MS,
     };
-    let patience = Patience {
+    let timeout = Timeouts {
         request: SECOND,
         resend: 100 * MS,
         introduce: 250 * MS,
@@ -97,7 +97,7 @@ fn plan(nodes: u32, ops: Vec<Op>, faults: Vec<FaultRecord>, end: u64) -> Plan {
     let shape = Shape {
         seed: 7,
         cluster: Cluster { nodes, rf: 3, partitions: 256, racks: 1, regions: 1, keyspaces, joins: Vec::new() },
-        patience,
+        patience: timeout,
         net,
         disk,
         clocks: vec![ClockPlan { skew: 0, drift_ppm: 0, tick: 1 }; nodes as usize],
@@ -118,21 +118,21 @@ fn plan(nodes: u32, ops: Vec<Op>, faults: Vec<FaultRecord>, end: u64) -> Plan {
 
 /// Generates half gets and half puts of 8 bytes, spread over `clients` clients.
 fn ops(count: u32, clients: u32, keys: u64, nodes: u32, from: u64, every: u64) -> Vec<Op> {
-    let mut dice = 0x1234_5678_9abc_def1u64;
-    let mut draw = || {
-        dice ^= dice << 13;
-        dice ^= dice >> 7;
-        dice ^= dice << 17;
-        dice
+    let mut state = 0x1234_5678_9abc_def1u64;
+    let mut next_random = || {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        state
     };
     let op = |op: u32| {
-        let word = draw();
+        let word = next_random();
         let put = word & 1 == 0;
         Op {
             at: from + every * u64::from(op),
             op: op + 1,
             client: op % clients,
-            what: if put { Do::Put } else { Do::Get },
+            what: if put { OpKind::Put } else { OpKind::Get },
             key: Blob::text(&format!("{:08}", (word >> 8) % keys)),
             value: put.then(|| Blob::text(&format!("{:08x}", word as u32))),
             lasts: None,
@@ -166,9 +166,9 @@ fn faults(nodes: u32, seconds: u64) -> Vec<FaultRecord> {
 }
 
 /// Runs a plan to its end without checking the whole history, whose cost belongs to the checker and not to the events.
-fn walk(plan: &Plan) -> Session {
+fn run_to_end(plan: &Plan) -> Session {
     let mut session = Session::new(plan).expect("the plan is valid");
-    session.walk_to(EVENTS_MAX);
+    session.run_to_event(EVENTS_MAX);
     assert!(session.violations().is_empty(), "{:?}", session.violations());
     session
 }
@@ -180,12 +180,12 @@ fn row(what: &str, goal: &str, measured: String) {
 fn shipped() {
     let mut plan = plan(5, ops(60_000, 64, 10_000, 5, 200 * MS, 1), Vec::new(), 200 * SECOND);
     plan.shape.phases.heal_at = 201 * MS;
-    let (cpu, session) = best(|| walk(&plan));
+    let (cpu, session) = fastest(|| run_to_end(&plan));
     let rate = 60_000.0 * 8.0 / cpu;
-    let (off, _) = best(|| {
+    let (off, _) = fastest(|| {
         let mut session = Session::new(&plan).expect("the plan is valid");
-        session.unfold();
-        session.walk_to(EVENTS_MAX);
+        session.disable_digest();
+        session.run_to_event(EVENTS_MAX);
     });
     row(
         "the simulator as shipped: encoding, checksums, log, digest, oracles",
@@ -199,13 +199,13 @@ fn shipped() {
     );
 }
 
-fn paced(per_second: u64, seconds: u64, words: &str, goal: &str) {
+fn paced(per_second: u64, seconds: u64, label: &str, goal: &str) {
     let count = (per_second * seconds) as u32;
     let plan = plan(5, ops(count, 32, 10_000, 5, 200 * MS, SECOND / per_second), faults(5, seconds), seconds * SECOND);
-    let (cpu, session) = best(|| walk(&plan));
+    let (cpu, session) = fastest(|| run_to_end(&plan));
     let simulated = session.now() as f64 / 1e6;
     row(
-        words,
+        label,
         goal,
         format!(
             "{:.2} M events/s, {:.0} x real time ({simulated:.0} s)",
@@ -217,9 +217,9 @@ fn paced(per_second: u64, seconds: u64, words: &str, goal: &str) {
 
 fn seeds() {
     const SEEDS: u64 = 2_000;
-    let options = DrawOptions { nodes: Some(3), ops: Some(50), ..DrawOptions::of(Scenario::Default) };
-    let (cpu, events) = best(|| {
-        let reports = (0..SEEDS).map(|seed| run(&draw(seed, &options)));
+    let options = GenerateOptions { nodes: Some(3), ops: Some(50), ..GenerateOptions::of(Scenario::Default) };
+    let (cpu, events) = fastest(|| {
+        let reports = (0..SEEDS).map(|seed| run(&generate(seed, &options)));
         reports
             .map(|report: Report| {
                 assert!(report.verdict == VerdictWord::Ok, "seed {:#x}: {:?}", report.seed, report.first());
@@ -242,10 +242,10 @@ fn snapshot() {
     }
     // Time many clones together, because CPU time has a resolution of several milliseconds.
     const CLONES: u32 = 200;
-    let (clones, _) = best(|| (0..CLONES).for_each(|_| drop(std::hint::black_box(session.clone()))));
+    let (clones, _) = fastest(|| (0..CLONES).for_each(|_| drop(std::hint::black_box(session.clone()))));
     let clone = clones / f64::from(CLONES);
-    let (save, bytes) = best(|| session.save("speed"));
-    let (load, _) = best(|| Session::load(&bytes, "speed").expect("the snapshot was just saved"));
+    let (save, bytes) = fastest(|| session.save("speed"));
+    let (load, _) = fastest(|| Session::load(&bytes, "speed").expect("the snapshot was just saved"));
     row("snapshot, 5 nodes, 10,000 keys: clone and drop", "<= 1 ms", format!("{:.2} ms", clone * 1e3));
     row(
         "snapshot, 5 nodes, 10,000 keys: serialize",
@@ -260,7 +260,7 @@ fn large() {
         let mut session = Session::new(&plan).expect("the plan is valid");
         while session.now() < 2 * SECOND && session.step() {}
         let (from, before) = (cpu_seconds(), session.events());
-        session.walk_to(EVENTS_MAX);
+        session.run_to_event(EVENTS_MAX);
         assert!(session.violations().is_empty());
         (session.events() - before) as f64 / (cpu_seconds() - from)
     };
@@ -274,14 +274,14 @@ fn large() {
 
 fn start() {
     const TIMES: u32 = 200;
-    let options = DrawOptions { nodes: Some(5), ..DrawOptions::default() };
-    let (cpu, _) = best(|| {
+    let options = GenerateOptions { nodes: Some(5), ..GenerateOptions::default() };
+    let (cpu, _) = fastest(|| {
         for seed in 0..TIMES {
-            std::hint::black_box(Session::new(&draw(u64::from(seed), &options)).expect("the plan is valid"));
+            std::hint::black_box(Session::new(&generate(u64::from(seed), &options)).expect("the plan is valid"));
         }
     });
     row("seed startup (generate and bootstrap, 5 nodes)", "<= 1 ms", format!("{:.3} ms", cpu * 1e3 / f64::from(TIMES)));
-    let report = run(&draw(1, &options));
+    let report = run(&generate(1, &options));
     std::hint::black_box(report);
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux provides /proc/self");
     let peak = status.lines().find(|line| line.starts_with("VmHWM")).expect("the status file has a VmHWM line");
@@ -290,7 +290,7 @@ fn start() {
 }
 
 fn main() {
-    let wanted: Vec<String> = std::env::args().skip(1).filter(|word| word != "--once").collect();
+    let wanted: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--once").collect();
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|own| own == name);
     println!("| what | goal | measured |\n|---|---|---|");
     // Run this first, before other rows raise the peak memory use.

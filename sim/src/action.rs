@@ -9,7 +9,7 @@ use std::fmt::Debug;
 
 /// An action that took place while an event was being handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Deed {
+pub struct Action {
     /// The node that acted, or `None` for the network.
     pub node: Option<NodeId>,
     /// The message that was sent or lost.
@@ -24,72 +24,80 @@ pub struct Deed {
     pub words: String,
 }
 
-impl Deed {
+impl Action {
     /// Creates an action that is local to the node with index `node`.
-    pub(crate) fn by(node: usize, words: String) -> Self {
-        Self { node: Some(NodeId(node as u32 + 1)), message: None, is_lost: false, request: None, op: None, words }
+    pub(crate) fn by_node(node: usize, text: String) -> Self {
+        Self {
+            node: Some(NodeId(node as u32 + 1)),
+            message: None,
+            is_lost: false,
+            request: None,
+            op: None,
+            words: text,
+        }
     }
 }
 
 /// Fields that identify a message's request rather than its content. They are left out of descriptions.
-const SILENT: [&str; 2] = ["round", "within"];
+const OMITTED_FIELDS: [&str; 2] = ["round", "within"];
 
 /// Default-like values. A field with one of these values is left out of descriptions.
-const NOTHING: [&str; 4] = ["false", "[]", "None", "Direct"];
+const OMITTED_VALUES: [&str; 4] = ["false", "[]", "None", "Direct"];
 
 /// Describes the fields of `message` without its variant name, e.g. `key lww/a, record 17.n2.i9.4 "red", stamp Fresh`.
 /// Returns the variant name if there are no fields to show.
-pub(crate) fn brief(said: &impl Debug) -> String {
-    let (word, rest) = word_and_rest(said);
-    if rest.is_empty() { word } else { rest }
+pub(crate) fn describe_fields(message: &impl Debug) -> String {
+    let (variant, rest) = variant_and_fields(message);
+    if rest.is_empty() { variant } else { rest }
 }
 
 /// Like `describe_fields`, but starts with the variant name. Used where no other label identifies the value.
-pub(crate) fn in_full(said: &impl Debug) -> String {
-    let (word, rest) = word_and_rest(said);
-    format!("{word} {rest}").trim_end().to_owned()
+pub(crate) fn describe_with_variant(message: &impl Debug) -> String {
+    let (variant, rest) = variant_and_fields(message);
+    format!("{variant} {rest}").trim_end().to_owned()
 }
 
-fn word_and_rest(said: &impl Debug) -> (String, String) {
-    let text = format!("{said:?}");
+fn variant_and_fields(message: &impl Debug) -> (String, String) {
+    let text = format!("{message:?}");
     let mut inner = &text[..];
     // Strip the wrapper variants that only name the protocol.
-    while let Some(wrapped) = unwrapped(inner) {
+    while let Some(wrapped) = unwrap_newtype(inner) {
         inner = wrapped;
     }
-    let Some((word, fields)) = braced(inner) else { return (inner.to_owned(), String::new()) };
-    let told = split(fields).into_iter().filter_map(|field| field.split_once(": "));
-    let told = told.filter(|(name, value)| !SILENT.contains(name) && !NOTHING.contains(value));
-    let told: Vec<String> = told.map(|(name, value)| format!("{name} {}", plain(value))).collect();
-    (word.to_owned(), told.join(", "))
+    let Some((variant, fields)) = split_struct(inner) else { return (inner.to_owned(), String::new()) };
+    let shown = split_top_level(fields).into_iter().filter_map(|field| field.split_once(": "));
+    let shown = shown.filter(|(name, value)| !OMITTED_FIELDS.contains(name) && !OMITTED_VALUES.contains(value));
+    let shown: Vec<String> = shown.map(|(name, value)| format!("{name} {}", strip_names(value))).collect();
+    (variant.to_owned(), shown.join(", "))
 }
 
 /// Returns the `Debug` text of the request ID in `message`, if it has one.
-pub(crate) fn request_of(said: &impl Debug) -> Option<String> {
-    let text = format!("{said:?}");
+pub(crate) fn request_of(message: &impl Debug) -> Option<String> {
+    let text = format!("{message:?}");
     let (_, rest) = text.split_once("request: ")?;
     let end = rest.find('}')?;
     Some(rest[..=end].to_owned())
 }
 
 /// Returns whether `text` contains `key` as a whole word, not as the prefix or suffix of another key.
-pub(crate) fn names(words: &str, key: &str) -> bool {
-    let is_end = |byte: Option<&u8>| byte.is_none_or(|byte| matches!(byte, b' ' | b',' | b'"' | b':'));
-    words.match_indices(key).any(|(at, _)| {
-        let bytes = words.as_bytes();
-        is_end(at.checked_sub(1).map(|before| &bytes[before])) && is_end(bytes.get(at + key.len()))
+pub(crate) fn mentions_key(text: &str, key: &str) -> bool {
+    let is_boundary = |byte: Option<&u8>| byte.is_none_or(|byte| matches!(byte, b' ' | b',' | b'"' | b':'));
+    text.match_indices(key).any(|(at, _)| {
+        let bytes = text.as_bytes();
+        is_boundary(at.checked_sub(1).map(|before| &bytes[before])) && is_boundary(bytes.get(at + key.len()))
     })
 }
 
 /// Strips type and field names from the `Debug` text of a value.
-fn plain(value: &str) -> String {
-    if let Some(inner) = unwrapped(value) {
-        return plain(inner);
+fn strip_names(value: &str) -> String {
+    if let Some(inner) = unwrap_newtype(value) {
+        return strip_names(inner);
     }
-    match braced(value) {
+    match split_struct(value) {
         Some((_, fields)) => {
-            let values =
-                split(fields).into_iter().map(|field| plain(field.split_once(": ").map_or(field, |(_, value)| value)));
+            let values = split_top_level(fields)
+                .into_iter()
+                .map(|field| strip_names(field.split_once(": ").map_or(field, |(_, value)| value)));
             values.collect::<Vec<_>>().join(" ")
         }
         None => value.to_owned(),
@@ -97,21 +105,21 @@ fn plain(value: &str) -> String {
 }
 
 /// Returns `x` if `text` has the form `Name(x)` with a single field.
-fn unwrapped(text: &str) -> Option<&str> {
+fn unwrap_newtype(text: &str) -> Option<&str> {
     let (name, rest) = text.split_once('(')?;
     let is_name = !name.is_empty() && name.chars().all(char::is_alphanumeric);
-    rest.strip_suffix(')').filter(|inner| is_name && split(inner).len() == 1)
+    rest.strip_suffix(')').filter(|inner| is_name && split_top_level(inner).len() == 1)
 }
 
 /// Splits `Name { … }` into its name and its fields.
-fn braced(text: &str) -> Option<(&str, &str)> {
+fn split_struct(text: &str) -> Option<(&str, &str)> {
     let (name, rest) = text.split_once(" { ")?;
     let fields = rest.strip_suffix(" }").filter(|_| name.chars().all(char::is_alphanumeric))?;
     Some((name, fields))
 }
 
 /// Splits `text` at the commas that are outside brackets and quotes.
-fn split(text: &str) -> Vec<&str> {
+fn split_top_level(text: &str) -> Vec<&str> {
     let (mut parts, mut from, mut depth, mut quoted, mut escaped) = (Vec::new(), 0, 0u32, false, false);
     for (at, byte) in text.bytes().enumerate() {
         match byte {
@@ -160,18 +168,21 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_not_taken_for_one_that_begins_like_it() {
-        assert!(names("Store  key lww/a, record 1", "lww/a") && names("reads lww/a", "lww/a"));
-        assert!(!names("Store  key lww/ab, record 1", "lww/a") && !names("x/lww/a", "lww/a"));
+    fn key_does_not_match_a_longer_key() {
+        assert!(mentions_key("Store  key lww/a, record 1", "lww/a") && mentions_key("reads lww/a", "lww/a"));
+        assert!(!mentions_key("Store  key lww/ab, record 1", "lww/a") && !mentions_key("x/lww/a", "lww/a"));
     }
 
     #[test]
-    fn a_message_says_what_it_is_and_what_it_brings() {
+    fn description_shows_variant_and_content_fields() {
         let text = Text { size: 3, words: "a, {b" };
         let post = Body::Letters(Letter::Post { round: Round { request: text.clone() }, to: Some(4), text });
-        assert_eq!(brief(&post), r#"to 4, text 3 "a, {b""#);
-        assert_eq!(in_full(&post), r#"Post to 4, text 3 "a, {b""#);
-        assert_eq!([brief, in_full].map(|words| words(&Body::Letters(Letter::Wait))), ["Wait", "Wait"]);
+        assert_eq!(describe_fields(&post), r#"to 4, text 3 "a, {b""#);
+        assert_eq!(describe_with_variant(&post), r#"Post to 4, text 3 "a, {b""#);
+        assert_eq!(
+            [describe_fields, describe_with_variant].map(|describe| describe(&Body::Letters(Letter::Wait))),
+            ["Wait", "Wait"]
+        );
         assert!(request_of(&post).is_some());
         assert_eq!(request_of(&Body::Letters(Letter::Wait)), None);
     }

@@ -9,17 +9,17 @@
 //! *situations* in which each was reached: pairs of an active fault kind and the node's role. That number keeps growing
 //! with more seeds.
 
-use crate::generate::{DrawOptions, Scenario};
-use crate::oracle::DECEIVED;
-use quorate_core::coverage_points::MARKS;
+use crate::generate::{GenerateOptions, Scenario};
+use crate::oracle::UNDETECTED_DISK_LOSS;
+use quorate_core::coverage_points::COVERAGE_POINTS;
 use quorate_traces::{Fault, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The simulator's own coverage points: machine lifecycle events and rare notices.
-pub(crate) const OWN_MARKS: [&str; 18] = [
-    DECEIVED,
+pub(crate) const SIM_COVERAGE_POINTS: [&str; 18] = [
+    UNDETECTED_DISK_LOSS,
     "host: bit rot truncated a WAL without detection",
     "notice: ready",
     "notice: a peer was refused",
@@ -41,7 +41,7 @@ pub(crate) const OWN_MARKS: [&str; 18] = [
 
 /// The counts for one fault kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Count {
+pub struct FaultCounts {
     /// The number of faults in the plan.
     pub planned: u64,
     /// The number of faults that fired.
@@ -57,18 +57,18 @@ pub(crate) enum Role {
     Leader,
     Member,
     /// A node that is not serving yet, or is fenced.
-    Outsider,
+    NotServing,
 }
 
 /// A bitmask of fault kinds.
-type Kinds = u64;
-const _: () = assert!(FaultKind::ALL.len() <= Kinds::BITS as usize);
+type FaultKindMask = u64;
+const _: () = assert!(FaultKind::ALL.len() <= FaultKindMask::BITS as usize);
 
 /// The faults that have fired, with the end time of each.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct InProgress(Vec<(Kinds, u64)>);
+pub(crate) struct ActiveFaults(Vec<(FaultKindMask, u64)>);
 
-impl InProgress {
+impl ActiveFaults {
     /// Returns the initial state, in which clock skew is active if the plan has any.
     pub(crate) fn of(plan: &Plan) -> Self {
         let is_skewed = plan.shape.clocks.iter().any(|clock| clock.skew != 0);
@@ -77,35 +77,35 @@ impl InProgress {
 
     /// Records that a fault fired. A fault without an end time counts as active for the node's downtime plus one
     /// request timeout.
-    pub(crate) fn begin(&mut self, mut fault: Fault, now: u64, request: u64) {
+    pub(crate) fn begin(&mut self, mut fault: Fault, now: u64, request_timeout: u64) {
         let down = fault.down_mut().map_or(0, |down| *down);
-        let until = fault.until().unwrap_or(now.saturating_add(down).saturating_add(request));
+        let until = fault.until().unwrap_or(now.saturating_add(down).saturating_add(request_timeout));
         self.0.retain(|(_, until)| now < *until);
         self.0.push((1 << fault.kind() as u32, until));
     }
 
-    pub(crate) fn at(&self, now: u64) -> Kinds {
+    pub(crate) fn active_at(&self, now: u64) -> FaultKindMask {
         self.0.iter().filter(|(_, until)| now < *until).fold(0, |kinds, (kind, _)| kinds | kind)
     }
 }
 
 /// The number of times a coverage point was reached and, for each role, the fault kinds active at the time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Reach {
+struct PointCoverage {
     times: u64,
-    under: [Kinds; 3],
+    under: [FaultKindMask; 3],
 }
 
 /// The fault and coverage counts of one or more runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audit {
-    counts: Vec<Count>,
-    marks: BTreeMap<Cow<'static, str>, Reach>,
+    counts: Vec<FaultCounts>,
+    marks: BTreeMap<Cow<'static, str>, PointCoverage>,
 }
 
 impl Default for Audit {
     fn default() -> Self {
-        Self { counts: vec![Count::default(); FaultKind::ALL.len()], marks: BTreeMap::new() }
+        Self { counts: vec![FaultCounts::default(); FaultKind::ALL.len()], marks: BTreeMap::new() }
     }
 }
 
@@ -133,70 +133,70 @@ impl Audit {
         self.counts[kind as usize].mattered += 1;
     }
 
-    pub(crate) fn mark(&mut self, mark: Cow<'static, str>) {
-        self.marks.entry(mark).or_default().times += 1;
+    pub(crate) fn record_hit(&mut self, point: Cow<'static, str>) {
+        self.marks.entry(point).or_default().times += 1;
     }
 
-    pub(crate) fn mark_under(&mut self, mark: Cow<'static, str>, role: Role, faults: Kinds) {
-        let reach = self.marks.entry(mark).or_default();
-        reach.times += 1;
-        reach.under[role as usize] |= faults;
+    pub(crate) fn record_hit_in_situation(&mut self, point: Cow<'static, str>, role: Role, faults: FaultKindMask) {
+        let coverage = self.marks.entry(point).or_default();
+        coverage.times += 1;
+        coverage.under[role as usize] |= faults;
     }
 
     /// Adds another run's counts.
     pub fn add(&mut self, other: &Self) {
-        for (mine, theirs) in self.counts.iter_mut().zip(&other.counts) {
-            mine.planned += theirs.planned;
-            mine.fired += theirs.fired;
-            mine.mattered += theirs.mattered;
+        for (own, added) in self.counts.iter_mut().zip(&other.counts) {
+            own.planned += added.planned;
+            own.fired += added.fired;
+            own.mattered += added.mattered;
         }
-        for (mark, theirs) in &other.marks {
-            let mine = self.marks.entry(mark.clone()).or_default();
-            mine.times += theirs.times;
-            mine.under.iter_mut().zip(theirs.under).for_each(|(mine, theirs)| *mine |= theirs);
+        for (point, added) in &other.marks {
+            let own = self.marks.entry(point.clone()).or_default();
+            own.times += added.times;
+            own.under.iter_mut().zip(added.under).for_each(|(own, added)| *own |= added);
         }
     }
 
     /// Returns the counts of each kind, in the order of [`FaultKind::ALL`].
-    pub fn kinds(&self) -> impl Iterator<Item = (FaultKind, Count)> + '_ {
+    pub fn kinds(&self) -> impl Iterator<Item = (FaultKind, FaultCounts)> + '_ {
         FaultKind::ALL.iter().map(|&kind| (kind, self.counts[kind as usize]))
     }
 
     /// The counts for one fault kind.
-    pub fn of_kind(&self, kind: FaultKind) -> Count {
+    pub fn of_kind(&self, kind: FaultKind) -> FaultCounts {
         self.counts[kind as usize]
     }
 
     /// Returns the hit count of each coverage point that was reached, by name.
-    pub fn marks(&self) -> BTreeMap<&str, u64> {
-        self.marks.iter().map(|(mark, reach)| (&**mark, reach.times)).collect()
+    pub fn coverage_points(&self) -> BTreeMap<&str, u64> {
+        self.marks.iter().map(|(point, coverage)| (&**point, coverage.times)).collect()
     }
 
     /// Returns the number of situations in which each coverage point was reached. A situation is a pair of an active
     /// fault kind and the node's role (leader, other member, or not serving). The simulator's own coverage points have
     /// none.
     pub fn situations(&self) -> BTreeMap<&str, u64> {
-        let count = |reach: &Reach| reach.under.iter().map(|kinds| u64::from(kinds.count_ones())).sum();
-        self.marks.iter().map(|(mark, reach)| (&**mark, count(reach))).collect()
+        let count = |coverage: &PointCoverage| coverage.under.iter().map(|kinds| u64::from(kinds.count_ones())).sum();
+        self.marks.iter().map(|(point, coverage)| (&**point, count(coverage))).collect()
     }
 
     /// Returns all coverage points in table order.
-    pub fn all_marks() -> impl Iterator<Item = &'static str> {
-        MARKS.iter().copied().chain(OWN_MARKS)
+    pub fn all_coverage_points() -> impl Iterator<Item = &'static str> {
+        COVERAGE_POINTS.iter().copied().chain(SIM_COVERAGE_POINTS)
     }
 
     /// Returns the coverage points that were never reached.
     pub fn never_reached(&self) -> Vec<&'static str> {
-        Self::all_marks().filter(|mark| !self.marks.contains_key(*mark)).collect()
+        Self::all_coverage_points().filter(|point| !self.marks.contains_key(*point)).collect()
     }
 
     /// Returns the coverage gaps of a sweep with these options: fault kinds that were planned but never fired. With the
     /// default options, this includes kinds that were never planned and coverage points that were never reached.
-    pub fn uncovered(&self, options: &DrawOptions) -> Vec<&'static str> {
-        let everything = *options == DrawOptions::of(Scenario::Default);
-        let idle = |count: Count| count.fired == 0 && (everything || count.planned > 0);
-        let faults = self.kinds().filter(|(_, count)| idle(*count)).map(|(kind, _)| kind.name());
-        faults.chain(if everything { self.never_reached() } else { Vec::new() }).collect()
+    pub fn uncovered(&self, options: &GenerateOptions) -> Vec<&'static str> {
+        let is_default_sweep = *options == GenerateOptions::of(Scenario::Default);
+        let is_uncovered = |count: FaultCounts| count.fired == 0 && (is_default_sweep || count.planned > 0);
+        let faults = self.kinds().filter(|(_, count)| is_uncovered(*count)).map(|(kind, _)| kind.name());
+        faults.chain(if is_default_sweep { self.never_reached() } else { Vec::new() }).collect()
     }
 
     /// Returns the fault kinds that were planned but never fired. A sweep that has any should not be trusted.
@@ -208,55 +208,55 @@ impl Audit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::draw;
+    use crate::generate;
     use std::collections::BTreeSet;
 
     /// Returns an audit in which every fault kind fired and every coverage point was reached.
-    fn full() -> Audit {
+    fn fully_covered() -> Audit {
         let mut audit = Audit::default();
-        audit.counts.fill(Count { planned: 3, fired: 2, mattered: 1 });
-        Audit::all_marks().for_each(|mark| audit.mark(mark.into()));
+        audit.counts.fill(FaultCounts { planned: 3, fired: 2, mattered: 1 });
+        Audit::all_coverage_points().for_each(|point| audit.record_hit(point.into()));
         audit
     }
 
     #[test]
-    fn a_kind_that_never_began_and_a_mark_that_was_never_reached_are_told() {
-        let options = DrawOptions::default();
-        assert_eq!(full().uncovered(&options), Vec::<&str>::new());
-        let mut audit = full();
+    fn unfired_fault_kind_and_unreached_point_are_reported() {
+        let options = GenerateOptions::default();
+        assert_eq!(fully_covered().uncovered(&options), Vec::<&str>::new());
+        let mut audit = fully_covered();
         audit.counts[FaultKind::Rot as usize].fired = 0;
         assert_eq!(audit.uncovered(&options), ["rot"]);
         audit.counts[FaultKind::Rot as usize].planned = 0;
         assert_eq!(audit.uncovered(&options), ["rot"], "a default sweep must cover kinds that were never planned");
-        assert_eq!(audit.uncovered(&DrawOptions::of(Scenario::Network)), Vec::<&str>::new());
-        let mut audit = full();
-        let mark = MARKS[7];
-        audit.marks.remove(mark);
-        assert_eq!(audit.uncovered(&options), [mark]);
-        assert_eq!(audit.uncovered(&DrawOptions { nodes: Some(3), ..options }), Vec::<&str>::new());
+        assert_eq!(audit.uncovered(&GenerateOptions::of(Scenario::Network)), Vec::<&str>::new());
+        let mut audit = fully_covered();
+        let point = COVERAGE_POINTS[7];
+        audit.marks.remove(point);
+        assert_eq!(audit.uncovered(&options), [point]);
+        assert_eq!(audit.uncovered(&GenerateOptions { nodes: Some(3), ..options }), Vec::<&str>::new());
     }
 
     #[test]
-    fn a_sweep_too_small_for_everything_is_told_so() {
+    fn small_sweep_reports_coverage_gaps() {
         let mut audit = Audit::default();
-        (0..3).for_each(|seed| audit.add(&crate::run(&draw(seed, &DrawOptions::default())).audit));
-        assert!(audit.uncovered(&DrawOptions::default()).len() > 10);
+        (0..3).for_each(|seed| audit.add(&crate::run(&generate(seed, &GenerateOptions::default())).audit));
+        assert!(audit.uncovered(&GenerateOptions::default()).len() > 10);
     }
 
     #[test]
-    fn a_situation_counts_once_and_only_while_its_fault_is_in_progress() {
-        let mut faults = InProgress::default();
+    fn situation_counts_once_and_only_while_fault_is_active() {
+        let mut faults = ActiveFaults::default();
         faults.begin(Fault::Loss { per_million: 1, until: 50 }, 10, 100);
         faults.begin(Fault::ClockStep { n: quorate_core::types::id::NodeId(1), by: 1 }, 20, 100);
         let of = |role, at| {
             let mut audit = Audit::default();
-            audit.mark_under("m".into(), role, faults.at(at));
+            audit.record_hit_in_situation("m".into(), role, faults.active_at(at));
             audit
         };
         assert_eq!([49, 50, 120].map(|at| of(Role::Member, at).situations()["m"]), [2, 1, 0]);
         let mut all = of(Role::Member, 49);
         [of(Role::Member, 50), of(Role::Leader, 50)].iter().for_each(|other| all.add(other));
-        assert_eq!((all.marks()["m"], all.situations()["m"]), (3, 3));
+        assert_eq!((all.coverage_points()["m"], all.situations()["m"]), (3, 3));
     }
 
     fn sources(folder: &std::path::Path) -> String {
@@ -273,14 +273,15 @@ mod tests {
     }
 
     #[test]
-    fn the_marks_of_the_tables_are_those_of_the_branches() {
+    fn coverage_tables_match_instrumented_branches() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a workspace");
         let core = sources(&root.join("core/src"));
         let branches: BTreeSet<&str> =
             core.split("sometimes!(").skip(1).filter_map(|call| call.split('"').nth(1)).collect();
-        assert_eq!(branches, MARKS.into_iter().collect());
+        assert_eq!(branches, COVERAGE_POINTS.into_iter().collect());
         let own = sources(&root.join("sim/src"));
-        let missing: Vec<&str> = OWN_MARKS.into_iter().filter(|mark| !own.contains(&format!("\"{mark}\""))).collect();
+        let missing: Vec<&str> =
+            SIM_COVERAGE_POINTS.into_iter().filter(|point| !own.contains(&format!("\"{point}\""))).collect();
         assert_eq!(missing, Vec::<&str>::new());
     }
 }

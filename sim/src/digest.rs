@@ -47,23 +47,23 @@ pub(crate) fn content_hash(content: &Content) -> u64 {
 mod tests {
     use super::*;
 
-    fn of(words: &[(u64, u64)]) -> u64 {
+    fn digest_of(words: &[(u64, u64)]) -> u64 {
         let mut digest = Digest::default();
         words.iter().for_each(|&(a, b)| digest.fold(a, b));
         digest.value()
     }
 
     #[test]
-    fn order_and_every_word_matter() {
-        let base = of(&[(1, 2), (3, 4)]);
+    fn digest_depends_on_order_and_on_every_word() {
+        let base = digest_of(&[(1, 2), (3, 4)]);
         let others = [&[(3, 4), (1, 2)][..], &[(1, 2), (3, 5)], &[(0, 2), (3, 4)], &[(1, 2)], &[(2, 1), (3, 4)]];
         for other in others {
-            assert_ne!(of(other), base, "{other:?}");
+            assert_ne!(digest_of(other), base, "{other:?}");
         }
         let zeroing = 0xe703_7ed1_a0b4_28db;
         assert_ne!(
-            of(&[(1, 1), (5, zeroing)]),
-            of(&[(2, 1), (5, zeroing)]),
+            digest_of(&[(1, 1), (5, zeroing)]),
+            digest_of(&[(2, 1), (5, zeroing)]),
             "a zero factor must not erase the earlier state"
         );
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::version::Version;
-use quorate_traces::Do;
+use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 
 /// The outcome of an operation as its client saw it.
@@ -28,7 +28,7 @@ pub struct OpRecord {
     /// The key, as an index into [`crate::Report::keys`].
     pub key: u32,
     /// The kind of operation.
-    pub what: Do,
+    pub what: OpKind,
     /// The value written or read.
     pub value: Option<Bytes>,
     /// The time of the first attempt, in microseconds.

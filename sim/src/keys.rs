@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
-use quorate_core::types::config::Founding;
+use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::{GroupId, Key, PartitionId};
 use quorate_core::types::keyspace::{Keyspace, Levels, Versions};
 use quorate_core::types::row::Row;
@@ -15,31 +15,31 @@ use std::ops::Index;
 
 /// Information about a key that is computed before the run starts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct KeyFacts {
+pub(crate) struct KeyInfo {
     /// The key.
     pub(crate) key: Key,
     /// The key's group and partition.
-    pub(crate) place: (GroupId, PartitionId),
+    pub(crate) partition: (GroupId, PartitionId),
     /// The key in printable form.
     pub(crate) name: String,
     /// The key's replicas in preference order, as zero-based node indexes.
-    pub(crate) homes: Vec<u32>,
+    pub(crate) replicas: Vec<u32>,
     /// The nodes that may act as fallback replicas.
-    pub(crate) stand_ins: Vec<u32>,
+    pub(crate) fallbacks: Vec<u32>,
     /// Whether the keyspace's mode makes the key linearizable.
-    pub(crate) register: bool,
+    pub(crate) is_register: bool,
     /// How versions are assigned to writes of the key.
     pub(crate) versions: Versions,
     /// Whether the key's history must be linearizable.
     pub(crate) linearizable: bool,
     /// The key's keyspace, which defines how many replicas each consistency level requires.
-    pub(crate) space: Keyspace,
+    pub(crate) keyspace: Keyspace,
 }
 
-impl KeyFacts {
+impl KeyInfo {
     /// Returns the row under which a replica stores the key.
     pub(crate) fn row(&self) -> Row {
-        let (group, partition) = self.place;
+        let (group, partition) = self.partition;
         Row::data(group, partition, self.key.clone())
     }
     /// Returns the causal summary that covers the single write `version`.
@@ -54,75 +54,79 @@ impl KeyFacts {
         self.versions == Versions::Head
     }
     /// Returns the replication factor.
-    pub(crate) fn n(&self) -> u8 {
-        self.homes.len() as u8
+    pub(crate) fn replication_factor(&self) -> u8 {
+        self.replicas.len() as u8
     }
     /// Returns the size of a majority of the replicas.
     pub(crate) fn majority(&self) -> u8 {
-        self.n() / 2 + 1
+        self.replication_factor() / 2 + 1
     }
 }
 
 /// All keys of a run, indexed by key number.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Keys {
-    facts: Shared<Vec<KeyFacts>>,
+    entries: Shared<Vec<KeyInfo>>,
     index: Shared<KeyIndex>,
     /// The partitions that contain the keys, sorted and deduplicated.
-    places: Shared<Vec<(GroupId, PartitionId)>>,
+    partitions: Shared<Vec<(GroupId, PartitionId)>>,
 }
 
 impl Keys {
     /// Collects the keys that the operations of `plan` use.
-    pub(crate) fn of(plan: &Plan, founding: &Founding) -> Result<Self, String> {
-        key_facts(plan, &ClusterState::founded(founding.clone())).map(Self::from)
+    pub(crate) fn from_plan(plan: &Plan, bootstrap: &BootstrapConfig) -> Result<Self, String> {
+        collect_key_info(plan, &ClusterState::bootstrapped(bootstrap.clone())).map(Self::from)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.facts.len()
+        self.entries.len()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &KeyFacts> {
-        self.facts.iter()
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &KeyInfo> {
+        self.entries.iter()
     }
 
     /// Yields each partition that contains a key once, starting at index `from` and wrapping around.
-    pub(crate) fn places(&self, from: usize) -> impl Iterator<Item = (GroupId, PartitionId)> {
-        let (first, rest) = self.places.split_at(from % self.places.len().max(1));
+    pub(crate) fn partitions(&self, from: usize) -> impl Iterator<Item = (GroupId, PartitionId)> {
+        let (first, rest) = self.partitions.split_at(from % self.partitions.len().max(1));
         rest.iter().chain(first).copied()
     }
 
     /// Returns the number of `key`.
-    pub(crate) fn number(&self, key: &[u8]) -> usize {
-        self.index.find(&self.facts, key)
+    pub(crate) fn index_of(&self, key: &[u8]) -> usize {
+        self.index.find(&self.entries, key)
     }
 }
 
-impl From<Vec<KeyFacts>> for Keys {
-    fn from(facts: Vec<KeyFacts>) -> Self {
-        let places: BTreeSet<_> = facts.iter().map(|facts| facts.place).collect();
-        let places = Shared::new(places.into_iter().collect());
-        Self { index: Shared::new(KeyIndex::of(&facts)), places, facts: Shared::new(facts) }
+impl From<Vec<KeyInfo>> for Keys {
+    fn from(info: Vec<KeyInfo>) -> Self {
+        let partitions: BTreeSet<_> = info.iter().map(|info| info.partition).collect();
+        let partitions = Shared::new(partitions.into_iter().collect());
+        Self { index: Shared::new(KeyIndex::new(&info)), partitions, entries: Shared::new(info) }
     }
 }
 
 impl Index<usize> for Keys {
-    type Output = KeyFacts;
-    fn index(&self, key: usize) -> &KeyFacts {
-        &self.facts[key]
+    type Output = KeyInfo;
+    fn index(&self, key: usize) -> &KeyInfo {
+        &self.entries[key]
     }
 }
 
 /// Computes the information for each key of the plan, in key order.
-fn key_facts(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyFacts>, String> {
+fn collect_key_info(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyInfo>, String> {
     let mut keys: Vec<&Bytes> = plan.ops.iter().map(|op| &op.key.0).collect();
     keys.sort_unstable();
     keys.dedup();
-    let facts = keys.into_iter().map(|bytes| {
+    let info = keys.into_iter().map(|bytes| {
         let key = Key::new(bytes.clone()).map_err(|error| format!("invalid key in an operation: {error}"))?;
-        let place = cluster.place(&key).ok_or_else(|| format!("key {key} does not belong to any keyspace"))?;
-        let keyspace = place.keyspace;
-        let homes = cluster.replicas(place.group, place.partition).homes().map(|home| home.node.0 - 1).collect();
+        let partition = cluster.locate(&key).ok_or_else(|| format!("key {key} does not belong to any keyspace"))?;
+        let keyspace = partition.keyspace;
+        let replicas = cluster
+            .replicas(partition.group, partition.partition)
+            .replicas()
+            .map(|replica| replica.node.0 - 1)
+            .collect();
         let matches = |known: &quorate_traces::KeyspacePlan| known.prefix.as_bytes() == &keyspace.prefix[..];
         let number = plan
             .shape
@@ -131,25 +135,29 @@ fn key_facts(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyFacts>, Strin
             .iter()
             .position(matches)
             .expect("the cluster's keyspaces were built from the plan");
-        let register = keyspace.rules().levels == Levels::Majority;
-        let linearizable = register || plan.shape.cluster.keyspaces[number].linearizable;
+        let is_register = keyspace.rules().levels == Levels::Majority;
+        let linearizable = is_register || plan.shape.cluster.keyspaces[number].linearizable;
         if let Some(op) = plan.ops.iter().find(|op| linearizable && op.key.0 == *bytes && op.lasts.is_some()) {
             // No ordering of the writes could explain why an expired value disappeared.
             return Err(format!("op {}: a value with a TTL cannot be checked for linearizability", op.op));
         }
-        Ok(KeyFacts {
-            place: (place.group, place.partition),
+        Ok(KeyInfo {
+            partition: (partition.group, partition.partition),
             name: format!("{key:?}"),
-            homes,
-            stand_ins: cluster.fallbacks(place.group, place.partition).into_iter().map(|node| node.0 - 1).collect(),
-            register,
+            replicas,
+            fallbacks: cluster
+                .fallbacks(partition.group, partition.partition)
+                .into_iter()
+                .map(|node| node.0 - 1)
+                .collect(),
+            is_register,
             versions: keyspace.rules().versions,
             linearizable,
-            space: keyspace.clone(),
+            keyspace: keyspace.clone(),
             key: key.clone(),
         })
     });
-    facts.collect()
+    info.collect()
 }
 
 /// An open-addressing hash table from key to key number. Every message needs a lookup, and keys can be numerous and
@@ -160,16 +168,16 @@ struct KeyIndex {
     slots: Vec<u32>,
 }
 
-const FREE: u32 = u32::MAX;
+const EMPTY_SLOT: u32 = u32::MAX;
 
 impl KeyIndex {
     /// Builds the index. The keys must be distinct.
-    fn of(keys: &[KeyFacts]) -> Self {
-        let mut slots = vec![FREE; (keys.len() * 2).next_power_of_two()];
+    fn new(keys: &[KeyInfo]) -> Self {
+        let mut slots = vec![EMPTY_SLOT; (keys.len() * 2).next_power_of_two()];
         let mask = slots.len() - 1;
-        for (number, facts) in keys.iter().enumerate() {
-            let mut at = hash(facts.key.bytes()) & mask;
-            while slots[at] != FREE {
+        for (number, info) in keys.iter().enumerate() {
+            let mut at = hash(info.key.bytes()) & mask;
+            while slots[at] != EMPTY_SLOT {
                 at = (at + 1) & mask;
             }
             slots[at] = number as u32;
@@ -178,12 +186,12 @@ impl KeyIndex {
     }
 
     /// Returns the number of `key`.
-    fn find(&self, keys: &[KeyFacts], key: &[u8]) -> usize {
+    fn find(&self, keys: &[KeyInfo], key: &[u8]) -> usize {
         let mask = self.slots.len() - 1;
         let mut at = hash(key) & mask;
         loop {
             let number = self.slots[at];
-            assert!(number != FREE, "key does not occur in the run's plan");
+            assert!(number != EMPTY_SLOT, "key does not occur in the run's plan");
             if keys[number as usize].key.bytes()[..] == *key {
                 return number as usize;
             }

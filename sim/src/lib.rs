@@ -1,6 +1,6 @@
 //! Deterministic simulator: runs a whole cluster in one thread, with one seed, a virtual clock and fault injection.
 //!
-//! [`draw`] generates a [`Plan`] from a seed, and [`run`] executes a plan and returns a [`Report`]. A plan is plain
+//! [`generate`] generates a [`Plan`] from a seed, and [`run`] executes a plan and returns a [`Report`]. A plan is plain
 //! data. It can be saved, shrunk record by record, and replayed by a build with a different generator.
 //!
 //! Start reading at [`run`], then the event loop in `world/mod.rs`, which everything else supports.
@@ -40,15 +40,17 @@ mod sweep;
 mod table;
 mod world;
 
-pub use action::Deed;
-pub use audit::{Audit, Count};
+pub use action::Action;
+pub use audit::{Audit, FaultCounts};
 #[doc(hidden)]
 pub use compat::*;
-pub use debug::{Change, Condition, Halt, Journey, Met, Moment, Rerun, Session, SnapshotError, Told};
+pub use debug::{
+    Change, ChangeOutcome, Condition, EventInfo, Halt, Rerun, Session, SnapshotError, StepReport, TimeTravel,
+};
 pub use explain::{Difference, bisect, causality, differences, failure, shrink};
-pub use generate::{DrawOptions, draw};
+pub use generate::{GenerateOptions, generate};
 pub use history::{Ending, OpRecord};
-pub use oracle::{DECEIVED, Property, Violation};
+pub use oracle::{Property, UNDETECTED_DISK_LOSS, Violation};
 pub use quorate_traces::{Plan, VerdictWord};
 pub use report::Report;
 pub use run::{EVENTS_MAX, record, run, run_until};

@@ -1,4 +1,4 @@
-//! Per-node lease and election timeouts, for plans with [`Patience::LEASE_PER_NODE`].
+//! Per-node lease and election timeouts, for plans with [`Timeouts::LEASE_PER_NODE`].
 //!
 //! Each process start generates its own values, so a node may disagree with its peers and with its own previous run.
 //! Most get the same pair, because leases are granted only between nodes that agree.
@@ -6,22 +6,22 @@
 use crate::rng::{Purpose, Stream};
 use quorate_core::types::config::Config;
 use quorate_core::types::time::Duration;
-use quorate_traces::{Patience, Shape};
+use quorate_traces::{Shape, Timeouts};
 
 /// Lease lengths, in sixths of the plan's election timeout.
 const LEASE_SIXTHS: [u64; 4] = [1, 5, 20, 60];
 
 /// Returns the shortest lease that any node of the plan may use, in microseconds, or 0 if leases are off.
-pub(crate) fn shortest_lease(patience: &Patience) -> u64 {
-    match patience.lease {
-        Patience::LEASE_PER_NODE => patience.election.saturating_mul(LEASE_SIXTHS[0]) / 6,
+pub(crate) fn shortest_lease(timeout: &Timeouts) -> u64 {
+    match timeout.lease {
+        Timeouts::LEASE_PER_NODE => timeout.election.saturating_mul(LEASE_SIXTHS[0]) / 6,
         lease => lease,
     }
 }
 
 /// Generates the configuration of the process that starts on machine `node` after `generation` earlier starts.
-pub(crate) fn draw(shape: &Shape, shared: &Config, node: usize, generation: u32) -> Config {
-    if shape.patience.lease != Patience::LEASE_PER_NODE {
+pub(crate) fn generate(shape: &Shape, shared: &Config, node: usize, generation: u32) -> Config {
+    if shape.patience.lease != Timeouts::LEASE_PER_NODE {
         return shared.clone();
     }
     let common = &mut Stream::new(shape.seed, Purpose::NodeSettings, 0);

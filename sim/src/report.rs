@@ -57,7 +57,7 @@ impl Report {
     }
 
     /// Creates the report of a run that could not start because its plan is inconsistent.
-    pub(crate) fn impossible(seed: u64, scenario: &str, violation: Violation) -> Self {
+    pub(crate) fn invalid_plan(seed: u64, scenario: &str, violation: Violation) -> Self {
         Self {
             scenario: scenario.to_owned(),
             seed,
@@ -77,5 +77,5 @@ impl Report {
 }
 
 pub(crate) fn key_names(keys: &Keys) -> Vec<String> {
-    keys.iter().map(|facts| facts.name.clone()).collect()
+    keys.iter().map(|info| info.name.clone()).collect()
 }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// The order of simultaneous events.
-    Ties = 1,
+    TieBreaks = 1,
     /// One directed link.
     Link = 2,
     /// One node's disk and crashes.
@@ -38,19 +38,19 @@ pub(crate) enum Purpose {
     /// Plan generation: hinted handoff.
     Hints = 11,
     /// Plan generation: TTLs.
-    Ends = 12,
+    Ttl = 12,
     /// Plan generation: region-aware consistency levels.
     Regions = 13,
     /// Plan generation: reads that carry a session context.
     Sessions = 14,
     /// Plan generation: runs whose only fault is a network split.
-    CutOff = 15,
+    Split = 15,
     /// Plan generation: rare combinations of faults.
-    Together = 16,
+    CompoundFaults = 16,
     /// Plan generation: the scenario that a default seed is generated as.
-    Mix = 17,
+    ScenarioMix = 17,
     /// Plan generation: large initial counters, and the readers of the final phase.
-    Aged = 18,
+    LargeCounters = 18,
     /// Plan generation: chain-replicated keys.
     Chains = 19,
     /// Plan generation: the nodes' admission limits.
@@ -58,7 +58,7 @@ pub(crate) enum Purpose {
     /// Plan generation: members that fail one at a time.
     Gossip = 21,
     /// Plan generation: voters with divergent logs and terms.
-    Rivals = 22,
+    DivergentLogs = 22,
     /// The timeouts of each process, if the plan does not fix them.
     NodeSettings = 23,
 }
@@ -71,9 +71,9 @@ impl Stream {
     /// Creates the stream for `seed` and `purpose`. `index` distinguishes links, disks and clients.
     pub(crate) fn new(seed: u64, purpose: Purpose, index: u64) -> Self {
         let mut key = [0; 32];
-        let mut dice = Dice(seed);
+        let mut mixer = SplitMix(seed);
         for (at, chunk) in key.chunks_exact_mut(8).enumerate() {
-            let word = if at == 3 { index } else { dice.word() };
+            let word = if at == 3 { index } else { mixer.next_u64() };
             chunk.copy_from_slice(&word.to_le_bytes());
         }
         let mut rng = ChaCha8Rng::from_seed(key);
@@ -82,12 +82,12 @@ impl Stream {
     }
 
     /// Returns 64 random bits.
-    pub(crate) fn word(&mut self) -> u64 {
+    pub(crate) fn next_u64(&mut self) -> u64 {
         self.0.next_u64()
     }
 
     /// Returns 32 random bits.
-    pub(crate) fn half_word(&mut self) -> u32 {
+    pub(crate) fn next_u32(&mut self) -> u32 {
         self.0.next_u32()
     }
 
@@ -100,7 +100,7 @@ impl Stream {
         // Lemire 2019: multiply, and reject the few words that would bias the result.
         let threshold = n.wrapping_neg() % n;
         loop {
-            let wide = u128::from(self.word()) * u128::from(n);
+            let wide = u128::from(self.next_u64()) * u128::from(n);
             if wide as u64 >= threshold {
                 return (wide >> 64) as u64;
             }
@@ -124,7 +124,7 @@ impl Stream {
     }
 
     /// Returns a number in `min..=max`, with each binary order of magnitude equally likely.
-    pub(crate) fn decades(&mut self, min: u64, max: u64) -> u64 {
+    pub(crate) fn log_uniform(&mut self, min: u64, max: u64) -> u64 {
         assert!(min >= 1 && min <= max);
         let (low, high) = (min.ilog2(), max.ilog2());
         let bits = self.between(u64::from(low), u64::from(high)) as u32;
@@ -141,17 +141,17 @@ impl Stream {
 
     /// Samples a delay from `latency`.
     pub(crate) fn latency(&mut self, latency: &Latency) -> u64 {
-        Dice(self.word()).latency(latency)
+        SplitMix(self.next_u64()).latency(latency)
     }
 }
 
 /// A small generator seeded by one word (SplitMix64; Steele, Lea, Flood 2014).
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Dice(pub u64);
+pub(crate) struct SplitMix(pub u64);
 
-impl Dice {
+impl SplitMix {
     /// Returns 64 random bits.
-    pub(crate) fn word(&mut self) -> u64 {
+    pub(crate) fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let word = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -161,11 +161,11 @@ impl Dice {
     /// Returns a number in `0..n`. For the small `n` that simulations use, the bias is far below one in a billion.
     pub(crate) fn below(&mut self, n: u64) -> u64 {
         assert!(n > 0, "the upper bound must be positive");
-        ((u128::from(self.word()) * u128::from(n)) >> 64) as u64
+        ((u128::from(self.next_u64()) * u128::from(n)) >> 64) as u64
     }
 
     /// Returns `true` with a probability of `per_million` in a million.
-    pub(crate) fn chance(&mut self, per_million: u32) -> bool {
+    pub(crate) fn with_probability_ppm(&mut self, per_million: u32) -> bool {
         per_million > 0 && self.below(1_000_000) < u64::from(per_million)
     }
 
@@ -175,7 +175,7 @@ impl Dice {
             Latency::Uniform { min, max } => min + self.below(max.saturating_sub(min).saturating_add(1)),
             Latency::Exponential { min, mean } => min.saturating_add(self.exponential(mean)),
             Latency::HeavyTail { min, unit, max } => {
-                let doublings = (self.word().leading_zeros() / 2).min(24);
+                let doublings = (self.next_u64().leading_zeros() / 2).min(24);
                 let step = unit.saturating_mul(1 << doublings);
                 min.saturating_add(step / 2 + self.below(step / 2 + 1)).min(max.max(min))
             }
@@ -186,12 +186,12 @@ impl Dice {
     /// is interpolated.
     fn exponential(&mut self, mean: u64) -> u64 {
         const LN_2_BITS_16: u128 = 45_426;
-        let word = self.word() | 1;
+        let word = self.next_u64() | 1;
         let zeros = word.leading_zeros();
         let fraction = (word << zeros << 1) >> 48;
         let halvings_bits_16 = (u128::from(zeros + 1) << 16) - u128::from(fraction);
-        let wait = (u128::from(mean) * halvings_bits_16 * LN_2_BITS_16) >> 32;
-        u64::try_from(wait).unwrap_or(u64::MAX)
+        let delay = (u128::from(mean) * halvings_bits_16 * LN_2_BITS_16) >> 32;
+        u64::try_from(delay).unwrap_or(u64::MAX)
     }
 }
 
@@ -203,13 +203,13 @@ mod tests {
     #[test]
     fn sampling_is_pinned() {
         let mut stream = Stream::new(7, Purpose::Link, 3);
-        let words: Vec<u64> = (0..3).map(|_| stream.word()).collect();
+        let words: Vec<u64> = (0..3).map(|_| stream.next_u64()).collect();
         let below: Vec<u64> = (0..5).map(|_| stream.below(10)).collect();
-        let mut dice = Dice(42);
+        let mut mixer = SplitMix(42);
         let latencies: Vec<u64> =
-            (0..4).map(|_| dice.latency(&Latency::Exponential { min: 100, mean: 1_000 })).collect();
+            (0..4).map(|_| mixer.latency(&Latency::Exponential { min: 100, mean: 1_000 })).collect();
         let tails: Vec<u64> =
-            (0..4).map(|_| dice.latency(&Latency::HeavyTail { min: 10, unit: 100, max: 10_000 })).collect();
+            (0..4).map(|_| mixer.latency(&Latency::HeavyTail { min: 10, unit: 100, max: 10_000 })).collect();
         let found = format!("{words:x?} {below:?} {latencies:?} {tails:?}");
         assert_eq!(found, PINNED, "the generator's output has changed, which invalidates recorded seeds");
     }
@@ -218,28 +218,28 @@ mod tests {
                           [458, 1985, 1406, 1225] [384, 190, 91, 159]";
 
     #[test]
-    fn exponential_waits_have_their_mean() {
-        let mut dice = Dice(1);
-        let sum: u64 = (0..100_000).map(|_| dice.exponential(1_000)).sum();
+    fn exponential_delays_have_the_requested_mean() {
+        let mut mixer = SplitMix(1);
+        let sum: u64 = (0..100_000).map(|_| mixer.exponential(1_000)).sum();
         assert!((940..1_060).contains(&(sum / 100_000)), "{}", sum / 100_000);
     }
 
     #[test]
-    fn heavy_tails_stay_in_bounds_and_reach_far() {
-        let mut dice = Dice(2);
+    fn heavy_tail_stays_in_bounds_and_produces_outliers() {
+        let mut mixer = SplitMix(2);
         let latency = Latency::HeavyTail { min: 10, unit: 100, max: 50_000 };
-        let waits: Vec<u64> = (0..100_000).map(|_| dice.latency(&latency)).collect();
-        assert!(waits.iter().all(|wait| (10..=50_000).contains(wait)));
-        assert!(waits.iter().any(|&wait| wait > 20_000));
-        assert!(waits.iter().filter(|&&wait| wait <= 110).count() > 50_000);
+        let delays: Vec<u64> = (0..100_000).map(|_| mixer.latency(&latency)).collect();
+        assert!(delays.iter().all(|delay| (10..=50_000).contains(delay)));
+        assert!(delays.iter().any(|&delay| delay > 20_000));
+        assert!(delays.iter().filter(|&&delay| delay <= 110).count() > 50_000);
     }
 
     #[test]
-    fn streams_do_not_share_their_draws() {
+    fn streams_are_independent() {
         let mut words: Vec<u64> = Vec::new();
-        for purpose in [Purpose::Ties, Purpose::Link, Purpose::Disk] {
+        for purpose in [Purpose::TieBreaks, Purpose::Link, Purpose::Disk] {
             for index in 0..4 {
-                words.push(Stream::new(1, purpose, index).word());
+                words.push(Stream::new(1, purpose, index).next_u64());
             }
         }
         words.sort_unstable();

@@ -19,89 +19,95 @@ pub fn run(plan: &Plan) -> Report {
 
 /// Runs a plan for at most `events_max` events. A run that is cut short skips the end-of-run checks.
 pub fn run_until(plan: &Plan, events_max: u64) -> Report {
-    run_unless(plan, events_max, &|| false).expect("the run is never cancelled")
+    run_cancellable(plan, events_max, &|| false).expect("the run is never cancelled")
 }
 
 /// The number of events between checks for cancellation.
-const SLICE_EVENTS: u64 = 8_192;
+const CANCEL_CHECK_INTERVAL: u64 = 8_192;
 
 /// Like `run_until`, but returns `None` if `is_cancelled` returns `true` before the run ends.
-pub(crate) fn run_unless(plan: &Plan, events_max: u64, is_to_stop: &dyn Fn() -> bool) -> Option<Report> {
-    let mut world = match caught(plan.shape.seed, || World::new(plan)) {
+pub(crate) fn run_cancellable(plan: &Plan, events_max: u64, is_cancelled: &dyn Fn() -> bool) -> Option<Report> {
+    let mut world = match catch_panic(plan.shape.seed, || World::new(plan)) {
         Ok(Ok(world)) => world,
-        Ok(Err(words)) => {
-            let violation = Violation { property: Property::NoPanic, key: None, words, at: 0, ops: vec![] };
-            return Some(Report::impossible(plan.shape.seed, &plan.scenario, violation));
+        Ok(Err(message)) => {
+            let violation = Violation { property: Property::NoPanic, key: None, words: message, at: 0, ops: vec![] };
+            return Some(Report::invalid_plan(plan.shape.seed, &plan.scenario, violation));
         }
-        Err(violation) => return Some(Report::impossible(plan.shape.seed, &plan.scenario, *violation)),
+        Err(violation) => return Some(Report::invalid_plan(plan.shape.seed, &plan.scenario, *violation)),
     };
     let mut until = 0;
-    let ended = caught(plan.shape.seed, || {
+    let result = catch_panic(plan.shape.seed, || {
         // If a slice ends with fewer events than it was allowed, the event queue is empty.
-        while world.events == until && until < events_max && !world.is_over() && !is_to_stop() {
-            until = events_max.min(until + SLICE_EVENTS);
+        while world.events == until && until < events_max && !world.is_over() && !is_cancelled() {
+            until = events_max.min(until + CANCEL_CHECK_INTERVAL);
             world.run(until);
         }
     });
-    match ended {
+    match result {
         Err(violation) => world.cx.violations.push(Violation { at: world.cx.now, ..*violation }),
         Ok(()) if world.events == until && until < events_max && !world.is_over() => return None,
         Ok(()) if world.events >= EVENTS_MAX => {
-            let words = format!("the run did not finish within {EVENTS_MAX} events: probable livelock");
+            let message = format!("the run did not finish within {EVENTS_MAX} events: probable livelock");
             let at = world.cx.now;
-            world.cx.violations.push(Violation { property: Property::Liveness, key: None, words, at, ops: vec![] });
+            world.cx.violations.push(Violation {
+                property: Property::Liveness,
+                key: None,
+                words: message,
+                at,
+                ops: vec![],
+            });
         }
         Ok(()) => {}
     }
-    Some(finish(plan, world))
+    Some(build_report(plan, world))
 }
 
 /// Runs a plan and records what its random fault rates did to individual messages. The returned directives have the
 /// same effect without the rates.
-pub(crate) fn decisions(plan: &Plan) -> Vec<Directive> {
+pub(crate) fn record_directives(plan: &Plan) -> Vec<Directive> {
     let Ok(mut world) = World::new(plan) else { return Vec::new() };
-    world.hosts.network.noted = Some(Vec::new());
+    world.hosts.network.recorded_decisions = Some(Vec::new());
     // After a panic, the decisions recorded so far are the ones that led to it.
-    let _ = caught(plan.shape.seed, || world.run(EVENTS_MAX));
-    let noted = world.hosts.network.noted.take().unwrap_or_default();
-    let directive = |(name, act, by): (crate::world::network::Name, Act, u64)| {
+    let _ = catch_panic(plan.shape.seed, || world.run(EVENTS_MAX));
+    let recorded = world.hosts.network.recorded_decisions.take().unwrap_or_default();
+    let directive = |(name, act, by): (crate::world::network::MessageId, Act, u64)| {
         let by = (act == Act::Repeat).then_some(by);
-        Directive { message: name.public(), act, by }
+        Directive { message: name.to_trace_name(), act, by }
     };
-    noted.into_iter().map(directive).collect()
+    recorded.into_iter().map(directive).collect()
 }
 
 /// Runs a plan and records the inputs and effects of `node` since its last start.
 pub fn record(plan: &Plan, node: NodeId) -> (Report, Option<NodeTrace>) {
     let mut world = match World::new(plan) {
         Ok(world) => world,
-        Err(words) => {
-            let violation = Violation { property: Property::NoPanic, key: None, words, at: 0, ops: vec![] };
-            return (Report::impossible(plan.shape.seed, &plan.scenario, violation), None);
+        Err(message) => {
+            let violation = Violation { property: Property::NoPanic, key: None, words: message, at: 0, ops: vec![] };
+            return (Report::invalid_plan(plan.shape.seed, &plan.scenario, violation), None);
         }
     };
     world.hosts.recording = Some((node.0 as usize - 1, None));
-    if let Err(violation) = caught(plan.shape.seed, || world.run(EVENTS_MAX)) {
+    if let Err(violation) = catch_panic(plan.shape.seed, || world.run(EVENTS_MAX)) {
         world.cx.violations.push(Violation { at: world.cx.now, ..*violation });
     }
     let trace = world.hosts.recording.take().and_then(|(_, trace)| trace);
-    (finish(plan, world), trace)
+    (build_report(plan, world), trace)
 }
 
-pub(crate) fn caught<T>(seed: u64, run: impl FnOnce() -> T) -> Result<T, Box<Violation>> {
+pub(crate) fn catch_panic<T>(seed: u64, run: impl FnOnce() -> T) -> Result<T, Box<Violation>> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
-        let words = match (panic.downcast_ref::<&str>(), panic.downcast_ref::<String>()) {
-            (Some(words), _) => (*words).to_owned(),
-            (None, Some(words)) => words.clone(),
+        let message = match (panic.downcast_ref::<&str>(), panic.downcast_ref::<String>()) {
+            (Some(message), _) => (*message).to_owned(),
+            (None, Some(message)) => message.clone(),
             (None, None) => "panic without a message".to_owned(),
         };
-        let words = format!("panicked with seed {seed:#x}: {words}");
-        Box::new(Violation { property: Property::NoPanic, key: None, words, at: 0, ops: vec![] })
+        let message = format!("panicked with seed {seed:#x}: {message}");
+        Box::new(Violation { property: Property::NoPanic, key: None, words: message, at: 0, ops: vec![] })
     })
 }
 
-pub(crate) fn finish(plan: &Plan, mut world: World) -> Report {
-    if let Err(violation) = caught(plan.shape.seed, || world.conclude()) {
+pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
+    if let Err(violation) = catch_panic(plan.shape.seed, || world.run_final_checks()) {
         world.cx.violations.push(*violation);
     }
     let unfinished = !world.phase.is_over() || world.phase == Phase::Faults;

@@ -41,7 +41,7 @@ impl<T, const CHUNK: usize> Table<T, CHUNK> {
 
 impl<T: Clone, const CHUNK: usize> Table<T, CHUNK> {
     /// Creates a table of `rows` copies of `row`. The chunks share memory until they are modified.
-    pub(crate) fn of(row: T, rows: usize) -> Self {
+    pub(crate) fn filled(row: T, rows: usize) -> Self {
         let full = Rc::new(vec![row; CHUNK.min(rows)]);
         let mut chunks = vec![full; rows.div_ceil(CHUNK)];
         if let Some(last) = chunks.last_mut().filter(|_| !rows.is_multiple_of(CHUNK)) {
@@ -104,9 +104,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_holds_what_a_vector_would() {
+    fn table_behaves_like_a_vec() {
         for rows in [0, 1, 3, 4, 5, 8, 11] {
-            let mut table = Table::<usize, 4>::of(7, rows);
+            let mut table = Table::<usize, 4>::filled(7, rows);
             assert_eq!((table.len(), table.iter().count()), (rows, rows));
             table.push(9);
             table.iter_mut().for_each(|row| *row += 1);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clone_sees_no_change_and_copies_one_chunk_for_it() {
+    fn write_after_clone_copies_only_its_chunk() {
         let mut table: Table<usize, 4> = (0..10).collect();
         let before = table.clone();
         table[5] = 99;

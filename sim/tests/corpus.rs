@@ -1,19 +1,19 @@
 //! Checks that every committed trace gives its expected result, and that the corpus index is up to date.
 
-use quorate_sim::failure::{Circumstances, block, trace};
+use quorate_sim::failure::{FailureContext, format_failure, trace};
 use quorate_sim::generate::Scenario;
-use quorate_sim::{DrawOptions, draw, run};
+use quorate_sim::{GenerateOptions, generate, run};
 use quorate_traces::corpus::{CORPUS_BYTES_MAX, TRACE_BYTES_MAX, index, load_all};
 use quorate_traces::{FaultKind, Origin, PlanTrace, VerdictWord};
 use std::path::Path;
 
-fn folder() -> &'static Path {
+fn corpus_dir() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus"))
 }
 
 #[test]
-fn every_committed_trace_comes_to_what_it_says() {
-    let traces = load_all(folder()).expect("the corpus is readable");
+fn every_committed_trace_gives_its_expected_result() {
+    let traces = load_all(corpus_dir()).expect("the corpus is readable");
     assert!(traces.len() >= 4);
     for committed in &traces {
         let trace = &committed.trace;
@@ -35,20 +35,20 @@ fn every_committed_trace_comes_to_what_it_says() {
 }
 
 #[test]
-fn a_failure_names_the_fact_that_explains_it() {
-    let traces = load_all(folder()).expect("the corpus is readable");
-    let broken = traces
+fn failure_report_explains_the_cause() {
+    let traces = load_all(corpus_dir()).expect("the corpus is readable");
+    let failing = traces
         .iter()
         .find(|committed| committed.trace.name == "unsafe-quorum")
         .expect("the corpus includes the unsafe-quorum trace");
-    let text = block(&broken.trace.plan, &run(&broken.trace.plan), &Circumstances::default());
+    let text = format_failure(&failing.trace.plan, &run(&failing.trace.plan), &FailureContext::default());
     let fact = "when n2 answered op 37, n1 and n3 held what op 33 wrote; it was lost on its way to n2 (partition)";
     assert!(text.contains(fact), "{text}");
 }
 
 #[test]
-fn the_corpus_stays_small() {
-    let traces = load_all(folder()).expect("the corpus is readable");
+fn corpus_stays_within_size_limits() {
+    let traces = load_all(corpus_dir()).expect("the corpus is readable");
     for committed in &traces {
         assert!(committed.bytes <= TRACE_BYTES_MAX, "{} has {} bytes", committed.trace.name, committed.bytes);
     }
@@ -56,9 +56,9 @@ fn the_corpus_stays_small() {
 }
 
 #[test]
-fn the_page_that_lists_them_is_up_to_date() {
-    let page = index(&load_all(folder()).expect("the corpus is readable"));
-    let file = folder().join("README.md");
+fn corpus_index_is_up_to_date() {
+    let page = index(&load_all(corpus_dir()).expect("the corpus is readable"));
+    let file = corpus_dir().join("README.md");
     if std::env::var_os("QUORATE_WRITE_INDEX").is_some() {
         std::fs::write(&file, &page).expect("the index is writable");
     }
@@ -70,20 +70,20 @@ fn the_page_that_lists_them_is_up_to_date() {
 }
 
 #[test]
-fn a_trace_needs_no_generator() {
+fn trace_replays_independently_of_generator() {
     // Different options simulate a different version of the generator.
-    let other = DrawOptions { ops: Some(7), ..DrawOptions::default() };
+    let other = GenerateOptions { ops: Some(7), ..GenerateOptions::default() };
     for seed in 0..10 {
-        let plan = draw(seed, &DrawOptions::default());
-        assert_ne!(draw(seed, &other), plan);
+        let plan = generate(seed, &GenerateOptions::default());
+        assert_ne!(generate(seed, &other), plan);
         let report = run(&plan);
         let trace = trace("kept", "", &plan, &report, Origin { seed, ..Origin::default() });
-        let again = PlanTrace::read(&trace.write()).expect("a written trace can be read back");
-        assert_eq!(run(&again.plan), report);
+        let reloaded = PlanTrace::read(&trace.write()).expect("a written trace can be read back");
+        assert_eq!(run(&reloaded.plan), report);
     }
     // The committed traces came from older generators, so none equals the plan that its seed generates now.
-    for committed in load_all(folder()).expect("the corpus is readable") {
+    for committed in load_all(corpus_dir()).expect("the corpus is readable") {
         let scenario = Scenario::from_name(&committed.trace.plan.scenario).expect("the scenario still exists");
-        assert_ne!(draw(committed.trace.origin.seed, &DrawOptions::of(scenario)), committed.trace.plan);
+        assert_ne!(generate(committed.trace.origin.seed, &GenerateOptions::of(scenario)), committed.trace.plan);
     }
 }

@@ -4,7 +4,7 @@
 use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind};
 use quorate_core::{Effect, Effects};
 use quorate_sim::generate::Scenario;
-use quorate_sim::{DrawOptions, draw, record, run};
+use quorate_sim::{GenerateOptions, generate, record, run};
 use quorate_traces::{Expect, NodeTrace, Origin, PlanTrace, VerdictWord};
 use std::process::Command;
 
@@ -14,7 +14,7 @@ fn digests() -> String {
     let mut text = String::new();
     for scenario in [Scenario::Default, Scenario::Network, Scenario::Disk] {
         for seed in 0..60 {
-            let report = run(&draw(seed, &DrawOptions::of(scenario)));
+            let report = run(&generate(seed, &GenerateOptions::of(scenario)));
             text.push_str(&format!("{} {seed} {:016x} {}\n", scenario.name(), report.digest, report.events));
         }
     }
@@ -30,31 +30,31 @@ fn child_prints_its_digests() {
 }
 
 #[test]
-fn a_seed_gives_one_digest_in_two_processes() {
-    let here = digests();
+fn seed_gives_same_digest_in_two_processes() {
+    let local_output = digests();
     let program = std::env::current_exe().expect("the test binary's path is available");
     let mut child = Command::new(program);
     child.args(["child_prints_its_digests", "--exact", "--nocapture"]).env(CHILD, "1");
     let output = child.output().expect("the test binary runs");
-    let there = String::from_utf8_lossy(&output.stdout);
-    assert!(here.lines().count() == 180);
-    for line in here.lines() {
-        assert!(there.contains(line), "the child process did not print: {line}");
+    let child_output = String::from_utf8_lossy(&output.stdout);
+    assert!(local_output.lines().count() == 180);
+    for line in local_output.lines() {
+        assert!(child_output.contains(line), "the child process did not print: {line}");
     }
 }
 
 #[test]
-fn seeds_differ_from_one_another() {
-    let mut digests: Vec<u64> = (0..50).map(|seed| run(&draw(seed, &DrawOptions::default())).digest).collect();
+fn different_seeds_give_different_digests() {
+    let mut digests: Vec<u64> = (0..50).map(|seed| run(&generate(seed, &GenerateOptions::default())).digest).collect();
     digests.sort_unstable();
     digests.dedup();
     assert_eq!(digests.len(), 50);
 }
 
 #[test]
-fn a_plan_that_was_written_down_runs_the_same() {
+fn plan_runs_identically_after_trace_round_trip() {
     for seed in 0..40 {
-        let plan = draw(seed, &DrawOptions::default());
+        let plan = generate(seed, &GenerateOptions::default());
         let report = run(&plan);
         let trace = PlanTrace {
             name: "again".into(),
@@ -65,14 +65,14 @@ fn a_plan_that_was_written_down_runs_the_same() {
             checkpoints: report.checkpoints.clone(),
             end: None,
         };
-        let again = run(&PlanTrace::read(&trace.write()).expect("a written trace can be read back").plan);
-        assert_eq!(again, report);
+        let rerun = run(&PlanTrace::read(&trace.write()).expect("a written trace can be read back").plan);
+        assert_eq!(rerun, report);
     }
 }
 
 #[test]
-fn a_host_that_follows_no_request_gets_everything_else() {
-    let is_followed = |effect: &Effect| match effect {
+fn disabling_tracing_effects_changes_nothing_else() {
+    let is_tracing_effect = |effect: &Effect| match effect {
         Effect::Notice(Notice::Mark(_) | Notice::Chain(_)) => true,
         Effect::Notice(Notice::Coordinator(notice)) => {
             use CoordinatorNotice::{PhaseDone, RepairedInBackground};
@@ -80,16 +80,16 @@ fn a_host_that_follows_no_request_gets_everything_else() {
         }
         _ => false,
     };
-    let mut left_out = 0;
+    let mut omitted = 0;
     for seed in 0..20 {
-        let (_, trace) = record(&draw(seed, &DrawOptions::default()), quorate_core::types::id::NodeId(1));
+        let (_, trace) = record(&generate(seed, &GenerateOptions::default()), quorate_core::types::id::NodeId(1));
         let Some(trace) = trace else { continue };
-        let (mut node, mut effects) = (trace.start.clone(), Effects::of_results());
+        let (mut node, mut effects) = (trace.start.clone(), Effects::without_tracing());
         for step in &trace.steps {
             node.handle(step.now, step.input.clone(), &mut effects);
-            let results: Vec<&Effect> = step.effects.iter().filter(|effect| !is_followed(effect)).collect();
+            let results: Vec<&Effect> = step.effects.iter().filter(|effect| !is_tracing_effect(effect)).collect();
             assert_eq!(effects.drain().collect::<Vec<_>>().iter().collect::<Vec<_>>(), results, "seed {seed}");
-            left_out += step.effects.len() - results.len();
+            omitted += step.effects.len() - results.len();
         }
         assert_eq!(
             format!("{node:?}"),
@@ -97,13 +97,13 @@ fn a_host_that_follows_no_request_gets_everything_else() {
             "seed {seed}"
         );
     }
-    assert!(left_out > 100, "some tracing effects must have been omitted");
+    assert!(omitted > 100, "some tracing effects must have been omitted");
 }
 
 #[test]
-fn a_node_that_was_recorded_lives_the_same_life_again() {
+fn recorded_node_replays_identically() {
     for seed in 0..20 {
-        let plan = draw(seed, &DrawOptions::default());
+        let plan = generate(seed, &GenerateOptions::default());
         let (report, trace) = record(&plan, quorate_core::types::id::NodeId(1));
         assert_eq!(report, run(&plan), "recording does not change the run");
         let Some(trace) = trace else { continue };

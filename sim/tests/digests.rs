@@ -4,14 +4,14 @@
 //! `INSTA_UPDATE=always cargo test -p quorate-sim --test digests`.
 
 use quorate_sim::generate::Scenario;
-use quorate_sim::{DrawOptions, draw, run};
+use quorate_sim::{GenerateOptions, generate, run};
 
 #[test]
 fn fixed_seeds_keep_their_digests() {
     let mut lines = Vec::new();
     for scenario in Scenario::ALL {
         for seed in 0..4 {
-            let report = run(&draw(seed, &DrawOptions::of(scenario)));
+            let report = run(&generate(seed, &GenerateOptions::of(scenario)));
             lines.push(format!("{} {seed} q:{:016x}", scenario.name(), report.digest));
         }
     }

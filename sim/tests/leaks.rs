@@ -5,7 +5,7 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "these tests inject nondeterminism on purpose")]
 
 use quorate_core::types::id::NodeId;
-use quorate_sim::{DrawOptions, EVENTS_MAX, Session, draw};
+use quorate_sim::{EVENTS_MAX, GenerateOptions, Session, generate};
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -14,10 +14,10 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const CHILD: &str = "QUORATE_LEAK_CHILD";
-const LEAKS: [&str; 5] = ["map order", "system time", "entropy", "address", "thread race"];
+const NONDETERMINISM_SOURCES: [&str; 5] = ["map order", "system time", "entropy", "address", "thread race"];
 
 /// Returns a number from the given source of nondeterminism.
-fn leaked(leak: &str) -> u64 {
+fn nondeterministic_value(leak: &str) -> u64 {
     match leak {
         "map order" => {
             let map: HashMap<u64, ()> = (0..64).map(|key| (key, ())).collect();
@@ -29,8 +29,8 @@ fn leaked(leak: &str) -> u64 {
         }
         "entropy" => RandomState::new().hash_one(1),
         "address" => {
-            let somewhere = Box::new(1u8);
-            std::ptr::from_ref(&*somewhere) as u64
+            let allocation = Box::new(1u8);
+            std::ptr::from_ref(&*allocation) as u64
         }
         "thread race" => {
             let (order, start) = (AtomicU64::new(1), Barrier::new(4));
@@ -58,12 +58,12 @@ fn leaked(leak: &str) -> u64 {
 
 /// Returns the digest of a run in which the source determines a node's downtime.
 fn digest(leak: &str) -> u64 {
-    let mut session = Session::new(&draw(11, &DrawOptions::default())).expect("the plan is valid");
-    session.walk_to(150);
+    let mut session = Session::new(&generate(11, &GenerateOptions::default())).expect("the plan is valid");
+    session.run_to_event(150);
     let (point, disk) = (CrashPoint::Now, DiskFate::KeepUnsynced);
-    let down = 1_000 + leaked(leak) % 10_000;
+    let down = 1_000 + nondeterministic_value(leak) % 10_000;
     session.add_fault(FaultRecord { at: 0, fault: Fault::Crash { n: NodeId(1), point, disk, down } });
-    session.walk_to(EVENTS_MAX);
+    session.run_to_event(EVENTS_MAX);
     session.digest()
 }
 
@@ -75,7 +75,7 @@ fn child_prints_its_digest() {
     }
 }
 
-fn in_a_process(leak: &str) -> String {
+fn digest_from_child_process(leak: &str) -> String {
     let mut child = Command::new(std::env::current_exe().expect("the test binary's path is available"));
     child.args(["child_prints_its_digest", "--exact", "--nocapture"]).env(CHILD, leak);
     let output = String::from_utf8_lossy(&child.output().expect("the test binary runs").stdout).into_owned();
@@ -84,12 +84,12 @@ fn in_a_process(leak: &str) -> String {
 }
 
 #[test]
-fn each_leak_is_caught_by_a_second_process_and_a_sound_run_is_not() {
-    let sound = [in_a_process("none"), in_a_process("none")];
-    assert_eq!(sound[0], sound[1]);
-    for leak in LEAKS {
-        let first = in_a_process(leak);
+fn digests_differ_across_processes_only_with_nondeterminism() {
+    let deterministic = [digest_from_child_process("none"), digest_from_child_process("none")];
+    assert_eq!(deterministic[0], deterministic[1]);
+    for leak in NONDETERMINISM_SOURCES {
+        let first = digest_from_child_process(leak);
         // Two runs agree by chance about once in 9,000, so try up to three.
-        assert!((0..3).any(|_| in_a_process(leak) != first), "{leak} was not detected");
+        assert!((0..3).any(|_| digest_from_child_process(leak) != first), "{leak} was not detected");
     }
 }

@@ -9,7 +9,7 @@ use quorate_core::types::id::LogPosition;
 use quorate_sim::disk::{Fault, SimDisk};
 use wal_model::{Step, TestDisk, World, steps};
 
-const ROOM: u64 = 6 * 4_096;
+const DISK_CAPACITY_BYTES: u64 = 6 * 4_096;
 
 impl TestDisk for SimDisk {
     fn kill(&mut self) {}
@@ -24,7 +24,7 @@ impl TestDisk for SimDisk {
     }
 
     fn set_full(&mut self, full: bool) {
-        self.set_capacity(if full { 0 } else { ROOM });
+        self.set_capacity(if full { 0 } else { DISK_CAPACITY_BYTES });
     }
 
     fn arm(&mut self, choice: u64) {
@@ -47,69 +47,69 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 10_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn survivors_are_a_prefix_that_holds_everything_acknowledged(steps in steps()) {
-        World::new(SimDisk::new(ROOM)).run(&steps);
+    fn recovered_records_are_a_prefix_containing_all_acknowledged(steps in steps()) {
+        World::new(SimDisk::new(DISK_CAPACITY_BYTES)).run(&steps);
     }
 }
 
 /// Returns every disk state that a crash can leave: one for each subset of the unsynced sectors.
-fn every_crash(disk: &SimDisk) -> impl Iterator<Item = SimDisk> {
+fn all_crash_states(disk: &SimDisk) -> impl Iterator<Item = SimDisk> {
     let unsynced = disk.unsynced().count() as u32;
     assert!(unsynced <= 10, "{unsynced} unsynced sectors are too many to enumerate all subsets");
     let disk = disk.clone();
     (0..1_u32 << unsynced).map(move |subset| {
         let mut crashed = disk.clone();
-        let mut asked = 0;
+        let mut sectors_seen = 0;
         crashed.crash_keeping(|_, _| {
-            asked += 1;
-            subset >> (asked - 1) & 1 == 1
+            sectors_seen += 1;
+            subset >> (sectors_seen - 1) & 1 == 1
         });
         crashed
     })
 }
 
-fn append(label: u32, letter: u8, bytes: usize) -> Step {
-    Step::Append { label, letter, bytes }
+fn append(label: u32, fill: u8, bytes: usize) -> Step {
+    Step::Append { label, letter: fill, bytes }
 }
 
 #[test]
-fn every_crash_point_and_every_crash_of_its_recovery_keeps_what_was_acknowledged() {
+fn acknowledged_records_survive_every_crash_and_crash_during_recovery() {
     // The steps cover three segments (the first is recycled), batches of one to four sectors, a commit marker, and
     // consecutive records with equal bytes.
-    let mut story = Vec::new();
-    for (turn, bytes) in [900, 300, 900, 900, 10, 900, 900, 700].into_iter().enumerate() {
-        story.extend([append(turn as u32, 0, bytes), append(9, (turn % 2) as u8, bytes)]);
-        story.extend([Step::Seal, Step::Write, append(8, 0, 5), Step::Sync]);
-        if turn % 3 == 2 {
-            story.extend([Step::Prepare, Step::Prepared, Step::Release { back: 2 }]);
+    let mut script = Vec::new();
+    for (round, bytes) in [900, 300, 900, 900, 10, 900, 900, 700].into_iter().enumerate() {
+        script.extend([append(round as u32, 0, bytes), append(9, (round % 2) as u8, bytes)]);
+        script.extend([Step::Seal, Step::Write, append(8, 0, 5), Step::Sync]);
+        if round % 3 == 2 {
+            script.extend([Step::Prepare, Step::Prepared, Step::Release { back: 2 }]);
         }
     }
-    story.extend([Step::Seal, Step::Write, Step::Sync, Step::Mark, Step::Write, Step::Sync]);
+    script.extend([Step::Seal, Step::Write, Step::Sync, Step::Mark, Step::Write, Step::Sync]);
 
-    let mut world = World::new(SimDisk::new(ROOM));
-    let mut openings = 0_u64;
-    for step in &story {
+    let mut world = World::new(SimDisk::new(DISK_CAPACITY_BYTES));
+    let mut recoveries = 0_u64;
+    for step in &script {
         world.step(step);
-        for crashed in every_crash(&world.disk) {
+        for crashed in all_crash_states(&world.disk) {
             for changes in 0..8 {
-                let mut again = world.clone();
-                again.disk = crashed.clone();
-                again.open_and_die(changes);
-                for twice in every_crash(&again.disk) {
-                    let mut last = again.clone();
-                    last.disk = twice;
+                let mut interrupted = world.clone();
+                interrupted.disk = crashed.clone();
+                interrupted.recover_with_failure(changes);
+                for crashed_again in all_crash_states(&interrupted.disk) {
+                    let mut last = interrupted.clone();
+                    last.disk = crashed_again;
                     let _ = last.reopen();
-                    openings += 1;
+                    recoveries += 1;
                 }
             }
         }
     }
-    assert!(openings > 3_000, "only {openings} recoveries were tested");
+    assert!(recoveries > 3_000, "only {recoveries} recoveries were tested");
 }
 
 #[test]
-fn a_cut_whose_sync_failed_is_made_again_although_reads_already_show_it() {
-    let mut world = World::new(SimDisk::new(ROOM));
+fn truncation_is_repeated_after_failed_sync_even_if_visible() {
+    let mut world = World::new(SimDisk::new(DISK_CAPACITY_BYTES));
     // Commit one batch, then write a two-sector batch of which only the first sector survives the crash.
     let first = [append(0, 0, 0), Step::Seal, Step::Write, Step::Sync];
     for step in first.iter().chain(&[append(0, 1, 453), Step::Seal, Step::Write]) {
@@ -118,7 +118,7 @@ fn a_cut_whose_sync_failed_is_made_again_although_reads_already_show_it() {
     world.disk.crash_keeping(|_, sector| sector == 1);
     // The first recovery gets as far as truncating the torn tail. The sync fails, so reads show the truncation although
     // it never becomes durable.
-    world.open_and_die(3);
+    world.recover_with_failure(3);
     world.disk.arm(Fault::SyncFails { persisted: 0, visible: true });
     let segment = world.disk.list().expect("no fault is armed")[0];
     assert_eq!(world.disk.sync(segment), Err(DiskError::Io));

@@ -11,16 +11,16 @@ use quorate_core::types::id::LogPosition;
 use quorate_sim::disk::{Fault, SECTOR_BYTES, SimDisk};
 use wal_model::small_options;
 
-const ROOM: u64 = 6 * 4_096;
+const DISK_CAPACITY_BYTES: u64 = 6 * 4_096;
 
 /// A log of several segments (one of them recycled), with its disk and its unapplied records.
-struct Written {
+struct SampleLog {
     disk: SimDisk,
     log: Log,
     records: Vec<Record>,
     applied: LogPosition,
     /// The highest position that a later batch proves durable.
-    mark: LogPosition,
+    proven_durable: LogPosition,
 }
 
 fn commit(log: &mut Log, disk: &mut SimDisk, batch: Option<Batch>) {
@@ -30,36 +30,36 @@ fn commit(log: &mut Log, disk: &mut SimDisk, batch: Option<Batch>) {
     assert_eq!(log.committed(batch.id(), Ok(())), Committed::Synced(batch.last()));
 }
 
-fn written(marked: bool) -> Written {
-    let mut disk = SimDisk::new(ROOM);
+fn sample_log(with_commit_marker: bool) -> SampleLog {
+    let mut disk = SimDisk::new(DISK_CAPACITY_BYTES);
     let (mut log, _) =
         Log::open(&mut disk, small_options(5), LogPosition::ZERO, &mut |_| ()).expect("a log opens on an empty disk");
     let mut records: Vec<Record> = Vec::new();
-    let (mut applied, mut mark) = (LogPosition::ZERO, LogPosition::ZERO);
-    for turn in 0..14_usize {
-        for part in 0..=turn % 3 {
-            let label = (10 * turn + part) as u32;
-            let bytes = Bytes::from(format!("<{label}>").repeat(4 + 40 * turn % 150));
+    let (mut applied, mut proven_durable) = (LogPosition::ZERO, LogPosition::ZERO);
+    for round in 0..14_usize {
+        for part in 0..=round % 3 {
+            let label = (10 * round + part) as u32;
+            let bytes = Bytes::from(format!("<{label}>").repeat(4 + 40 * round % 150));
             let position = log.append(label, std::slice::from_ref(&bytes));
             records.push(Record { position, label, bytes });
         }
-        mark = log.synced();
+        proven_durable = log.synced();
         let batch = log.seal();
         commit(&mut log, &mut disk, batch);
-        if turn == 8 {
+        if round == 8 {
             applied = LogPosition(log.synced().0 - 4);
             assert_eq!(log.release(applied), []);
         }
     }
-    if marked {
-        assert!(log.mark_due());
-        mark = log.synced();
-        let batch = log.seal_mark();
+    if with_commit_marker {
+        assert!(log.is_commit_marker_due());
+        proven_durable = log.synced();
+        let batch = log.seal_commit_marker();
         commit(&mut log, &mut disk, batch);
-        assert!(!log.mark_due());
+        assert!(!log.is_commit_marker_due());
     }
     records.retain(|record| record.position > applied);
-    Written { disk, log, records, applied, mark }
+    SampleLog { disk, log, records, applied, proven_durable }
 }
 
 fn open(disk: &mut SimDisk, applied: LogPosition) -> (Log, Recovered, Vec<Record>) {
@@ -75,24 +75,24 @@ fn is_lost(lost: &[Lost], position: LogPosition) -> bool {
 
 /// Recovers from a copy of a corrupted disk and checks that each record is either intact or reported lost. Records
 /// above `proven_durable` may instead be truncated, but only together with all later records.
-fn check_damage(what: &str, sound: &Written, disk: &SimDisk) -> Recovered {
+fn check_recovery(case: &str, intact: &SampleLog, disk: &SimDisk) -> Recovered {
     let mut disk = disk.clone();
-    let (mut log, recovered, found) = open(&mut disk, sound.applied);
+    let (mut log, recovered, found) = open(&mut disk, intact.applied);
     for record in &found {
-        assert!(sound.records.contains(record), "{what}: {record:?} was never written");
+        assert!(intact.records.contains(record), "{case}: {record:?} was never written");
         assert!(
             !is_lost(&recovered.lost, record.position),
-            "{what}: record {} was both recovered and reported lost",
+            "{case}: record {} was both recovered and reported lost",
             record.position
         );
     }
-    assert!(found.is_sorted_by_key(|record| record.position), "{what}");
-    for record in &sound.records {
+    assert!(found.is_sorted_by_key(|record| record.position), "{case}");
+    for record in &intact.records {
         let survived = found.contains(record) || is_lost(&recovered.lost, record.position);
-        let cut = record.position > sound.mark && record.position > recovered.last;
+        let truncated = record.position > intact.proven_durable && record.position > recovered.last;
         assert!(
-            survived || cut,
-            "{what}: record {} is missing but was not reported lost: {recovered:?}",
+            survived || truncated,
+            "{case}: record {} is missing but was not reported lost: {recovered:?}",
             record.position
         );
     }
@@ -101,83 +101,83 @@ fn check_damage(what: &str, sound: &Written, disk: &SimDisk) -> Recovered {
     assert!(position > recovered.last);
     let batch = log.seal();
     commit(&mut log, &mut disk, batch);
-    let (_, again, found_again) = open(&mut disk, sound.applied);
-    assert_eq!(found_again.last().map(|record| (&record.bytes[..], record.position)), Some((&b"new"[..], position)));
-    assert_eq!(found_again[..found.len()], found, "{what}");
+    let (_, recovered_again, records_again) = open(&mut disk, intact.applied);
+    assert_eq!(records_again.last().map(|record| (&record.bytes[..], record.position)), Some((&b"new"[..], position)));
+    assert_eq!(records_again[..found.len()], found, "{case}");
     if recovered.lost.iter().all(|lost| lost.last.is_some()) {
-        assert_eq!(again.lost, recovered.lost, "{what}");
+        assert_eq!(recovered_again.lost, recovered.lost, "{case}");
     }
     recovered
 }
 
 #[test]
-fn a_turned_bit_anywhere_is_found_or_harmless_and_acknowledged_loss_is_always_told() {
-    for marked in [true, false] {
-        let sound = written(marked);
-        assert_eq!(sound.mark == sound.log.synced(), marked);
-        let (mut told, mut harmless) = (0, 0);
-        let sectors: Vec<(SegmentId, u64)> = sound.disk.written().collect();
+fn any_bit_flip_is_reported_or_harmless() {
+    for with_commit_marker in [true, false] {
+        let intact = sample_log(with_commit_marker);
+        assert_eq!(intact.proven_durable == intact.log.synced(), with_commit_marker);
+        let (mut reported, mut harmless) = (0, 0);
+        let sectors: Vec<(SegmentId, u64)> = intact.disk.written().collect();
         for (segment, sector) in sectors {
             for byte in sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES {
-                let mut disk = sound.disk.clone();
+                let mut disk = intact.disk.clone();
                 assert!(disk.flip(segment, byte * 8 + byte % 8));
-                let recovered = check_damage(&format!("byte {byte} of {segment}"), &sound, &disk);
+                let recovered = check_recovery(&format!("byte {byte} of {segment}"), &intact, &disk);
                 assert!(recovered.lost.len() <= 1, "one flipped bit corrupts at most one record or one batch");
                 assert!(recovered.lost.iter().all(|lost| lost.last.is_some()));
-                told += usize::from(!recovered.lost.is_empty());
+                reported += usize::from(!recovered.lost.is_empty());
                 harmless += usize::from(recovered.lost.is_empty());
             }
         }
-        assert!(told > 1_000 && harmless > 1_000, "{told} bit flips were reported, {harmless} were harmless");
+        assert!(reported > 1_000 && harmless > 1_000, "{reported} bit flips were reported, {harmless} were harmless");
     }
 }
 
 /// Computes CRC-32C (Castagnoli) one bit at a time.
 fn crc32c(bytes: &[u8]) -> u32 {
-    let step = |sum: u32, _| if sum & 1 == 1 { sum >> 1 ^ 0x82f6_3b78 } else { sum >> 1 };
-    !bytes.iter().fold(u32::MAX, |sum, byte| (0..8).fold(sum ^ u32::from(*byte), step))
+    let step = |checksum: u32, _| if checksum & 1 == 1 { checksum >> 1 ^ 0x82f6_3b78 } else { checksum >> 1 };
+    !bytes.iter().fold(u32::MAX, |checksum, byte| (0..8).fold(checksum ^ u32::from(*byte), step))
 }
 
 #[test]
-fn a_log_of_the_format_before_is_refused_by_its_number_and_left_as_it_is() {
-    let mut sound = written(true);
-    let segments = sound.disk.list().expect("the disk is healthy");
+fn older_format_is_rejected_and_left_unmodified() {
+    let mut intact = sample_log(true);
+    let segments = intact.disk.list().expect("the disk is healthy");
     for segment in segments {
         // Rewrite the header and index in format 1, whose checksum does not cover the magic number.
-        let fixed = sound.disk.read(segment, 0, 48).expect("the segment is intact");
+        let fixed = intact.disk.read(segment, 0, 48).expect("the segment is intact");
         let records = u32::from_le_bytes(fixed[44..48].try_into().expect("the slice has four bytes"));
         let mut header =
-            sound.disk.read(segment, 0, 48 + 12 * records as usize).expect("the segment is intact").to_vec();
+            intact.disk.read(segment, 0, 48 + 12 * records as usize).expect("the segment is intact").to_vec();
         header[..4].copy_from_slice(b"QWL1");
-        let sum = crc32c(&header[8..]);
-        header[4..8].copy_from_slice(&sum.to_le_bytes());
-        sound.disk.write(segment, 0, &[header.into()]).expect("the range is within the segment");
-        sound.disk.sync(segment).expect("the disk is healthy");
+        let checksum = crc32c(&header[8..]);
+        header[4..8].copy_from_slice(&checksum.to_le_bytes());
+        intact.disk.write(segment, 0, &[header.into()]).expect("the range is within the segment");
+        intact.disk.sync(segment).expect("the disk is healthy");
     }
-    let before = sound.disk.clone();
+    let before = intact.disk.clone();
     let opened =
-        Log::open(&mut sound.disk, small_options(6), sound.applied, &mut |_| panic!("no record must be replayed"));
+        Log::open(&mut intact.disk, small_options(6), intact.applied, &mut |_| panic!("no record must be replayed"));
     let error = opened.expect_err("an older format is rejected");
     assert_eq!(error, OpenError::Format { theirs: 1 });
     assert!(error.to_string().starts_with("it is written in format 1 and this version reads format 2"), "{error}");
-    assert_eq!(sound.disk.written().collect::<Vec<_>>(), before.written().collect::<Vec<_>>());
+    assert_eq!(intact.disk.written().collect::<Vec<_>>(), before.written().collect::<Vec<_>>());
 }
 
 #[test]
-fn a_damaged_record_is_named_with_its_label_and_its_neighbours_survive() {
-    let sound = written(true);
-    let victim = &sound.records[4];
-    let (segment, bit) = find(&sound.disk, &victim.bytes);
-    let mut disk = sound.disk.clone();
+fn corrupt_record_is_reported_with_label_and_others_survive() {
+    let intact = sample_log(true);
+    let victim = &intact.records[4];
+    let (segment, bit) = locate_bytes(&intact.disk, &victim.bytes);
+    let mut disk = intact.disk.clone();
     assert!(disk.flip(segment, bit));
-    let recovered = check_damage("corrupted value", &sound, &disk);
+    let recovered = check_recovery("corrupted value", &intact, &disk);
     let lost = Lost { first: victim.position, last: Some(victim.position), label: Some(victim.label) };
     assert_eq!(recovered.lost, [lost]);
-    assert_eq!(recovered.records, sound.records.len() as u64 - 1);
+    assert_eq!(recovered.records, intact.records.len() as u64 - 1);
 }
 
 /// Returns the segment that contains `wanted`, and the offset in bits.
-fn find(disk: &SimDisk, wanted: &[u8]) -> (SegmentId, u64) {
+fn locate_bytes(disk: &SimDisk, wanted: &[u8]) -> (SegmentId, u64) {
     let mut disk = disk.clone();
     for segment in disk.list().expect("no fault is armed") {
         let content = disk.read(segment, 0, segment.bytes as usize).expect("no fault is armed");
@@ -189,45 +189,45 @@ fn find(disk: &SimDisk, wanted: &[u8]) -> (SegmentId, u64) {
 }
 
 #[test]
-fn lost_sectors_segments_and_ends_of_files_are_told() {
-    let sound = written(true);
-    let sectors: Vec<(SegmentId, u64)> = sound.disk.written().collect();
+fn lost_sectors_segments_and_file_tails_are_reported() {
+    let intact = sample_log(true);
+    let sectors: Vec<(SegmentId, u64)> = intact.disk.written().collect();
     for (segment, sector) in sectors {
-        let what = format!("sector {sector} of {segment}");
-        let mut zeroed = sound.disk.clone();
+        let case = format!("sector {sector} of {segment}");
+        let mut zeroed = intact.disk.clone();
         let zeros = Bytes::from_static(&[0; SECTOR_BYTES as usize]);
         zeroed.write(segment, sector * SECTOR_BYTES, &[zeros]).expect("the range is within the segment");
-        let _ = check_damage(&what, &sound, &zeroed);
-        let mut moved = sound.disk.clone();
+        let _ = check_recovery(&case, &intact, &zeroed);
+        let mut moved = intact.disk.clone();
         let content =
             moved.read(segment, sector * SECTOR_BYTES, SECTOR_BYTES as usize).expect("the range is within the segment");
         moved.write(segment, (sector + 1) % 8 * SECTOR_BYTES, &[content]).expect("the range is within the segment");
-        let _ = check_damage(&what, &sound, &moved);
-        let mut cut = sound.disk.clone();
+        let _ = check_recovery(&case, &intact, &moved);
+        let mut cut = intact.disk.clone();
         assert!(cut.truncate(segment, sector * SECTOR_BYTES + 100));
-        let _ = check_damage(&what, &sound, &cut);
+        let _ = check_recovery(&case, &intact, &cut);
     }
-    let segments = sound.disk.clone().list().expect("no fault is armed");
+    let segments = intact.disk.clone().list().expect("no fault is armed");
     let (_, all_but_newest) = segments.split_last().expect("the log has several segments");
     for segment in all_but_newest {
-        let mut gone = sound.disk.clone();
+        let mut gone = intact.disk.clone();
         gone.delete(*segment).expect("the segment exists");
-        let _ = check_damage("missing segment", &sound, &gone);
+        let _ = check_recovery("missing segment", &intact, &gone);
     }
 }
 
 #[test]
-fn a_log_that_is_older_than_what_was_applied_says_so_and_reuses_no_position() {
-    let sound = written(true);
-    let mut empty = SimDisk::new(ROOM);
-    let (mut log, recovered, found) = open(&mut empty, sound.applied);
-    assert_eq!(recovered.lost, [Lost { first: sound.applied.next(), last: None, label: None }]);
+fn log_behind_applied_position_reports_loss_and_reuses_no_position() {
+    let intact = sample_log(true);
+    let mut empty = SimDisk::new(DISK_CAPACITY_BYTES);
+    let (mut log, recovered, found) = open(&mut empty, intact.applied);
+    assert_eq!(recovered.lost, [Lost { first: intact.applied.next(), last: None, label: None }]);
     assert_eq!(found, []);
-    assert_eq!(log.append(0, &[]), sound.applied.next());
+    assert_eq!(log.append(0, &[]), intact.applied.next());
 }
 
 /// A record so long that a batch of one takes two sectors and a batch of two takes three.
-const LONG: &str = match std::str::from_utf8(&[b'x'; 600]) {
+const LONG_RECORD: &str = match std::str::from_utf8(&[b'x'; 600]) {
     Ok(text) => text,
     Err(_) => panic!("the bytes are valid UTF-8"),
 };
@@ -235,21 +235,21 @@ const LONG: &str = match std::str::from_utf8(&[b'x'; 600]) {
 /// Creates a single-segment log with one batch per element of `batches`. Each element lists the contents of that
 /// batch's records.
 fn log_of(batches: &[&[&'static str]]) -> (Log, SimDisk, SegmentId) {
-    let mut disk = SimDisk::new(ROOM);
+    let mut disk = SimDisk::new(DISK_CAPACITY_BYTES);
     let (mut log, _) =
         Log::open(&mut disk, small_options(1), LogPosition::ZERO, &mut |_| ()).expect("a log opens on an empty disk");
-    add(&mut log, &mut disk, batches);
+    commit_batches(&mut log, &mut disk, batches);
     let segment = disk.list().expect("no fault is armed")[0];
     (log, disk, segment)
 }
 
 /// Commits one batch per element of `batches`. An empty element writes a commit marker.
-fn add(log: &mut Log, disk: &mut SimDisk, batches: &[&[&'static str]]) {
+fn commit_batches(log: &mut Log, disk: &mut SimDisk, batches: &[&[&'static str]]) {
     for records in batches {
         records.iter().for_each(|record| {
             log.append(3, &[Bytes::from_static(record.as_bytes())]);
         });
-        let batch = if records.is_empty() { log.seal_mark() } else { log.seal() };
+        let batch = if records.is_empty() { log.seal_commit_marker() } else { log.seal() };
         commit(log, disk, batch);
     }
 }
@@ -259,27 +259,27 @@ fn texts(found: &[Record]) -> Vec<&str> {
 }
 
 #[test]
-fn a_misdirected_write_loses_its_batch_and_no_other() {
+fn misdirected_write_loses_only_its_own_batch() {
     let (mut log, mut disk, _) = log_of(&[&["one"]]);
     disk.arm(Fault::WriteMisdirected { sectors: 4 });
-    add(&mut log, &mut disk, &[&["two"], &["three"]]);
+    commit_batches(&mut log, &mut disk, &[&["two"], &["three"]]);
     let (_, recovered, found) = open(&mut disk, LogPosition::ZERO);
     assert_eq!(recovered.lost, [Lost { first: LogPosition(2), last: Some(LogPosition(2)), label: None }]);
     assert_eq!(texts(&found), ["one", "three"]);
 }
 
 #[test]
-fn a_misdirected_batch_does_not_hide_those_that_lie_in_it() {
+fn misdirected_batch_does_not_hide_overlapping_batches() {
     let (mut log, mut disk, _) = log_of(&[&["one"]]);
     disk.arm(Fault::WriteMisdirected { sectors: 1 });
-    add(&mut log, &mut disk, &[&[LONG, LONG], &["three"]]);
+    commit_batches(&mut log, &mut disk, &[&[LONG_RECORD, LONG_RECORD], &["three"]]);
     let (_, recovered, found) = open(&mut disk, LogPosition::ZERO);
     assert_eq!(recovered.lost, [Lost { first: LogPosition(2), last: Some(LogPosition(3)), label: None }]);
     assert_eq!(texts(&found), ["one", "three"]);
 }
 
 #[test]
-fn a_misdirected_read_shows_nothing_wrong() {
+fn misdirected_read_returns_no_wrong_record() {
     for sectors in [-3, -1, 1, 3] {
         let (_, mut disk, _) = log_of(&[&["one"], &["two"], &["three"], &["four"]]);
         disk.arm(Fault::ReadMisdirected { sectors });
@@ -291,36 +291,41 @@ fn a_misdirected_read_shows_nothing_wrong() {
 /// Temporarily unreadable batches are truncated, along with their proof that earlier batches were durable, and new
 /// batches replace them. When the old batches become readable again, recovery must ignore them.
 #[test]
-fn what_was_cut_never_continues_what_came_instead() {
+fn truncated_batches_are_not_recovered_after_their_replacement() {
     // The first batch is in sector 0, followed by the batches that will be hidden. Recovery writes a commit marker to
     // sector 1, and the replacement batches follow it. The hidden batches then reappear directly after those, starting
     // at the given sector.
     type Batches = &'static [&'static [&'static str]];
     let table: [(&str, Batches, Batches, u64); 3] = [
         ("the stale batch has a different predecessor", &[&["old"], &[], &["later"]], &[&["new"]], 3),
-        ("the stale batch's number was reused", &[&[LONG], &["later"]], &[&["new"]], 3),
-        ("the stale batch's position was reused", &[&["old"], &[], &["older"], &["later"]], &[&[LONG, "a", "b"]], 4),
+        ("the stale batch's number was reused", &[&[LONG_RECORD], &["later"]], &[&["new"]], 3),
+        (
+            "the stale batch's position was reused",
+            &[&["old"], &[], &["older"], &["later"]],
+            &[&[LONG_RECORD, "a", "b"]],
+            4,
+        ),
     ];
-    for (what, hidden, instead, back_from) in table {
+    for (case, hidden, replacement, restored_from_sector) in table {
         let (mut log, mut disk, segment) = log_of(&[&["first"]]);
-        add(&mut log, &mut disk, hidden);
-        let sound = disk.clone().read(segment, 0, 4_096).expect("the range is within the segment");
+        commit_batches(&mut log, &mut disk, hidden);
+        let intact = disk.clone().read(segment, 0, 4_096).expect("the range is within the segment");
         disk.write(segment, SECTOR_BYTES, &[Bytes::from(vec![0; 3_000])]).expect("the range is within the segment");
         let (mut log, recovered, found) = open(&mut disk, LogPosition::ZERO);
         assert_eq!((recovered.lost.len(), found.len()), (0, 1), "the loss is undetectable");
-        add(&mut log, &mut disk, instead);
-        let from = (back_from * SECTOR_BYTES) as usize;
-        disk.write(segment, from as u64, &[sound.slice(from..)]).expect("the range is within the segment");
+        commit_batches(&mut log, &mut disk, replacement);
+        let from = (restored_from_sector * SECTOR_BYTES) as usize;
+        disk.write(segment, from as u64, &[intact.slice(from..)]).expect("the range is within the segment");
         let (_, recovered, found) = open(&mut disk, LogPosition::ZERO);
-        let expected: Vec<&str> = ["first"].iter().chain(instead.iter().copied().flatten()).copied().collect();
-        assert_eq!((texts(&found), recovered.lost.len()), (expected, 0), "{what}");
+        let expected: Vec<&str> = ["first"].iter().chain(replacement.iter().copied().flatten()).copied().collect();
+        assert_eq!((texts(&found), recovered.lost.len()), (expected, 0), "{case}");
     }
 }
 
 /// Builds a log like `log_of`, plus one more batch of which only the header reached the disk.
-fn torn(batches: &[&[&'static str]]) -> (SimDisk, SegmentId) {
+fn log_with_torn_tail(batches: &[&[&'static str]]) -> (SimDisk, SegmentId) {
     let (mut log, mut disk, segment) = log_of(batches);
-    log.append(3, &[Bytes::from_static(LONG.as_bytes())]);
+    log.append(3, &[Bytes::from_static(LONG_RECORD.as_bytes())]);
     let batch = log.seal().expect("a record is pending");
     batch.write(&mut disk).expect("the disk is healthy");
     let (_, header) = disk.unsynced().next().expect("the data was written to the disk");
@@ -329,38 +334,38 @@ fn torn(batches: &[&[&'static str]]) -> (SimDisk, SegmentId) {
 }
 
 #[test]
-fn a_torn_batch_proves_what_was_lost_before_it_also_after_it_was_cut() {
+fn torn_batch_proves_earlier_loss_even_after_truncation() {
     let batches: &[&[&str]] = &[&["one"], &["two"]];
-    let value = find(&torn(batches).0, b"two").1;
+    let value = locate_bytes(&log_with_torn_tail(batches).0, b"two").1;
     let header = SECTOR_BYTES * 8;
-    for (what, bit, label) in [("corrupted record", value, Some(3)), ("corrupted header", header, None)] {
-        let (mut disk, segment) = torn(batches);
+    for (case, bit, label) in [("corrupted record", value, Some(3)), ("corrupted header", header, None)] {
+        let (mut disk, segment) = log_with_torn_tail(batches);
         assert!(disk.flip(segment, bit));
-        for opening in 0..3 {
+        for attempt in 0..3 {
             // Drop anything that the previous recovery did not sync.
             disk.crash_keeping(|_, _| false);
             let (mut log, recovered, found) = open(&mut disk, LogPosition::ZERO);
             let lost = [Lost { first: LogPosition(2), last: Some(LogPosition(2)), label }];
-            assert_eq!((texts(&found), &recovered.lost[..]), (vec!["one"], &lost[..]), "{what}, {opening}");
+            assert_eq!((texts(&found), &recovered.lost[..]), (vec!["one"], &lost[..]), "{case}, {attempt}");
             let cut = recovered.cut.and_then(|cut| cut.records);
-            assert_eq!(cut, (opening == 0).then_some(1), "{what}: the truncation must be durable");
+            assert_eq!(cut, (attempt == 0).then_some(1), "{case}: the truncation must be durable");
             assert_eq!(
                 log.append(0, &[]),
                 LogPosition(3),
-                "{what}: the position of an acknowledged record must not be reused"
+                "{case}: the position of an acknowledged record must not be reused"
             );
         }
     }
 }
 
 #[test]
-fn a_torn_batch_that_no_mark_can_replace_stays_a_proof() {
+fn torn_batch_is_kept_as_proof_when_no_commit_marker_fits() {
     // The segment is full, so the torn batch is at the start of the next segment and there is no space for a commit
     // marker.
     let fill: Vec<&[&str]> = vec![&["fill"]; 7];
     let batches = [fill, vec![&["last"]]].concat();
-    let (mut disk, segment) = torn(&batches);
-    assert!(disk.flip(segment, find(&disk, b"last").1));
+    let (mut disk, segment) = log_with_torn_tail(&batches);
+    assert!(disk.flip(segment, locate_bytes(&disk, b"last").1));
     for _ in 0..3 {
         disk.crash_keeping(|_, _| false);
         let (_, recovered, _) = open(&mut disk, LogPosition::ZERO);
@@ -369,26 +374,26 @@ fn a_torn_batch_that_no_mark_can_replace_stays_a_proof() {
 }
 
 #[test]
-fn damage_to_what_was_applied_is_no_loss() {
-    let sound = written(true);
-    let mut disk = sound.disk.clone();
-    let (segment, bit) = find(&disk, &sound.records[0].bytes);
+fn corruption_of_applied_records_is_not_a_loss() {
+    let intact = sample_log(true);
+    let mut disk = intact.disk.clone();
+    let (segment, bit) = locate_bytes(&disk, &intact.records[0].bytes);
     assert!(disk.flip(segment, bit));
-    let (_, recovered, _) = open(&mut disk.clone(), sound.applied);
+    let (_, recovered, _) = open(&mut disk.clone(), intact.applied);
     assert_eq!(recovered.lost.len(), 1);
-    let (_, recovered, found) = open(&mut disk, sound.records[0].position);
+    let (_, recovered, found) = open(&mut disk, intact.records[0].position);
     assert_eq!(recovered.lost, []);
-    assert_eq!(found[..], sound.records[1..]);
+    assert_eq!(found[..], intact.records[1..]);
 }
 
 #[test]
-fn half_a_batch_that_was_applied_in_part_is_a_loss_even_at_the_very_end() {
-    let sound = written(false);
-    let mut disk = sound.disk.clone();
-    let last = sound.records.last().expect("the log has records");
-    let (segment, bit) = find(&disk, &last.bytes);
+fn corruption_in_partly_applied_last_batch_is_a_loss() {
+    let intact = sample_log(false);
+    let mut disk = intact.disk.clone();
+    let last = intact.records.last().expect("the log has records");
+    let (segment, bit) = locate_bytes(&disk, &last.bytes);
     assert!(disk.flip(segment, bit));
-    let (_, recovered, _) = open(&mut disk.clone(), sound.applied);
+    let (_, recovered, _) = open(&mut disk.clone(), intact.applied);
     assert_eq!(
         (recovered.lost.len(), recovered.cut.is_some()),
         (0, true),
@@ -399,10 +404,10 @@ fn half_a_batch_that_was_applied_in_part_is_a_loss_even_at_the_very_end() {
 }
 
 #[test]
-fn a_value_that_holds_a_batch_of_another_log_is_never_read_as_one() {
+fn foreign_batch_embedded_in_value_is_not_recovered() {
     // Build two logs with different salts. The second batch of one is embedded in a value of the other, at the same
     // offset.
-    let mut other = SimDisk::new(ROOM);
+    let mut other = SimDisk::new(DISK_CAPACITY_BYTES);
     let (mut log, _) =
         Log::open(&mut other, small_options(1), LogPosition::ZERO, &mut |_| ()).expect("a log opens on an empty disk");
     for _ in 0..2 {
@@ -410,29 +415,29 @@ fn a_value_that_holds_a_batch_of_another_log_is_never_read_as_one() {
         let batch = log.seal();
         commit(&mut log, &mut other, batch);
     }
-    let theirs = other.list().expect("no fault is armed")[0];
-    let stolen = other.read(theirs, SECTOR_BYTES, 80).expect("the range is within the segment");
+    let other_segment = other.list().expect("no fault is armed")[0];
+    let foreign_batch = other.read(other_segment, SECTOR_BYTES, 80).expect("the range is within the segment");
 
-    for guessed in [false, true] {
-        let mut disk = SimDisk::new(ROOM);
-        let salt = if guessed { 1 } else { 2 };
+    for same_salt in [false, true] {
+        let mut disk = SimDisk::new(DISK_CAPACITY_BYTES);
+        let salt = if same_salt { 1 } else { 2 };
         let (mut log, _) = Log::open(&mut disk, small_options(salt), LogPosition::ZERO, &mut |_| ())
             .expect("a log opens on an empty disk");
         let header_bytes = 48 + 12;
-        let value = [Bytes::from(vec![b' '; SECTOR_BYTES as usize - header_bytes]), stolen.clone()];
+        let value = [Bytes::from(vec![b' '; SECTOR_BYTES as usize - header_bytes]), foreign_batch.clone()];
         log.append(0, &value);
         let batch = log.seal();
         commit(&mut log, &mut disk, batch);
-        let ours = disk.list().expect("no fault is armed")[0];
-        assert!(disk.flip(ours, 0));
+        let own_segment = disk.list().expect("no fault is armed")[0];
+        assert!(disk.flip(own_segment, 0));
         let (_, recovered, found) = open(&mut disk, LogPosition::ZERO);
-        let believed = found.iter().any(|record| &record.bytes[..] == b"evil") || recovered.lost.len() == 1;
-        assert_eq!(believed, guessed, "a forged batch is accepted only if it has the log's salt");
+        let accepted = found.iter().any(|record| &record.bytes[..] == b"evil") || recovered.lost.len() == 1;
+        assert_eq!(accepted, same_salt, "a forged batch is accepted only if it has the log's salt");
     }
 }
 
 #[test]
-fn a_full_disk_refuses_what_waits_and_the_log_goes_on_when_there_is_room() {
+fn full_disk_rejects_pending_records_and_log_resumes_with_free_space() {
     let mut disk = SimDisk::new(0);
     let (mut log, _) =
         Log::open(&mut disk, small_options(1), LogPosition::ZERO, &mut |_| ()).expect("a log opens on an empty disk");
@@ -442,7 +447,7 @@ fn a_full_disk_refuses_what_waits_and_the_log_goes_on_when_there_is_room() {
     let result = batch.write(&mut disk);
     assert_eq!(log.committed(batch.id(), result), Committed::Refused(LogPosition::ZERO));
     assert!(log.seal().is_none(), "records queued behind the rejected batch are rejected too");
-    disk.set_capacity(ROOM);
+    disk.set_capacity(DISK_CAPACITY_BYTES);
     assert_eq!(log.append(0, &[Bytes::from_static(b"three")]), first);
     let batch = log.seal();
     commit(&mut log, &mut disk, batch);
@@ -452,7 +457,7 @@ fn a_full_disk_refuses_what_waits_and_the_log_goes_on_when_there_is_room() {
 
 /// Returns a log with two full segments, on a disk that has no space for the third segment that the commit marker
 /// needs.
-fn without_room_for_a_mark() -> (Log, SimDisk) {
+fn log_without_space_for_commit_marker() -> (Log, SimDisk) {
     let options = small_options(1);
     let mut disk = SimDisk::new(2 * u64::from(options.segment_bytes));
     let (mut log, _) =
@@ -462,46 +467,46 @@ fn without_room_for_a_mark() -> (Log, SimDisk) {
         let batch = log.seal();
         commit(&mut log, &mut disk, batch);
     }
-    let mark = log.seal_mark().expect("the last batch still needs a commit marker");
+    let mark = log.seal_commit_marker().expect("the last batch still needs a commit marker");
     assert_eq!(log.committed(mark.id(), mark.write(&mut disk)), Committed::Refused(log.synced()));
-    assert!(!log.mark_due(), "the commit marker is not retried while the disk is full");
+    assert!(!log.is_commit_marker_due(), "the commit marker is not retried while the disk is full");
     (log, disk)
 }
 
 #[test]
-fn a_mark_that_a_full_disk_refused_is_written_once_there_is_room() {
-    let (mut log, mut disk) = without_room_for_a_mark();
-    disk.set_capacity(ROOM);
-    log.has_room_again();
-    let mark = log.seal_mark();
+fn rejected_commit_marker_is_written_once_space_is_free() {
+    let (mut log, mut disk) = log_without_space_for_commit_marker();
+    disk.set_capacity(DISK_CAPACITY_BYTES);
+    log.on_space_available();
+    let mark = log.seal_commit_marker();
     commit(&mut log, &mut disk, mark);
 }
 
 #[test]
-fn a_segment_that_is_released_is_room_for_a_mark() {
-    let (mut log, mut disk) = without_room_for_a_mark();
+fn released_segment_frees_space_for_commit_marker() {
+    let (mut log, mut disk) = log_without_space_for_commit_marker();
     assert_eq!(log.release(log.synced()), []);
-    let mark = log.seal_mark();
+    let mark = log.seal_commit_marker();
     commit(&mut log, &mut disk, mark);
 }
 
 #[test]
-fn a_lying_disk_loses_the_tail_and_nothing_wrong_is_read() {
-    let mut sound = written(true);
-    let honest = sound.log.synced();
-    sound.disk.set_lying(true);
+fn disk_that_ignores_sync_loses_only_the_tail() {
+    let mut intact = sample_log(true);
+    let durable = intact.log.synced();
+    intact.disk.set_lying(true);
     for _ in 0..3 {
-        sound.log.append(0, &[Bytes::from_static(b"believed")]);
-        let batch = sound.log.seal();
-        commit(&mut sound.log, &mut sound.disk, batch);
+        intact.log.append(0, &[Bytes::from_static(b"believed")]);
+        let batch = intact.log.seal();
+        commit(&mut intact.log, &mut intact.disk, batch);
     }
-    sound.disk.crash_keeping(|_, _| false);
-    let (_, recovered, found) = open(&mut sound.disk, sound.applied);
-    assert_eq!((recovered.last, found), (honest, sound.records));
+    intact.disk.crash_keeping(|_, _| false);
+    let (_, recovered, found) = open(&mut intact.disk, intact.applied);
+    assert_eq!((recovered.last, found), (durable, intact.records));
 }
 
 #[test]
-fn strange_segments_are_refused_or_ignored_without_panic_or_large_reads() {
+fn malformed_segments_are_rejected_or_ignored_without_panic_or_large_reads() {
     let id = |sequence, salt, bytes| SegmentId { sequence, salt, bytes };
     let header = |bytes: u32, records: u32| {
         let mut header = b"QWL2....".to_vec();
@@ -524,21 +529,25 @@ fn strange_segments_are_refused_or_ignored_without_panic_or_large_reads() {
         ("index longer than the batch", header(512, 65_536)),
         ("records that do not match the checksum", header(4_096, 300)),
     ];
-    for (what, content) in contents {
+    for (case, content) in contents {
         for bytes in [512, 4_096, 1 << 20] {
             let segment = id(3, 4, bytes);
             let mut disk = SimDisk::new(1 << 30);
             disk.create(segment).expect("the disk has free space");
             let content = Bytes::from(content.clone()).slice(..content.len().min(bytes as usize));
             disk.write(segment, 0, &[content]).expect("the range is within the segment");
-            let mut watched = Watched { disk, largest: 0 };
-            let opened = Log::open(&mut watched, small_options(1), LogPosition::ZERO, &mut |_| panic!("{what}"));
-            let (mut log, recovered) = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
-            assert_eq!((recovered.lost.len(), recovered.last), (0, LogPosition::ZERO), "{what}");
-            assert!(watched.largest <= 256 << 10, "{what}: largest read was {} bytes", watched.largest);
+            let mut tracking_disk = ReadTrackingDisk { disk, largest_read_bytes: 0 };
+            let opened = Log::open(&mut tracking_disk, small_options(1), LogPosition::ZERO, &mut |_| panic!("{case}"));
+            let (mut log, recovered) = opened.unwrap_or_else(|error| panic!("{case}: {error}"));
+            assert_eq!((recovered.lost.len(), recovered.last), (0, LogPosition::ZERO), "{case}");
+            assert!(
+                tracking_disk.largest_read_bytes <= 256 << 10,
+                "{case}: largest read was {} bytes",
+                tracking_disk.largest_read_bytes
+            );
             log.append(0, &[Bytes::from_static(b"goes on")]);
             let batch = log.seal();
-            commit(&mut log, &mut watched.disk, batch);
+            commit(&mut log, &mut tracking_disk.disk, batch);
         }
     }
     for ids in [vec![id(1, 1, 512), id(1, 2, 512)], vec![id(u64::MAX, 1, 512)]] {
@@ -548,22 +557,22 @@ fn strange_segments_are_refused_or_ignored_without_panic_or_large_reads() {
         assert_eq!(opened.map(|_| ()), Err(OpenError::Mixed { sequence: ids[0].sequence }));
     }
     for bytes in [0, 1, 511, 513] {
-        let mut sound = written(true);
-        let newest = *sound.disk.list().expect("no fault is armed").last().expect("the log has several segments");
-        assert!(sound.disk.truncate(newest, bytes));
-        let (_, recovered, _) = open(&mut sound.disk, sound.applied);
+        let mut intact = sample_log(true);
+        let newest = *intact.disk.list().expect("no fault is armed").last().expect("the log has several segments");
+        assert!(intact.disk.truncate(newest, bytes));
+        let (_, recovered, _) = open(&mut intact.disk, intact.applied);
         assert_eq!(recovered.lost.last().and_then(|lost| lost.last), None, "the extent of the loss is unknown");
         assert_eq!(recovered.lost.len(), 1);
     }
 }
 
 /// A disk wrapper that records the size of the largest read.
-struct Watched {
+struct ReadTrackingDisk {
     disk: SimDisk,
-    largest: usize,
+    largest_read_bytes: usize,
 }
 
-impl Disk for Watched {
+impl Disk for ReadTrackingDisk {
     fn list(&mut self) -> Result<Vec<SegmentId>, DiskError> {
         self.disk.list()
     }
@@ -580,7 +589,7 @@ impl Disk for Watched {
         self.disk.len(segment)
     }
     fn read(&mut self, segment: SegmentId, offset: u64, bytes: usize) -> Result<Bytes, DiskError> {
-        self.largest = self.largest.max(bytes);
+        self.largest_read_bytes = self.largest_read_bytes.max(bytes);
         self.disk.read(segment, offset, bytes)
     }
     fn write(&mut self, segment: SegmentId, offset: u64, chunks: &[Bytes]) -> Result<(), DiskError> {
@@ -592,7 +601,7 @@ impl Disk for Watched {
 }
 
 #[test]
-fn options_that_contradict_each_other_are_named() {
+fn invalid_options_are_reported_by_name() {
     use quorate_core::storage::wal::OptionsError;
     let good = small_options(0);
     assert_eq!(good.check(), Ok(()));
@@ -610,7 +619,7 @@ fn options_that_contradict_each_other_are_named() {
     ];
     for (options, error) in table {
         assert_eq!(options.check(), Err(error));
-        let opened = Log::open(&mut SimDisk::new(ROOM), options, LogPosition::ZERO, &mut |_| ());
+        let opened = Log::open(&mut SimDisk::new(DISK_CAPACITY_BYTES), options, LogPosition::ZERO, &mut |_| ());
         assert_eq!(opened.map(|_| ()), Err(OpenError::Options(error)));
     }
 }

@@ -31,10 +31,10 @@ pub struct Committed {
 /// # Errors
 /// Fails if the directory or any trace cannot be read.
 pub fn load_all(folder: &Path) -> Result<Vec<Committed>, TraceError> {
-    let named = |source| TraceError::File { file: folder.to_path_buf(), source };
+    let directory_error = |source| TraceError::File { file: folder.to_path_buf(), source };
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(named)? {
-        let file = entry.map_err(named)?.path();
+    for entry in std::fs::read_dir(folder).map_err(directory_error)? {
+        let file = entry.map_err(directory_error)?.path();
         if file.to_str().is_some_and(|name| name.ends_with(SUFFIX)) {
             files.push(file);
         }

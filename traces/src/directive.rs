@@ -26,19 +26,19 @@ impl std::fmt::Display for MessageName {
 impl std::str::FromStr for MessageName {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const WRONG: &str = "invalid message name; expected the form n4>n3/Query#7";
+        const INVALID: &str = "invalid message name; expected the form n4>n3/Query#7";
         let node = |text: &str| text.strip_prefix('n').and_then(|digits| digits.parse().ok()).map(NodeId);
-        let (link, rest) = text.split_once('/').ok_or(WRONG)?;
-        let (from, to) = link.split_once('>').ok_or(WRONG)?;
-        let (kind, count) = rest.split_once('#').ok_or(WRONG)?;
+        let (link, rest) = text.split_once('/').ok_or(INVALID)?;
+        let (from, to) = link.split_once('>').ok_or(INVALID)?;
+        let (kind, count) = rest.split_once('#').ok_or(INVALID)?;
         let name = Self {
-            from: node(from).ok_or(WRONG)?,
-            to: node(to).ok_or(WRONG)?,
+            from: node(from).ok_or(INVALID)?,
+            to: node(to).ok_or(INVALID)?,
             kind: kind.to_owned(),
-            count: count.parse().map_err(|_| WRONG)?,
+            count: count.parse().map_err(|_| INVALID)?,
         };
         // Accept only the canonical spelling, so that equal runs have equal files.
-        if kind.is_empty() || name.to_string() != text { Err(WRONG) } else { Ok(name) }
+        if kind.is_empty() || name.to_string() != text { Err(INVALID) } else { Ok(name) }
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_has_one_name() {
+    fn message_name_has_one_canonical_form() {
         for text in ["n4>n3/Query#7", "n1>n12/Stored#1"] {
             assert_eq!(text.parse::<MessageName>().unwrap().to_string(), text);
         }

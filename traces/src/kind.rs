@@ -118,7 +118,7 @@ impl FaultKind {
     }
 
     /// Returns whether this kind of fault can destroy durable data.
-    pub fn harms_disk(self) -> bool {
+    pub fn can_lose_durable_data(self) -> bool {
         matches!(self, Self::Rot | Self::TreeRot | Self::Wipe | Self::Restore | Self::Truncate | Self::Misdirect)
     }
 }

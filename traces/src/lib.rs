@@ -24,6 +24,7 @@
 //! generator changes.
 #![forbid(unsafe_code)]
 
+mod compat;
 pub mod corpus;
 mod directive;
 mod fault;
@@ -37,16 +38,18 @@ mod plan;
 mod trace;
 pub mod words;
 
+#[doc(hidden)]
+pub use compat::*;
 pub use directive::{Act, Directive, MessageName};
 pub use fault::{CrashPoint, DiskFate, Fault, FaultRecord};
 pub use kind::FaultKind;
 pub use lines::{LineError, TraceError};
 pub use node::{Divergence, NodeTrace, Step};
 pub use node_log::{LoggedStep, NodeLog};
-pub use op::{Do, Lasts, Level, Op, Retry};
+pub use op::{Level, Op, OpKind, Retry, Ttl};
 pub use plan::{
-    ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Patience, Phases, Plan, Scheduler,
-    ServicePlan, Shape,
+    ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,
+    Shape, Timeouts,
 };
 pub use trace::{Checkpoint, End, Expect, Origin, PlanTrace, VerdictWord};
 

@@ -55,40 +55,40 @@ pub(crate) struct Line<'a> {
 }
 
 impl Line<'_> {
-    pub(crate) fn wrong(&self, problem: impl Into<String>) -> LineError {
+    pub(crate) fn error(&self, problem: impl Into<String>) -> LineError {
         LineError { line: self.number, problem: problem.into() }
     }
 
     /// Deserializes the line. An unknown field is an error.
     pub(crate) fn parse<T: DeserializeOwned + Serialize>(&self) -> Result<T, LineError> {
-        let parsed: T = serde_json::from_str(self.text).map_err(|error| self.wrong(plain(&error)))?;
+        let parsed: T = serde_json::from_str(self.text).map_err(|error| self.error(format_parse_error(&error)))?;
         let known = serde_json::to_value(&parsed).expect("a deserialized value can be serialized");
-        match unknown(&Value::Object(self.fields.clone()), &known) {
+        match first_unknown_field(&Value::Object(self.fields.clone()), &known) {
             None => Ok(parsed),
-            Some(field) => Err(self.wrong(format!("unknown field `{field}`"))),
+            Some(field) => Err(self.error(format!("unknown field `{field}`"))),
         }
     }
 }
 
 /// Returns the path of the first field in `read` that is missing from `known`.
-fn unknown(read: &Value, known: &Value) -> Option<String> {
+fn first_unknown_field(read: &Value, known: &Value) -> Option<String> {
     match (read, known) {
         (Value::Object(read), Value::Object(known)) => read.iter().find_map(|(name, value)| match known.get(name) {
             None if value.is_null() => None,
             // A default value that was written explicitly.
             None if *value == Value::Bool(false) => None,
             None => Some(name.clone()),
-            Some(known) => unknown(value, known).map(|inner| format!("{name}.{inner}")),
+            Some(known) => first_unknown_field(value, known).map(|inner| format!("{name}.{inner}")),
         }),
         (Value::Array(read), Value::Array(known)) => {
-            read.iter().zip(known).find_map(|(read, known)| unknown(read, known))
+            read.iter().zip(known).find_map(|(read, known)| first_unknown_field(read, known))
         }
         _ => None,
     }
 }
 
 /// Formats a parser error without its line number, which is always 1.
-fn plain(error: &serde_json::Error) -> String {
+fn format_parse_error(error: &serde_json::Error) -> String {
     let text = error.to_string();
     match text.rfind(" at line ") {
         Some(at) => format!("{} (column {})", &text[..at], error.column()),
@@ -106,18 +106,18 @@ pub(crate) fn lines(text: &str) -> impl Iterator<Item = Result<Line<'_>, LineErr
         match serde_json::from_str(text) {
             Ok(Value::Object(fields)) => Ok(Line { number, text, fields }),
             Ok(_) => Err(LineError { line: number, problem: "not a JSON object".into() }),
-            Err(error) => Err(LineError { line: number, problem: plain(&error) }),
+            Err(error) => Err(LineError { line: number, problem: format_parse_error(&error) }),
         }
     })
 }
 
 /// Reads a file, subject to the size limit.
 pub(crate) fn read_file(file: &std::path::Path) -> Result<String, TraceError> {
-    let failed = |source| TraceError::File { file: file.to_owned(), source };
-    if std::fs::metadata(file).map_err(failed)?.len() > FILE_BYTES_MAX {
+    let file_error = |source| TraceError::File { file: file.to_owned(), source };
+    if std::fs::metadata(file).map_err(file_error)?.len() > FILE_BYTES_MAX {
         return Err(TraceError::TooLong { file: file.to_owned() });
     }
-    std::fs::read_to_string(file).map_err(failed)
+    std::fs::read_to_string(file).map_err(file_error)
 }
 
 /// Appends a value as one line.

@@ -14,7 +14,7 @@ pub const VALUE_BYTES_MAX: usize = 2 << 20;
 
 /// A node ID, written as `n4`.
 pub mod node {
-    use super::{Deserializer, Serializer, numbered};
+    use super::{Deserializer, Serializer, parse_prefixed_number};
     use quorate_core::types::id::NodeId;
 
     /// Serializes a node ID as `n4`.
@@ -30,7 +30,7 @@ pub mod node {
     /// # Errors
     /// Fails for any other form.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<NodeId, D::Error> {
-        numbered(from, 'n').map(NodeId)
+        parse_prefixed_number(from, 'n').map(NodeId)
     }
 }
 
@@ -62,7 +62,7 @@ pub mod nodes {
 
 /// A client number, written as `c1`.
 pub mod client {
-    use super::{Deserializer, Serializer, numbered};
+    use super::{Deserializer, Serializer, parse_prefixed_number};
 
     /// Serializes a client number as `c1`.
     ///
@@ -77,7 +77,7 @@ pub mod client {
     /// # Errors
     /// Fails for any other form.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
-        numbered(from, 'c')
+        parse_prefixed_number(from, 'c')
     }
 }
 
@@ -134,15 +134,15 @@ pub mod digest {
     }
 }
 
-fn numbered<'de, D: Deserializer<'de>>(from: D, prefix: char) -> Result<u32, D::Error> {
+fn parse_prefixed_number<'de, D: Deserializer<'de>>(from: D, prefix: char) -> Result<u32, D::Error> {
     let text = String::deserialize(from)?;
-    let wrong = || D::Error::custom(format_args!("expected a name like {prefix}3, found {text:?}"));
-    let digits = text.strip_prefix(prefix).ok_or_else(wrong)?;
+    let invalid = || D::Error::custom(format_args!("expected a name like {prefix}3, found {text:?}"));
+    let digits = text.strip_prefix(prefix).ok_or_else(invalid)?;
     let canonical = digits == "0" || !digits.starts_with('0');
     if !canonical || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(wrong());
+        return Err(invalid());
     }
-    digits.parse().map_err(|_| wrong())
+    digits.parse().map_err(|_| invalid())
 }
 
 /// A key or a value. It is written as a string, as `{"b64":".."}` if it is not UTF-8, or as `{"fill":7,"len":1048576}`
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blobs_read_back_as_they_were_written() {
+    fn blobs_round_trip() {
         for bytes in [&b""[..], b"v7", b"\xff\x00\x01", b"\xff\x00", b"\xfe", &[7; 2_000], "é\"\n".as_bytes()] {
             let blob = Blob(Bytes::copy_from_slice(bytes));
             let text = serde_json::to_string(&blob).unwrap();
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_not_canonical_are_refused() {
+    fn non_canonical_forms_are_rejected() {
         for text in [r#""n01""#, r#""4""#, r#""c4""#, r#""n""#, r#""n99999999999""#, "4", r#""n+1""#] {
             let mut from = serde_json::Deserializer::from_str(text);
             assert!(node::deserialize(&mut from).is_err(), "{text}");

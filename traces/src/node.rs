@@ -147,23 +147,23 @@ pub(crate) fn read_lines<State, S: Serialize + DeserializeOwned>(
     decode_state: impl FnOnce(&[u8]) -> Result<State, &'static str>,
 ) -> Result<(String, State, Vec<S>), LineError> {
     // Ignore an incomplete last line, left by a process that was killed while writing.
-    let whole = text.rfind('\n').map_or(text, |end| &text[..=end]);
-    let mut lines = lines(whole);
-    let nothing = LineError { line: 1, problem: "the file is empty".into() };
-    let first = lines.next().unwrap_or(Err(nothing))?;
+    let complete_lines = text.rfind('\n').map_or(text, |end| &text[..=end]);
+    let mut lines = lines(complete_lines);
+    let empty_file = LineError { line: 1, problem: "the file is empty".into() };
+    let first = lines.next().unwrap_or(Err(empty_file))?;
     if first.fields.get("quorate_node").and_then(serde_json::Value::as_u64) != Some(u64::from(VERSION)) {
-        return Err(first.wrong("a node trace must begin with {\"quorate_node\":1,…}"));
+        return Err(first.error("a node trace must begin with {\"quorate_node\":1,…}"));
     }
     let Header { core, node, .. } = first.parse()?;
-    let bytes = from_base64(&node).ok_or_else(|| first.wrong("the node's state is not base64"))?;
-    let state = decode_state(&bytes).map_err(|problem| first.wrong(problem))?;
+    let bytes = from_base64(&node).ok_or_else(|| first.error("the node's state is not base64"))?;
+    let state = decode_state(&bytes).map_err(|problem| first.error(problem))?;
     let mut steps = Vec::new();
     for line in lines {
         let line = line?;
         if line.fields.contains_key("input") {
             steps.push(line.parse()?);
         } else if !line.fields.keys().any(|field| field.starts_with("x-")) {
-            return Err(line.wrong("unknown kind of line; expected a step"));
+            return Err(line.error("unknown kind of line; expected a step"));
         }
     }
     Ok((core, state, steps))

@@ -17,7 +17,7 @@ pub struct Op {
     pub client: u32,
     /// The kind of operation.
     #[serde(rename = "do")]
-    pub what: Do,
+    pub what: OpKind,
     /// The key.
     pub key: Blob,
     /// The value of a put.
@@ -25,7 +25,7 @@ pub struct Op {
     pub value: Option<Blob>,
     /// The TTL of a put or an expire operation. If absent, the value never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lasts: Option<Lasts>,
+    pub lasts: Option<Ttl>,
     /// The coordinator.
     #[serde(with = "names::node")]
     pub via: NodeId,
@@ -54,7 +54,7 @@ pub struct Op {
 /// The kind of a client operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Do {
+pub enum OpKind {
     /// Read.
     Get,
     /// Write.
@@ -67,7 +67,7 @@ pub enum Do {
     Swap,
 }
 
-impl Do {
+impl OpKind {
     /// Returns the name used in plans and reports.
     pub fn name(self) -> &'static str {
         match self {
@@ -83,7 +83,7 @@ impl Do {
 /// The TTL of a value that expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum Lasts {
+pub enum Ttl {
     /// The value expires after this many microseconds.
     For(u64),
     /// The value keeps the expiry of the value it replaces.

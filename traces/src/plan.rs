@@ -39,7 +39,7 @@ pub struct Shape {
     /// The members and keyspaces.
     pub cluster: Cluster,
     /// The timeouts and limits of nodes and clients.
-    pub patience: Patience,
+    pub patience: Timeouts,
     /// Network latency and ordering.
     pub net: NetworkPlan,
     /// Disk latencies and log sizes.
@@ -153,7 +153,7 @@ pub struct KeyspacePlan {
 /// The timeouts and limits of nodes and clients. Durations are in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Patience {
+pub struct Timeouts {
     /// The coordinator's request timeout.
     pub request: u64,
     /// The interval before a request is resent to a replica that has not answered.
@@ -205,7 +205,7 @@ pub struct Patience {
     pub client: u64,
 }
 
-impl Patience {
+impl Timeouts {
     /// A special value of [`Self::lease`], written `"per-node"` in a trace. Each process then derives its own lease
     /// duration, and an election timeout of at least [`Self::election`], from the plan's seed.
     pub const LEASE_PER_NODE: u64 = u64::MAX;
@@ -213,7 +213,7 @@ impl Patience {
 
 /// Serializes a lease as microseconds or `"per-node"`.
 mod lease {
-    use super::Patience;
+    use super::Timeouts;
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
     use serde_json::Value;
@@ -222,7 +222,7 @@ mod lease {
 
     pub(super) fn serialize<S: Serializer>(lease: &u64, to: S) -> Result<S::Ok, S::Error> {
         match *lease {
-            Patience::LEASE_PER_NODE if to.is_human_readable() => to.serialize_str(PER_NODE),
+            Timeouts::LEASE_PER_NODE if to.is_human_readable() => to.serialize_str(PER_NODE),
             micros => to.serialize_u64(micros),
         }
     }
@@ -232,7 +232,7 @@ mod lease {
             return u64::deserialize(from);
         }
         let value = Value::deserialize(from)?;
-        let lease = if value == PER_NODE { Some(Patience::LEASE_PER_NODE) } else { value.as_u64() };
+        let lease = if value == PER_NODE { Some(Timeouts::LEASE_PER_NODE) } else { value.as_u64() };
         lease.ok_or_else(|| D::Error::custom("lease must be a number of microseconds or \"per-node\""))
     }
 }

@@ -167,62 +167,62 @@ impl PlanTrace {
     /// Returns the first invalid line.
     pub fn read(text: &str) -> Result<Self, LineError> {
         let mut lines = lines(text);
-        let first = lines.next().unwrap_or_else(|| Err(at_end(0, "the file is empty")))?;
+        let first = lines.next().unwrap_or_else(|| Err(error_after_line(0, "the file is empty")))?;
         let Some(version) = first.fields.get("quorate_trace") else {
-            return Err(first.wrong("a trace must begin with {\"quorate_trace\":1,…}"));
+            return Err(first.error("a trace must begin with {\"quorate_trace\":1,…}"));
         };
         if version.as_u64() != Some(u64::from(VERSION)) {
-            return Err(first.wrong(format!("unsupported trace format {version}; this build reads format {VERSION}")));
+            return Err(first.error(format!("unsupported trace format {version}; this build reads format {VERSION}")));
         }
         let header: Header = first.parse()?;
-        let second = lines.next().unwrap_or_else(|| Err(at_end(1, "the cfg line is missing")))?;
+        let second = lines.next().unwrap_or_else(|| Err(error_after_line(1, "the cfg line is missing")))?;
         if !second.fields.contains_key("cfg") {
-            return Err(second.wrong("the second line of a trace must be {\"cfg\":{…}}"));
+            return Err(second.error("the second line of a trace must be {\"cfg\":{…}}"));
         }
         let Cfg { cfg: shape } = second.parse()?;
         check_shape(&second, &shape)?;
         let plan = Plan { scenario: header.scenario, shape, ops: vec![], faults: vec![], directives: vec![] };
         let Header { name, core, expect, origin, .. } = header;
         let mut trace = Self { name, core, expect, origin, plan, checkpoints: Vec::new(), end: None };
-        let mut numbers = BTreeSet::new();
+        let mut op_numbers = BTreeSet::new();
         for line in lines {
-            trace.add(&line?, &mut numbers)?;
+            trace.add(&line?, &mut op_numbers)?;
         }
         Ok(trace)
     }
 
-    fn add(&mut self, line: &Line<'_>, numbers: &mut BTreeSet<u32>) -> Result<(), LineError> {
+    fn add(&mut self, line: &Line<'_>, op_numbers: &mut BTreeSet<u32>) -> Result<(), LineError> {
         if self.end.is_some() {
-            return Err(line.wrong("unexpected line after the end line"));
+            return Err(line.error("unexpected line after the end line"));
         }
         let has = |field: &str| line.fields.contains_key(field);
         let plan = &mut self.plan;
         if has("op") {
             let op: Op = line.parse()?;
             check_node(line, plan, op.via.0)?;
-            if !numbers.insert(op.op) {
-                return Err(line.wrong(format!("operation {} occurs twice", op.op)));
+            if !op_numbers.insert(op.op) {
+                return Err(line.error(format!("operation {} occurs twice", op.op)));
             }
-            bounded(line, plan.ops.len())?;
+            check_record_limit(line, plan.ops.len())?;
             plan.ops.push(op);
         } else if has("fault") {
             let fault: FaultRecord = line.parse()?;
             for node in fault.fault.nodes() {
                 check_node(line, plan, node.0)?;
             }
-            bounded(line, plan.faults.len())?;
+            check_record_limit(line, plan.faults.len())?;
             plan.faults.push(fault);
         } else if has("m") {
             let directive: Directive = line.parse()?;
-            bounded(line, plan.directives.len())?;
+            check_record_limit(line, plan.directives.len())?;
             plan.directives.push(directive);
         } else if has("step") {
-            bounded(line, self.checkpoints.len())?;
+            check_record_limit(line, self.checkpoints.len())?;
             self.checkpoints.push(line.parse()?);
         } else if has("end") {
             self.end = Some(line.parse()?);
         } else if !line.fields.keys().any(|field| field.starts_with("x-")) {
-            return Err(line.wrong("unknown kind of line; expected op, fault, m, step or end"));
+            return Err(line.error("unknown kind of line; expected op, fault, m, step or end"));
         }
         Ok(())
     }
@@ -241,20 +241,20 @@ impl PlanTrace {
     /// # Errors
     /// Fails on a file system error.
     pub fn save(&self, file: &Path) -> Result<(), TraceError> {
-        let failed = |source| TraceError::File { file: file.to_owned(), source };
+        let file_error = |source| TraceError::File { file: file.to_owned(), source };
         if let Some(folder) = file.parent() {
-            std::fs::create_dir_all(folder).map_err(failed)?;
+            std::fs::create_dir_all(folder).map_err(file_error)?;
         }
-        std::fs::write(file, self.write()).map_err(failed)
+        std::fs::write(file, self.write()).map_err(file_error)
     }
 }
 
-fn at_end(line: usize, problem: &str) -> LineError {
+fn error_after_line(line: usize, problem: &str) -> LineError {
     LineError { line: line + 1, problem: problem.into() }
 }
 
-fn bounded(line: &Line<'_>, have: usize) -> Result<(), LineError> {
-    if have < RECORDS_MAX { Ok(()) } else { Err(line.wrong(format!("more than {RECORDS_MAX} lines of this kind"))) }
+fn check_record_limit(line: &Line<'_>, count: usize) -> Result<(), LineError> {
+    if count < RECORDS_MAX { Ok(()) } else { Err(line.error(format!("more than {RECORDS_MAX} lines of this kind"))) }
 }
 
 fn check_node(line: &Line<'_>, plan: &Plan, node: u32) -> Result<(), LineError> {
@@ -262,13 +262,13 @@ fn check_node(line: &Line<'_>, plan: &Plan, node: u32) -> Result<(), LineError> 
     if (1..=nodes).contains(&node) {
         return Ok(());
     }
-    Err(line.wrong(format!("n{node} is not a member: the cluster has n1 to n{nodes}")))
+    Err(line.error(format!("n{node} is not a member: the cluster has n1 to n{nodes}")))
 }
 
 /// Validates the configuration, so that the simulator can rely on it without further checks.
 fn check_shape(line: &Line<'_>, shape: &Shape) -> Result<(), LineError> {
     let Shape { cluster, clocks, disk, phases, .. } = shape;
-    let facts = [
+    let rules = [
         ((1..=1_000).contains(&cluster.nodes), "cluster.nodes must be 1 to 1000"),
         (cluster.racks >= 1, "cluster.racks must be at least 1"),
         (cluster.regions >= 1, "cluster.regions must be at least 1"),
@@ -288,8 +288,8 @@ fn check_shape(line: &Line<'_>, shape: &Shape) -> Result<(), LineError> {
         ),
         (phases.heal_at <= 86_400_000_000, "phases.heal_at must be within a day"),
     ];
-    match facts.iter().find(|(holds, _)| !holds) {
+    match rules.iter().find(|(holds, _)| !holds) {
         None => Ok(()),
-        Some((_, problem)) => Err(line.wrong(*problem)),
+        Some((_, problem)) => Err(line.error(*problem)),
     }
 }

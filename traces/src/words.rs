@@ -1,23 +1,23 @@
 //! One-line descriptions of faults, such as `partition n1 | n2 n3 until 1.6s` or `slow-disk n2 by 40ms until 2s`.
 //!
 //! The line is built from the fault's serialized fields, so a new kind of fault needs no code here. Two node lists are
-//! shown as two sides, and the fields named in [`SPANS`] are shown as durations.
+//! shown as two sides, and the fields named in [`DURATION_FIELDS`] are shown as durations.
 
 use crate::Fault;
 use serde_json::{Map, Value};
 use std::fmt;
 
 /// Fields that hold a duration in microseconds.
-const SPANS: [&str; 4] = ["by", "down", "period", "within"];
+const DURATION_FIELDS: [&str; 4] = ["by", "down", "period", "within"];
 /// Fields that hold a point in time, in microseconds since the start of the run.
-const MOMENTS: [&str; 2] = ["taken", "until"];
+const TIME_FIELDS: [&str; 2] = ["taken", "until"];
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Ok(Value::Object(mut fields)) = serde_json::to_value(self) else { return Err(fmt::Error) };
         f.write_str(self.kind().name())?;
         fields.remove("fault");
-        sides(&mut fields).map_or(Ok(()), |sides| write!(f, " {sides}"))?;
+        take_affected_nodes(&mut fields).map_or(Ok(()), |take_affected_nodes| write!(f, " {take_affected_nodes}"))?;
         if let Self::HomesCut { key, .. } = self {
             fields.insert("key".to_owned(), key.to_string().into());
         }
@@ -27,7 +27,7 @@ impl fmt::Display for Fault {
             match (&name[..], value) {
                 (_, Value::Bool(false)) => {}
                 (_, Value::Bool(true)) => write!(f, " {name}")?,
-                (name, Value::Number(micros)) if SPANS.contains(&name) || MOMENTS.contains(&name) => {
+                (name, Value::Number(micros)) if DURATION_FIELDS.contains(&name) || TIME_FIELDS.contains(&name) => {
                     write!(f, " {name} {}", span(micros.as_i64().unwrap_or(i64::MAX)))?;
                 }
                 (_, Value::String(text)) => write!(f, " {name} {text}")?,
@@ -40,7 +40,7 @@ impl fmt::Display for Fault {
 
 /// Removes and formats the affected nodes: one node, the two sides of a partition, or the senders and receivers of a
 /// one-way fault.
-fn sides(fields: &mut Map<String, Value>) -> Option<String> {
+fn take_affected_nodes(fields: &mut Map<String, Value>) -> Option<String> {
     let mut side = |name: &str| match fields.remove(name)? {
         Value::Array(nodes) => Some(nodes.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")),
         Value::String(node) => Some(node),
@@ -56,8 +56,8 @@ fn sides(fields: &mut Map<String, Value>) -> Option<String> {
 }
 
 /// Formats a count with a singular or plural noun: `1 client`, `3 clients`.
-pub fn counted(count: usize, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Escapes text for HTML and XML element content and quoted attributes. Characters that XML cannot represent become
@@ -101,7 +101,7 @@ mod tests {
     use quorate_core::types::id::NodeId;
 
     #[test]
-    fn a_fault_says_whom_it_concerns_and_for_how_long() {
+    fn fault_description_shows_nodes_and_times() {
         let nodes = |ids: &[u32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let n = NodeId(2);
         let rows = [
@@ -122,8 +122,8 @@ mod tests {
             ),
             (Fault::SyncFails { n, persisted: 3, visible: false, down: 1_000 }, "sync-fails n2 down 1ms persisted 3"),
         ];
-        for (fault, words) in rows {
-            assert_eq!(fault.to_string(), words);
+        for (fault, expected) in rows {
+            assert_eq!(fault.to_string(), expected);
         }
     }
 }

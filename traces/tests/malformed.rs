@@ -25,7 +25,7 @@ fn file(lines: &[&str]) -> String {
 }
 
 #[test]
-fn a_whole_trace_is_read_and_written_as_it_was() {
+fn valid_trace_round_trips() {
     let directive = r#"{"m":"n1>n2/Store#3","act":"delay","by":500}"#;
     let end = r#"{"end":12,"digest":"q:0123456789abcdef"}"#;
     let text = file(&[HEADER, CFG, OP, FAULT, directive, r#"{"step":8,"digest":"q:00000000000000ff"}"#, end]);
@@ -36,7 +36,7 @@ fn a_whole_trace_is_read_and_written_as_it_was() {
 }
 
 #[test]
-fn every_malformed_trace_names_its_line() {
+fn malformed_trace_error_names_line() {
     let long = format!("{{\"x-note\":\"{}\"}}", "y".repeat(5 << 20));
     for (lines, expected) in [
         (vec![], "line 1: the file is empty"),
@@ -88,7 +88,7 @@ fn every_malformed_trace_names_its_line() {
 }
 
 #[test]
-fn every_malformed_node_trace_names_its_line() {
+fn malformed_node_trace_error_names_line() {
     for (text, expected) in [
         ("", "line 1: the file is empty"),
         (HEADER, "line 1: a node trace must begin with"),
@@ -102,7 +102,7 @@ fn every_malformed_node_trace_names_its_line() {
 }
 
 #[test]
-fn errors_of_files_name_the_file() {
+fn file_error_names_file() {
     let missing = std::path::Path::new("/nonexistent/a.trace.jsonl");
     let error = PlanTrace::load(missing).expect_err("the file does not exist").to_string();
     assert!(error.starts_with("/nonexistent/a.trace.jsonl: "), "{error}");

@@ -49,9 +49,9 @@ struct Arguments {
 }
 
 fn arguments() -> Result<Arguments, String> {
-    let mut given = std::env::args().skip(1);
+    let mut args = std::env::args().skip(1);
     let mut parsed = Arguments {
-        shape: given.next().ok_or(
+        shape: args.next().ok_or(
             "missing SHAPE; expected unique, version, repeated, etcd, append, set, queue, counter, mutex, \
                  txn-append or txn-wr",
         )?,
@@ -64,9 +64,9 @@ fn arguments() -> Result<Arguments, String> {
         events: false,
         plant: false,
     };
-    while let Some(flag) = given.next() {
+    while let Some(flag) = args.next() {
         let mut number = || {
-            let text = given.next().ok_or(format!("{flag} needs a number"))?;
+            let text = args.next().ok_or(format!("{flag} needs a number"))?;
             text.parse::<u64>().map_err(|_| format!("{flag}: {text} is not a number"))
         };
         match flag.as_str() {
@@ -78,7 +78,7 @@ fn arguments() -> Result<Arguments, String> {
             "--events" => parsed.events = true,
             "--plant" => parsed.plant = true,
             "--mix" => {
-                let text = given.next().ok_or("--mix needs READS:WRITES:CAS")?;
+                let text = args.next().ok_or("--mix needs READS:WRITES:CAS")?;
                 let parts: Vec<u64> = text.split(':').filter_map(|part| part.parse().ok()).collect();
                 parsed.mix = parts.try_into().map_err(|_| "--mix needs READS:WRITES:CAS".to_string())?;
             }
@@ -96,7 +96,7 @@ enum Call {
 }
 
 /// An operation in flight, invoked at `start` and returning at `end`. It takes effect in between.
-struct Open {
+struct InFlight {
     client: u64,
     key: usize,
     call: Call,
@@ -105,7 +105,7 @@ struct Open {
     value: u64,
     expected: u64,
     unknown: bool,
-    happens: bool,
+    takes_effect: bool,
     result: Option<(bool, u64, u64)>,
 }
 
@@ -129,7 +129,7 @@ struct Key {
 }
 
 impl Key {
-    fn write(&mut self, call: &Open) {
+    fn write(&mut self, call: &InFlight) {
         *self = Key { value: call.value, version: self.version + 1, ..*self };
         let written = Written { value: self.value, version: self.version, start: call.start, end: call.end };
         if call.unknown {
@@ -150,7 +150,7 @@ impl Key {
 }
 
 /// A scheduled event, earliest first: its time, its kind (0 invoke, 1 take effect, 2 return) and the client slot.
-type Next = std::cmp::Reverse<(u64, u8, usize)>;
+type ScheduledEvent = std::cmp::Reverse<(u64, u8, usize)>;
 
 fn main() -> io::Result<()> {
     let arguments = arguments().unwrap_or_else(|problem| {
@@ -178,7 +178,7 @@ fn transactions(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
     let mut random = Random(arguments.seed);
     let mut active: Vec<(u64, u64)> = (0..arguments.keys.max(10)).map(|key| (key, 0)).collect();
     let mut next_key = active.len() as u64;
-    let mut planted = !arguments.plant;
+    let mut injected = !arguments.plant;
     for at in 0..arguments.ops {
         let mut mops = Vec::new();
         for _ in 0..1 + random.below(4) {
@@ -192,14 +192,14 @@ fn transactions(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
                     next_key += 1;
                 }
             } else if lists {
-                let misses = !planted && at > arguments.ops / 2 && *written > 50;
-                planted |= misses;
-                let shown: Vec<String> =
+                let misses = !injected && at > arguments.ops / 2 && *written > 50;
+                injected |= misses;
+                let rendered: Vec<String> =
                     (1..=*written - 40 * u64::from(misses)).map(|value| value.to_string()).collect();
-                mops.push(format!("[\"r\",{key},[{}]]", shown.join(",")));
+                mops.push(format!("[\"r\",{key},[{}]]", rendered.join(",")));
             } else {
-                let shown = if *written == 0 { "null".to_string() } else { written.to_string() };
-                mops.push(format!("[\"r\",{key},{shown}]"));
+                let rendered = if *written == 0 { "null".to_string() } else { written.to_string() };
+                mops.push(format!("[\"r\",{key},{rendered}]"));
             }
         }
         let (round, client) = (at / arguments.clients, at % arguments.clients);
@@ -214,14 +214,14 @@ fn transactions(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-struct Run<'a, W> {
+struct Generator<'a, W> {
     arguments: &'a Arguments,
     random: Random,
     keys: Vec<Key>,
-    fresh: u64,
+    last_unique_value: u64,
     next_client: u64,
     out: W,
-    planted: bool,
+    injected: bool,
     etcd: bool,
 }
 
@@ -230,40 +230,40 @@ fn registers(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
     if !etcd {
         writeln!(out, "{{\"quorate_history\":1,\"model\":\"kv\",\"clock\":\"us\"}}")?;
     }
-    let mut run = Run {
+    let mut run = Generator {
         arguments,
         random: Random(arguments.seed),
         keys: vec![Key::default(); arguments.keys as usize],
-        fresh: 0,
+        last_unique_value: 0,
         next_client: arguments.clients,
         out,
-        planted: !arguments.plant,
+        injected: !arguments.plant,
         etcd,
     };
-    let mut heap: BinaryHeap<Next> = BinaryHeap::new();
-    let mut open: Vec<Option<Open>> = Vec::new();
+    let mut heap: BinaryHeap<ScheduledEvent> = BinaryHeap::new();
+    let mut open: Vec<Option<InFlight>> = Vec::new();
     let mut clients: Vec<u64> = (0..arguments.clients).collect();
     for slot in 0..arguments.clients as usize {
         open.push(None);
         heap.push(std::cmp::Reverse((run.random.below(20), 0, slot)));
     }
     let mut invoked = 0;
-    while let Some(std::cmp::Reverse((now, what, slot))) = heap.pop() {
-        match what {
+    while let Some(std::cmp::Reverse((now, event_kind, slot))) = heap.pop() {
+        match event_kind {
             0 if invoked < arguments.ops => {
                 invoked += 1;
                 let call = run.invoke(now, clients[slot]);
                 let point = now + 1 + run.random.below(call.end - now - 1);
                 heap.push(std::cmp::Reverse((point, 1, slot)));
                 heap.push(std::cmp::Reverse((call.end, 2, slot)));
-                run.show_invoke(&call)?;
+                run.write_invoke(&call)?;
                 open[slot] = Some(call);
             }
             0 => {}
             1 => run.take_effect(open[slot].as_mut().expect("an operation stays open until it returns"), invoked),
             _ => {
                 let call = open[slot].take().expect("an operation stays open until it returns");
-                run.show_return(&call)?;
+                run.write_return(&call)?;
                 if call.unknown {
                     clients[slot] = run.next_client;
                     run.next_client += 1;
@@ -275,12 +275,12 @@ fn registers(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-impl<W: Write> Run<'_, W> {
-    fn invoke(&mut self, now: u64, client: u64) -> Open {
+impl<W: Write> Generator<'_, W> {
+    fn invoke(&mut self, now: u64, client: u64) -> InFlight {
         let [reads, writes, cas] = self.arguments.mix;
         let call = match self.random.below(reads + writes + cas) {
-            drawn if drawn < reads => Call::Read,
-            drawn if drawn < reads + writes => Call::Write,
+            roll if roll < reads => Call::Read,
+            roll if roll < reads + writes => Call::Write,
             _ => Call::Cas,
         };
         let repeated = self.arguments.shape == "repeated" || self.etcd;
@@ -288,8 +288,8 @@ impl<W: Write> Run<'_, W> {
             if repeated || self.arguments.shape == "version" {
                 1 + random.below(5)
             } else {
-                self.fresh += 1;
-                self.fresh
+                self.last_unique_value += 1;
+                self.last_unique_value
             }
         };
         let key = self.random.below(self.arguments.keys) as usize;
@@ -299,7 +299,7 @@ impl<W: Write> Run<'_, W> {
             Call::Cas if !repeated || self.random.below(2) == 0 => self.keys[key].value.max(u64::from(repeated)),
             _ => 1 + self.random.below(5),
         };
-        Open {
+        InFlight {
             client,
             key,
             call,
@@ -308,23 +308,24 @@ impl<W: Write> Run<'_, W> {
             value: new,
             expected,
             unknown: self.random.below(100) < self.arguments.unknown,
-            happens: self.random.below(2) == 0,
+            takes_effect: self.random.below(2) == 0,
             result: None,
         }
     }
 
-    fn take_effect(&mut self, call: &mut Open, invoked: u64) {
+    fn take_effect(&mut self, call: &mut InFlight, invoked: u64) {
         let key = &mut self.keys[call.key];
-        if call.unknown && !call.happens {
+        if call.unknown && !call.takes_effect {
             return;
         }
         let version = key.version;
         match call.call {
             Call::Read => {
                 let late = invoked > self.arguments.ops * 3 / 4;
-                let lie = key.stale(call.start).filter(|_| late && !self.planted && !call.unknown);
-                self.planted |= lie.is_some();
-                call.result = Some(lie.map_or((true, key.value, version), |old| (true, old.value, old.version)));
+                let stale_write = key.stale(call.start).filter(|_| late && !self.injected && !call.unknown);
+                self.injected |= stale_write.is_some();
+                call.result =
+                    Some(stale_write.map_or((true, key.value, version), |old| (true, old.value, old.version)));
             }
             Call::Cas if key.value != call.expected => call.result = Some((false, key.value, version)),
             Call::Write | Call::Cas => {
@@ -334,19 +335,19 @@ impl<W: Write> Run<'_, W> {
         }
     }
 
-    fn show_value(value: u64) -> String {
+    fn format_value(value: u64) -> String {
         if value == 0 { "null".to_string() } else { format!("\"v{value}\"") }
     }
 
-    fn show_invoke(&mut self, call: &Open) -> io::Result<()> {
-        let Open { client, key, start, value, expected, .. } = call;
+    fn write_invoke(&mut self, call: &InFlight) -> io::Result<()> {
+        let InFlight { client, key, start, value, expected, .. } = call;
         if self.etcd {
-            let shown = match call.call {
+            let rendered = match call.call {
                 Call::Read => ":read\tnil".to_string(),
                 Call::Write => format!(":write\t{}", value - 1),
                 Call::Cas => format!(":cas\t[{} {}]", expected.max(&1) - 1, value - 1),
             };
-            return writeln!(self.out, "INFO  jepsen.util - {client}\t:invoke\t{shown}");
+            return writeln!(self.out, "INFO  jepsen.util - {client}\t:invoke\t{rendered}");
         }
         if !self.arguments.events {
             return Ok(());
@@ -354,14 +355,14 @@ impl<W: Write> Run<'_, W> {
         match call.call {
             Call::Read => writeln!(self.out, "{{\"p\":\"c{client}\",\"f\":\"get\",\"k\":\"k{key}\",\"inv\":{start}}}"),
             Call::Write => {
-                let value = Self::show_value(*value);
+                let value = Self::format_value(*value);
                 writeln!(
                     self.out,
                     "{{\"p\":\"c{client}\",\"f\":\"put\",\"k\":\"k{key}\",\"v\":{value},\"inv\":{start}}}"
                 )
             }
             Call::Cas => {
-                let (from, to) = (Self::show_value(*expected), Self::show_value(*value));
+                let (from, to) = (Self::format_value(*expected), Self::format_value(*value));
                 writeln!(
                     self.out,
                     "{{\"p\":\"c{client}\",\"f\":\"cas\",\"k\":\"k{key}\",\"from\":{from},\"to\":{to},\"inv\":{start}}}"
@@ -370,8 +371,8 @@ impl<W: Write> Run<'_, W> {
         }
     }
 
-    fn show_return(&mut self, call: &Open) -> io::Result<()> {
-        let Open { client, key, start, end, .. } = *call;
+    fn write_return(&mut self, call: &InFlight) -> io::Result<()> {
+        let InFlight { client, key, start, end, .. } = *call;
         let (ok, seen, version) = call.result.unwrap_or((true, 0, 0));
         let phase = match (call.unknown, ok) {
             (true, _) => "info",
@@ -379,7 +380,7 @@ impl<W: Write> Run<'_, W> {
             (false, false) => "fail",
         };
         if self.etcd {
-            let shown = match call.call {
+            let rendered = match call.call {
                 Call::Read if call.unknown => ":read\t:timed-out".to_string(),
                 Call::Read if seen == 0 => ":read\tnil".to_string(),
                 Call::Read => format!(":read\t{}", seen - 1),
@@ -388,14 +389,14 @@ impl<W: Write> Run<'_, W> {
                 Call::Cas if call.unknown => ":cas\t:timed-out".to_string(),
                 Call::Cas => format!(":cas\t[{} {}]", call.expected.max(1) - 1, call.value - 1),
             };
-            return writeln!(self.out, "INFO  jepsen.util - {client}\t:{phase}\t{shown}");
+            return writeln!(self.out, "INFO  jepsen.util - {client}\t:{phase}\t{rendered}");
         }
         let versioned = self.arguments.shape == "version" && !call.unknown;
         let ver = if versioned { format!(",\"ver\":{version}") } else { String::new() };
         if self.arguments.events {
             let value = match call.call {
-                Call::Read if !call.unknown => format!(",\"v\":{}", Self::show_value(seen)),
-                Call::Cas if !ok => format!(",\"seen\":{}", Self::show_value(seen)),
+                Call::Read if !call.unknown => format!(",\"v\":{}", Self::format_value(seen)),
+                Call::Cas if !ok => format!(",\"seen\":{}", Self::format_value(seen)),
                 _ => String::new(),
             };
             return writeln!(self.out, "{{\"p\":\"c{client}\",\"ret\":{end},\"r\":\"{phase}\"{value}{ver}}}");
@@ -409,13 +410,15 @@ impl<W: Write> Run<'_, W> {
         let head = format!("{{\"p\":\"c{client}\",\"f\":");
         match call.call {
             Call::Read if call.unknown => writeln!(self.out, "{head}\"get\",\"k\":\"k{key}\",{tail}"),
-            Call::Read => writeln!(self.out, "{head}\"get\",\"k\":\"k{key}\",\"v\":{},{tail}", Self::show_value(seen)),
+            Call::Read => {
+                writeln!(self.out, "{head}\"get\",\"k\":\"k{key}\",\"v\":{},{tail}", Self::format_value(seen))
+            }
             Call::Write => {
-                writeln!(self.out, "{head}\"put\",\"k\":\"k{key}\",\"v\":{},{tail}", Self::show_value(call.value))
+                writeln!(self.out, "{head}\"put\",\"k\":\"k{key}\",\"v\":{},{tail}", Self::format_value(call.value))
             }
             Call::Cas => {
-                let (from, to) = (Self::show_value(call.expected), Self::show_value(call.value));
-                let seen = if ok { String::new() } else { format!("\"seen\":{},", Self::show_value(seen)) };
+                let (from, to) = (Self::format_value(call.expected), Self::format_value(call.value));
+                let seen = if ok { String::new() } else { format!("\"seen\":{},", Self::format_value(seen)) };
                 writeln!(self.out, "{head}\"cas\",\"k\":\"k{key}\",\"from\":{from},\"to\":{to},{seen}{tail}")
             }
         }
@@ -423,19 +426,19 @@ impl<W: Write> Run<'_, W> {
 }
 
 /// An in-flight operation on a text key: the key, the operation kind, and the text it writes or returns.
-type Waiting = (usize, u8, String);
+type PendingTextOp = (usize, u8, String);
 
 /// Generates a get/put/append history on a few text keys, in Porcupine's format.
 fn append(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
     let mut random = Random(arguments.seed);
     let mut texts = vec![String::new(); arguments.keys as usize];
-    let mut waiting: Vec<Option<Waiting>> = vec![None; arguments.clients as usize];
-    let mut heap: BinaryHeap<Next> =
+    let mut waiting: Vec<Option<PendingTextOp>> = vec![None; arguments.clients as usize];
+    let mut heap: BinaryHeap<ScheduledEvent> =
         (0..arguments.clients as usize).map(|slot| std::cmp::Reverse((random.below(20), 0, slot))).collect();
     let mut counts: VecDeque<u64> = vec![0; arguments.clients as usize].into();
     let mut invoked = 0;
-    while let Some(std::cmp::Reverse((now, what, slot))) = heap.pop() {
-        match what {
+    while let Some(std::cmp::Reverse((now, event_kind, slot))) = heap.pop() {
+        match event_kind {
             0 if invoked < arguments.ops => {
                 invoked += 1;
                 let key = random.below(arguments.keys) as usize;
@@ -449,12 +452,12 @@ fn append(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
                 let end = now + 4 + random.below(60);
                 heap.push(std::cmp::Reverse((now + 1 + random.below(end - now - 1), 1, slot)));
                 heap.push(std::cmp::Reverse((end, 2, slot)));
-                let (name, shown) = match call {
+                let (name, rendered) = match call {
                     0 => ("get", "nil".to_string()),
                     1 => ("put", format!("{text:?}")),
                     _ => ("append", format!("{text:?}")),
                 };
-                writeln!(out, "{{:process {slot}, :type :invoke, :f :{name}, :key \"{key}\", :value {shown}}}")?;
+                writeln!(out, "{{:process {slot}, :type :invoke, :f :{name}, :key \"{key}\", :value {rendered}}}")?;
                 waiting[slot] = Some((key, call, text));
             }
             0 => {}

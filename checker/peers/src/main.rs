@@ -25,7 +25,7 @@ use quorate_checker::{Options, Recorded, Report, Verdict, check_history, minimiz
 const PEER_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Our checker's result and timings for one history.
-struct Ours {
+struct TimedCheck {
     recorded: Recorded,
     options: Options,
     report: Report,
@@ -33,7 +33,7 @@ struct Ours {
     judged: Duration,
 }
 
-fn ours(path: &Path, certificates: bool) -> Result<Ours, String> {
+fn ours(path: &Path, certificates: bool) -> Result<TimedCheck, String> {
     let name = path.display();
     let begun = Instant::now();
     let file = std::fs::File::open(path).map_err(|error| format!("{name}: {error}"))?;
@@ -42,7 +42,7 @@ fn ours(path: &Path, certificates: bool) -> Result<Ours, String> {
     let begun = Instant::now();
     let options = Options { certificates, ..recorded.options() };
     let report = check_history(&recorded.history, &options);
-    Ok(Ours { recorded, options, report, read, judged: begun.elapsed() })
+    Ok(TimedCheck { recorded, options, report, read, judged: begun.elapsed() })
 }
 
 fn milliseconds(time: Duration) -> f64 {
@@ -51,7 +51,7 @@ fn milliseconds(time: Duration) -> f64 {
 
 /// Checks one file with both checkers. Returns whether the verdicts are compatible.
 fn compare(path: &Path) -> Result<bool, String> {
-    let Ours { recorded, options, report, read, judged } = ours(path, false)?;
+    let TimedCheck { recorded, options, report, read, judged } = ours(path, false)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let ours = report.verdict;
     print!("{name:<14} {:>8} operations  {:<9}", recorded.history.len(), ours.name());
@@ -86,7 +86,7 @@ fn verdicts() -> Result<(), String> {
     let (mut all, mut wrong, mut verified) = (0, 0, 0);
     let (mut ours_took, mut longest) = (Duration::ZERO, Duration::ZERO);
     for (file, published) in published::verdicts() {
-        let Ours { recorded, options, mut report, read, judged } = ours(&histories.join(&file), true)?;
+        let TimedCheck { recorded, options, mut report, read, judged } = ours(&histories.join(&file), true)?;
         let took = read + judged;
         (all, ours_took, longest) = (all + 1, ours_took + took, longest.max(took));
         if report.verdict != published {

@@ -9,42 +9,42 @@ use crate::Value;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Bag<'a> {
     /// Every enqueued element in order, or `None` once a dequeue has returned it.
-    came: Vec<Option<&'a Value>>,
+    enqueued: Vec<Option<&'a Value>>,
     /// For each dequeue of an unknown element, the number of elements enqueued before it, in ascending order.
-    unseen: Vec<usize>,
+    unknown_dequeues: Vec<usize>,
 }
 
 impl<'a> Bag<'a> {
-    pub(super) fn of(items: &'a [Value]) -> Self {
-        Bag { came: items.iter().map(Some).collect(), unseen: Vec::new() }
+    pub(super) fn from_slice(items: &'a [Value]) -> Self {
+        Bag { enqueued: items.iter().map(Some).collect(), unknown_dequeues: Vec::new() }
     }
 
-    pub(super) fn of_each(items: impl Iterator<Item = &'a Value>) -> Self {
-        Bag { came: items.map(Some).collect(), unseen: Vec::new() }
+    pub(super) fn from_elements(items: impl Iterator<Item = &'a Value>) -> Self {
+        Bag { enqueued: items.map(Some).collect(), unknown_dequeues: Vec::new() }
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.came.len() * size_of::<Option<&Value>>() + self.unseen.len() * size_of::<usize>()
+        self.enqueued.len() * size_of::<Option<&Value>>() + self.unknown_dequeues.len() * size_of::<usize>()
     }
 
     pub(super) fn put(&mut self, value: &'a Value) {
-        self.came.push(Some(value));
+        self.enqueued.push(Some(value));
     }
 
     /// Dequeues an unknown element, or nothing if none is available.
     pub(super) fn take_any(&mut self) {
-        self.unseen.push(self.came.len());
+        self.unknown_dequeues.push(self.enqueued.len());
         if !self.is_possible() {
-            self.unseen.pop();
+            self.unknown_dequeues.pop();
         }
     }
 
     /// Dequeues the most recent occurrence of `value`, leaving earlier ones for the unknown dequeues that could take
     /// only those. Returns whether that is possible.
     pub(super) fn take(&mut self, value: &Value) -> bool {
-        match self.came.iter().rposition(|one| *one == Some(value)) {
+        match self.enqueued.iter().rposition(|one| *one == Some(value)) {
             Some(at) => {
-                self.came[at] = None;
+                self.enqueued[at] = None;
                 self.is_possible()
             }
             None => false,
@@ -52,17 +52,17 @@ impl<'a> Bag<'a> {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.came.iter().flatten().count() == self.unseen.len()
+        self.enqueued.iter().flatten().count() == self.unknown_dequeues.len()
     }
 
     /// Returns whether every unknown dequeue can be matched with a distinct element enqueued before it.
     fn is_possible(&self) -> bool {
-        let mut there = 0;
+        let mut available = 0;
         let mut at = 0;
-        self.unseen.iter().enumerate().all(|(taken, until)| {
-            there += self.came[at..*until].iter().flatten().count();
+        self.unknown_dequeues.iter().enumerate().all(|(taken, until)| {
+            available += self.enqueued[at..*until].iter().flatten().count();
             at = *until;
-            there > taken
+            available > taken
         })
     }
 }

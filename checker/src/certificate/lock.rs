@@ -6,33 +6,33 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::Key;
+use super::KeyVerifier;
 use crate::history::{Kind, OperationId, Outcome};
 use crate::model::rules::interval;
 
-impl Key<'_> {
+impl KeyVerifier<'_> {
     /// Returns the operations that a counterexample containing `inside` must not omit.
-    pub(super) fn partners(&self, inside: &HashSet<OperationId>) -> HashSet<OperationId> {
-        let mut of_client: BTreeMap<u32, Vec<OperationId>> = BTreeMap::new();
-        for id in self.ids.iter().filter(|id| !self.is_nothing(**id)) {
-            of_client.entry(self.history.operation(*id).client.0).or_default().push(*id);
+    pub(super) fn required_lock_operations(&self, inside: &HashSet<OperationId>) -> HashSet<OperationId> {
+        let mut by_client: BTreeMap<u32, Vec<OperationId>> = BTreeMap::new();
+        for id in self.ids.iter().filter(|id| !self.is_unconstraining(**id)) {
+            by_client.entry(self.history.operation(*id).client.0).or_default().push(*id);
         }
         let mut needed = HashSet::new();
-        for calls in of_client.values_mut() {
+        for calls in by_client.values_mut() {
             calls.sort_by_key(|id| (interval(self.history, *id).0, *id));
             let overlaps =
                 |pair: &[OperationId]| interval(self.history, pair[1]).0 <= interval(self.history, pair[0]).1;
             let kind = |id: OperationId| self.history.operation(id).kind;
             // The pairing is ambiguous if operations overlap, or if anything follows an acquire with an unknown
             // outcome.
-            let unclear = |pair: &[OperationId]| {
+            let is_ambiguous = |pair: &[OperationId]| {
                 overlaps(pair)
                     || kind(pair[0]) == Kind::Acquire && self.history.operation(pair[0]).outcome == Outcome::Unknown
             };
-            if calls.windows(2).any(unclear) {
+            if calls.windows(2).any(is_ambiguous) {
                 // A client with no operation in the counterexample can be omitted entirely.
-                let takes_part = calls.iter().any(|id| inside.contains(id));
-                needed.extend(calls.iter().copied().filter(|_| takes_part));
+                let is_involved = calls.iter().any(|id| inside.contains(id));
+                needed.extend(calls.iter().copied().filter(|_| is_involved));
                 continue;
             }
             let is_section = |pair: &&[OperationId]| kind(pair[0]) == Kind::Acquire && kind(pair[1]) == Kind::Release;

@@ -22,21 +22,21 @@ mod sessions;
 mod total;
 
 use bag::Bag;
-pub(crate) use record::{Due, Record};
+pub(crate) use record::{HistoryVerifier, RequiredWrites};
 pub(crate) use sessions::verify_sessions;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 
 use crate::Value;
-use crate::history::{ClientId, History, Kind, Micro, OperationId, Outcome, Time, micro};
+use crate::history::{ClientId, History, Kind, MicroOpKind, OperationId, Outcome, Time, parse_micro_op};
 use crate::model::ModelKind;
 use crate::model::read_groups::NONE;
 use crate::model::rules::{Identity, Role, Rules, interval, role};
 use crate::report::Anomaly;
-pub(crate) use counter::{Limits, NUMBER_MAX, gcd};
+pub(crate) use counter::{CounterBounds, NUMBER_MAX, gcd};
 
 /// The reason a certificate is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum CertificateError {
     /// The order contains an operation of another key, or contains an operation twice.
     #[error("operation {0} does not belong to this key, or appears twice in the order")]
     Foreign(OperationId),
@@ -64,7 +64,7 @@ pub enum Refusal {
 }
 
 /// The verifier for one key. It replays operations on the key's sequential model.
-pub(crate) struct Key<'a> {
+pub(crate) struct KeyVerifier<'a> {
     history: &'a History,
     ids: &'a [OperationId],
     rules: &'a Rules,
@@ -72,7 +72,7 @@ pub(crate) struct Key<'a> {
     writer_of: HashMap<&'a Value, OperationId>,
     identity: Identity,
     /// The elements that a counterexample is restricted to. Empty means all elements.
-    about: HashSet<&'a Value>,
+    restricted_to: HashSet<&'a Value>,
 }
 
 /// The state of the sequential model.
@@ -105,7 +105,7 @@ impl State<'_> {
     }
 }
 
-impl<'a> Key<'a> {
+impl<'a> KeyVerifier<'a> {
     pub(crate) fn new(
         history: &'a History,
         ids: &'a [OperationId],
@@ -123,29 +123,29 @@ impl<'a> Key<'a> {
                 }
             }
         }
-        Key { history, ids, rules, model, writer_of, identity, about: HashSet::new() }
+        KeyVerifier { history, ids, rules, model, writer_of, identity, restricted_to: HashSet::new() }
     }
 
     /// Restricts the verifier to `elements`. This is sound because a set behaves as one independent object per element,
     /// and a queue with some elements removed is still a queue: a valid order of the whole gives a valid order of every
     /// projection.
-    pub(crate) fn about(mut self, elements: &'a [Value]) -> Self {
+    pub(crate) fn restricted_to(mut self, elements: &'a [Value]) -> Self {
         let by_element =
             !matches!(self.model, ModelKind::Auto | ModelKind::Register | ModelKind::Kv | ModelKind::Counter);
         if by_element {
-            self.about = elements.iter().collect();
+            self.restricted_to = elements.iter().collect();
         }
         self
     }
 
-    fn concerns(&self, element: &Value) -> bool {
-        self.about.is_empty() || self.about.contains(element)
+    fn is_relevant_element(&self, element: &Value) -> bool {
+        self.restricted_to.is_empty() || self.restricted_to.contains(element)
     }
 
     fn initial(&self) -> State<'a> {
         let init = &self.rules.init;
         let all = init.items().unwrap_or_default();
-        let items = all.iter().filter(|item| self.concerns(item));
+        let items = all.iter().filter(|item| self.is_relevant_element(item));
         match self.model {
             ModelKind::Auto | ModelKind::Register => State::Register(init, NONE),
             ModelKind::UniqueIds | ModelKind::Kafka => State::Register(init, NONE),
@@ -154,7 +154,7 @@ impl<'a> Key<'a> {
             ModelKind::Set | ModelKind::SetFull | ModelKind::Broadcast => State::Set(items.collect()),
             ModelKind::Counter => State::Sum(init.as_integer().unwrap_or(0)),
             ModelKind::Queue => State::Queue(items.collect()),
-            ModelKind::UnorderedQueue | ModelKind::TotalQueue => State::Bag(Bag::of_each(items)),
+            ModelKind::UnorderedQueue | ModelKind::TotalQueue => State::Bag(Bag::from_elements(items)),
             ModelKind::Mutex | ModelKind::FencedLock => State::Lock(None, None),
         }
     }
@@ -163,12 +163,12 @@ impl<'a> Key<'a> {
     fn apply(&self, state: &mut State<'a>, id: OperationId) -> bool {
         let operation = self.history.operation(id);
         let value = &operation.value;
-        if self.is_nothing(id) {
+        if self.is_unconstraining(id) {
             return false;
         }
         match state {
             State::Register(held, writer) => return self.apply_register(held, writer, id),
-            State::Registers(held) => return self.apply_steps(held, id),
+            State::Registers(held) => return self.apply_transaction(held, id),
             State::Text(held) => match role(self.history, id, self.rules) {
                 Role::Write(new) => *held = text(new),
                 Role::Swap(expected, new) if *held == text(expected) => *held = text(new),
@@ -182,7 +182,7 @@ impl<'a> Key<'a> {
             State::Set(held) => match (operation.kind, value) {
                 (Kind::Add, _) => drop(held.insert(value)),
                 (Kind::Remove, _) => drop(held.remove(value)),
-                (Kind::Read, Value::List(items) | Value::Set(items)) => return self.is_shown(held, items),
+                (Kind::Read, Value::List(items) | Value::Set(items)) => return self.read_matches_set(held, items),
                 (Kind::Read, Value::Absent) => return held.is_empty(),
                 _ => return false,
             },
@@ -201,13 +201,13 @@ impl<'a> Key<'a> {
                 (Kind::Dequeue, _, Value::Absent) => return held.is_empty(),
                 (Kind::Dequeue, _, _) => return held.pop_front() == Some(value),
                 (Kind::Read, _, Value::List(items)) => {
-                    return held.iter().copied().eq(items.iter().filter(|item| self.concerns(item)));
+                    return held.iter().copied().eq(items.iter().filter(|item| self.is_relevant_element(item)));
                 }
                 (Kind::Drain, outcome, _) => {
                     let all = std::mem::take(held);
                     return outcome == Outcome::Unknown
                         || *value == Value::Any
-                        || drained(value).is_some_and(|list| all.into_iter().eq(list));
+                        || drained_items(value).is_some_and(|list| all.into_iter().eq(list));
                 }
                 _ => return false,
             },
@@ -216,11 +216,11 @@ impl<'a> Key<'a> {
                 (Kind::Dequeue, Outcome::Unknown, _) => bag.take_any(),
                 (Kind::Dequeue, _, Value::Absent) => return bag.is_empty(),
                 (Kind::Dequeue, _, _) => return bag.take(value),
-                (Kind::Drain, Outcome::Unknown, _) | (Kind::Drain, _, Value::Any) => *bag = Bag::of(&[]),
+                (Kind::Drain, Outcome::Unknown, _) | (Kind::Drain, _, Value::Any) => *bag = Bag::from_slice(&[]),
                 (Kind::Drain, _, _) => {
-                    let list = drained(value).unwrap_or_default();
+                    let list = drained_items(value).unwrap_or_default();
                     let all = list.iter().all(|item| bag.take(item)) && bag.is_empty();
-                    *bag = Bag::of(&[]);
+                    *bag = Bag::from_slice(&[]);
                     return all;
                 }
                 _ => return false,
@@ -229,8 +229,8 @@ impl<'a> Key<'a> {
                 Kind::Acquire if holder.is_some() => return false,
                 Kind::Acquire => {
                     *holder = Some(operation.client);
-                    let is_answered = operation.outcome == Outcome::Ok && self.model == ModelKind::FencedLock;
-                    if let Some(token) = value.as_integer().filter(|_| is_answered) {
+                    let has_token = operation.outcome == Outcome::Ok && self.model == ModelKind::FencedLock;
+                    if let Some(token) = value.as_integer().filter(|_| has_token) {
                         return last.replace(token).is_none_or(|last| last < token);
                     }
                 }
@@ -243,8 +243,8 @@ impl<'a> Key<'a> {
 
     /// Returns whether a read of `items` matches the set `held` on the relevant elements. A read may list an element
     /// twice.
-    fn is_shown(&self, held: &BTreeSet<&Value>, items: &[Value]) -> bool {
-        let shown: HashSet<&Value> = items.iter().filter(|item| self.concerns(item)).collect();
+    fn read_matches_set(&self, held: &BTreeSet<&Value>, items: &[Value]) -> bool {
+        let shown: HashSet<&Value> = items.iter().filter(|item| self.is_relevant_element(item)).collect();
         shown.len() == held.len() && held.iter().all(|item| shown.contains(item))
     }
 
@@ -254,30 +254,30 @@ impl<'a> Key<'a> {
             Role::Write(new) => (*held, *writer) = (new, id),
             Role::Swap(expected, new) if expected == *held => (*held, *writer) = (new, id),
             Role::Swap(..) => return false,
-            Role::Observe(seen) => return seen == *held && self.may_see(id, *writer),
-            Role::Differ(other) => return other != *held && self.may_see(id, *writer),
+            Role::Observe(seen) => return seen == *held && self.may_observe_version(id, *writer),
+            Role::Differ(other) => return other != *held && self.may_observe_version(id, *writer),
         }
         true
     }
 
     /// Applies the micro-operations of a transaction in order, so that it reads its own writes.
-    fn apply_steps(&self, held: &mut BTreeMap<&'a Value, &'a Value>, id: OperationId) -> bool {
+    fn apply_transaction(&self, held: &mut BTreeMap<&'a Value, &'a Value>, id: OperationId) -> bool {
         let operation = self.history.operation(id);
-        operation.value.items().unwrap_or_default().iter().all(|step| match micro(step) {
-            Some((Micro::Write, register, value)) => {
+        operation.value.items().unwrap_or_default().iter().all(|step| match parse_micro_op(step) {
+            Some((MicroOpKind::Write, register, value)) => {
                 held.insert(register, value);
                 true
             }
-            Some((Micro::Read, register, value)) => {
-                let says_nothing = operation.outcome == Outcome::Unknown || *value == Value::Any;
-                says_nothing || *value == **held.get(register).unwrap_or(&&self.rules.init)
+            Some((MicroOpKind::Read, register, value)) => {
+                let is_unconstrained = operation.outcome == Outcome::Unknown || *value == Value::Any;
+                is_unconstrained || *value == **held.get(register).unwrap_or(&&self.rules.init)
             }
-            Some((Micro::Append, ..)) | None => false,
+            Some((MicroOpKind::Append, ..)) | None => false,
         })
     }
 
     /// Returns whether the operation imposes no constraint under this model.
-    fn is_nothing(&self, id: OperationId) -> bool {
+    fn is_unconstraining(&self, id: OperationId) -> bool {
         let operation = self.history.operation(id);
         if matches!(operation.kind, Kind::Read | Kind::Write | Kind::Cas) {
             return matches!(role(self.history, id, self.rules), Role::Nothing);
@@ -287,7 +287,7 @@ impl<'a> Key<'a> {
 
     /// Returns whether operation `id` may have observed `writer`. A result that carries a version must come from the
     /// write with that version or, if no write has it, from a write without a version.
-    fn may_see(&self, id: OperationId, writer: OperationId) -> bool {
+    fn may_observe_version(&self, id: OperationId, writer: OperationId) -> bool {
         let Some(version) = self.history.operation(id).version() else { return true };
         match self.writer_of.get(version) {
             Some(known) => *known == writer,
@@ -297,109 +297,112 @@ impl<'a> Key<'a> {
     }
 
     fn is_required(&self, id: OperationId) -> bool {
-        self.history.operation(id).outcome != Outcome::Unknown && !self.is_nothing(id)
+        self.history.operation(id).outcome != Outcome::Unknown && !self.is_unconstraining(id)
     }
 
     /// Verifies a witness order against the whole key.
-    pub(crate) fn verify_order(&self, order: &[OperationId]) -> Result<(), Refusal> {
+    pub(crate) fn verify_order(&self, order: &[OperationId]) -> Result<(), CertificateError> {
         let mut in_order = vec![false; self.ids.len()];
         let mut state = self.initial();
         let mut latest_start = Time::MIN;
         for id in order {
-            let at = self.ids.binary_search(id).map_err(|_| Refusal::Foreign(*id))?;
+            let at = self.ids.binary_search(id).map_err(|_| CertificateError::Foreign(*id))?;
             if std::mem::replace(&mut in_order[at], true) {
-                return Err(Refusal::Foreign(*id));
+                return Err(CertificateError::Foreign(*id));
             }
             let (start, end) = interval(self.history, *id);
             if end < latest_start {
-                return Err(Refusal::AgainstTime(*id));
+                return Err(CertificateError::AgainstTime(*id));
             }
             latest_start = latest_start.max(start);
             if !self.apply(&mut state, *id) {
-                return Err(Refusal::Illegal(*id));
+                return Err(CertificateError::Illegal(*id));
             }
         }
         match self.ids.iter().zip(in_order).find(|(id, in_order)| !in_order && self.is_required(**id)) {
-            Some((id, _)) => Err(Refusal::Missing(*id)),
+            Some((id, _)) => Err(CertificateError::Missing(*id)),
             None => Ok(()),
         }
     }
 
     /// Verifies a counterexample: its operations have no valid order on their own, and they include every operation
     /// that they could have observed, so the conflict holds for the whole key.
-    pub(crate) fn verify_conflict(&self, anomaly: Anomaly, conflict: &[OperationId]) -> Result<(), Refusal> {
-        if let Some(is_recorded) = self.is_recorded(anomaly, conflict) {
-            self.are_own(conflict)?;
-            return if is_recorded { Ok(()) } else { Err(Refusal::NotRecorded(anomaly.name())) };
+    pub(crate) fn verify_conflict(&self, anomaly: Anomaly, conflict: &[OperationId]) -> Result<(), CertificateError> {
+        if let Some(is_recorded) = self.exhibits_anomaly(anomaly, conflict) {
+            self.check_operations_belong_to_key(conflict)?;
+            return if is_recorded { Ok(()) } else { Err(CertificateError::NotRecorded(anomaly.name())) };
         }
         if self.model == ModelKind::TotalQueue {
-            self.are_own(conflict)?;
-            let is_shown = self.breaks_total(anomaly, conflict);
-            return if is_shown { Ok(()) } else { Err(Refusal::NotRecorded(anomaly.name())) };
+            self.check_operations_belong_to_key(conflict)?;
+            let has_anomaly = self.violates_total_queue(anomaly, conflict);
+            return if has_anomaly { Ok(()) } else { Err(CertificateError::NotRecorded(anomaly.name())) };
         }
         let refutes = match self.model {
-            ModelKind::Counter => self.breaks_limits(conflict),
+            ModelKind::Counter => self.violates_counter_bounds(conflict),
             ModelKind::Queue | ModelKind::UnorderedQueue => {
-                self.shows_too_much(conflict) || conflict.first().is_some_and(|empty| self.covers(*empty))
+                self.returns_more_than_inserted(conflict)
+                    || conflict.first().is_some_and(|empty| self.is_never_empty_during(*empty))
             }
-            ModelKind::Set | ModelKind::SetFull | ModelKind::Broadcast => self.shows_too_much(conflict),
+            ModelKind::Set | ModelKind::SetFull | ModelKind::Broadcast => self.returns_more_than_inserted(conflict),
             ModelKind::Auto | ModelKind::Register | ModelKind::Kv | ModelKind::UniqueIds | ModelKind::Kafka => false,
             ModelKind::TotalQueue | ModelKind::Mutex | ModelKind::FencedLock | ModelKind::MultiRegister => false,
         };
         if refutes {
-            return self.are_own(conflict);
+            return self.check_operations_belong_to_key(conflict);
         }
-        if conflict.len() > TRIED_MAX {
-            return Err(Refusal::TooLarge(conflict.len()));
+        if conflict.len() > EXHAUSTIVE_OPERATIONS_MAX {
+            return Err(CertificateError::TooLarge(conflict.len()));
         }
-        self.are_own(conflict)?;
+        self.check_operations_belong_to_key(conflict)?;
         // A failed operation may be included only as context, in which case the others already have no order. Try
         // without it first, because it would require more writes: a result that says what the value was *not* could be
         // explained by any write.
         let failed = |id: &OperationId| self.history.operation(*id).outcome == Outcome::Fail;
-        let (story, rest): (Vec<_>, Vec<_>) = conflict.iter().copied().partition(failed);
+        let (context_ops, rest): (Vec<_>, Vec<_>) = conflict.iter().copied().partition(failed);
         match self.verify_closed(&rest) {
-            Err(_) if !story.is_empty() => self.verify_closed(conflict),
+            Err(_) if !context_ops.is_empty() => self.verify_closed(conflict),
             result => result,
         }
     }
 
     /// Checks that each operation belongs to the key and appears only once.
-    fn are_own(&self, conflict: &[OperationId]) -> Result<(), Refusal> {
+    fn check_operations_belong_to_key(&self, conflict: &[OperationId]) -> Result<(), CertificateError> {
         let mut seen = HashSet::new();
         match conflict.iter().find(|id| self.ids.binary_search(id).is_err() || !seen.insert(**id)) {
-            Some(id) => Err(Refusal::Foreign(*id)),
+            Some(id) => Err(CertificateError::Foreign(*id)),
             None => Ok(()),
         }
     }
 
-    fn verify_closed(&self, conflict: &[OperationId]) -> Result<(), Refusal> {
-        if let Some(missing) = self.missing_from(conflict) {
-            return Err(Refusal::WriterMissing(missing));
+    fn verify_closed(&self, conflict: &[OperationId]) -> Result<(), CertificateError> {
+        if let Some(missing) = self.find_missing_operation(conflict) {
+            return Err(CertificateError::WriterMissing(missing));
         }
         match self.is_orderable(conflict) {
-            Some(true) => Err(Refusal::Orderable),
+            Some(true) => Err(CertificateError::Orderable),
             Some(false) => Ok(()),
-            None => Err(Refusal::TooLarge(conflict.len())),
+            None => Err(CertificateError::TooLarge(conflict.len())),
         }
     }
 
-    /// Tries every order of at most [`TRIED_MAX`] operations, memoizing dead ends. Returns `None` if the memo exceeds
+    /// Tries every order of at most [`EXHAUSTIVE_OPERATIONS_MAX`] operations, memoizing dead ends. Returns `None` if the memo exceeds
     /// its limits.
     fn is_orderable(&self, ids: &[OperationId]) -> Option<bool> {
         let all = ids.iter().enumerate();
         let required: u64 = all.clone().filter(|(_, id)| self.is_required(**id)).map(|(at, _)| 1 << at).sum();
-        let (mut dead, mut held) = (HashSet::new(), 0);
+        let (mut dead_ends, mut state_bytes) = (HashSet::new(), 0);
         let mut stack = vec![(0u64, self.initial())];
         while let Some((done, state)) = stack.pop() {
             if done & required == required {
                 return Some(true);
             }
-            if dead.len() > DEAD_ENDS_MAX || held > HELD_BYTES_MAX {
+            if dead_ends.len() > DEAD_ENDS_MAX || state_bytes > STATE_BYTES_MAX {
                 return None;
             }
-            let is_left = |(at, _): &(usize, &OperationId)| done & 1 << at == 0;
-            if !dead.insert((done, state.clone())) || self.is_lost(&state, all.clone().filter(is_left)) {
+            let is_remaining = |(at, _): &(usize, &OperationId)| done & 1 << at == 0;
+            if !dead_ends.insert((done, state.clone()))
+                || self.is_prefix_refuted(&state, all.clone().filter(is_remaining))
+            {
                 continue;
             }
             let open = all.clone().filter(|(at, _)| required & !done & 1 << at != 0);
@@ -408,21 +411,21 @@ impl<'a> Key<'a> {
                 .min()
                 .expect("a required operation is still unordered");
             let before = stack.len();
-            for (at, id) in all.clone().filter(is_left) {
+            for (at, id) in all.clone().filter(is_remaining) {
                 let mut next = state.clone();
                 if interval(self.history, *id).0 > deadline || !self.apply(&mut next, *id) {
                     continue;
                 }
-                held += next.bytes();
+                state_bytes += next.bytes();
                 // An operation that does not change the state can be ordered as soon as it is legal: if any valid order
                 // exists, one exists with it here.
                 let operation = self.history.operation(*id);
-                let only_looks = operation.kind == Kind::Read || operation.outcome == Outcome::Fail;
-                if only_looks {
+                let is_read_only = operation.kind == Kind::Read || operation.outcome == Outcome::Fail;
+                if is_read_only {
                     stack.truncate(before);
                 }
                 stack.push((done | 1 << at, next));
-                if only_looks {
+                if is_read_only {
                     break;
                 }
             }
@@ -432,19 +435,24 @@ impl<'a> Key<'a> {
 
     /// Returns whether the search can be pruned: the text can only grow by appends from here, and a remaining read does
     /// not start with it.
-    fn is_lost<'i>(&self, state: &State<'_>, mut left: impl Iterator<Item = (usize, &'i OperationId)> + Clone) -> bool {
+    fn is_prefix_refuted<'i>(
+        &self,
+        state: &State<'_>,
+        mut remaining: impl Iterator<Item = (usize, &'i OperationId)> + Clone,
+    ) -> bool {
         let State::Text(Some(held)) = state else { return false };
-        let hides = |id: OperationId| matches!(role(self.history, id, self.rules), Role::Write(_) | Role::Swap(..));
+        let overwrites =
+            |id: OperationId| matches!(role(self.history, id, self.rules), Role::Write(_) | Role::Swap(..));
         let refutes = |id: OperationId| match role(self.history, id, self.rules) {
             Role::Observe(seen) => text(seen).is_none_or(|seen| !seen.starts_with(held)),
             _ => false,
         };
-        !left.clone().any(|(_, id)| hides(*id)) && left.any(|(_, id)| refutes(*id))
+        !remaining.clone().any(|(_, id)| overwrites(*id)) && remaining.any(|(_, id)| refutes(*id))
     }
 }
 
 /// Returns the elements that a drain listed.
-fn drained(value: &Value) -> Option<&[Value]> {
+fn drained_items(value: &Value) -> Option<&[Value]> {
     if value.is_absent() { Some(&[]) } else { value.items() }
 }
 
@@ -457,8 +465,8 @@ fn text(value: &Value) -> Option<Vec<u8>> {
 }
 
 /// Maximum number of operations in a counterexample that is verified exhaustively.
-const TRIED_MAX: usize = 64;
+const EXHAUSTIVE_OPERATIONS_MAX: usize = 64;
 /// Maximum number of dead ends memoized by the exhaustive search.
 const DEAD_ENDS_MAX: usize = 200_000;
 /// Maximum total heap size of the states tried, so that large texts cannot exhaust memory.
-const HELD_BYTES_MAX: usize = 64 << 20;
+const STATE_BYTES_MAX: usize = 64 << 20;

@@ -1,20 +1,20 @@
 //! Verifies the counterexamples of workload-specific anomalies by checking the claim directly against the recorded
 //! history.
 
-use super::Key;
+use super::KeyVerifier;
 use crate::Value;
-use crate::history::log_messages::{Told, told};
+use crate::history::log_messages::{LogMessage, reported_messages};
 use crate::history::{Kind, OperationId, Outcome, Time};
 use crate::model::ModelKind;
 use crate::model::rules::interval;
 use crate::report::Anomaly;
 
-impl Key<'_> {
+impl KeyVerifier<'_> {
     /// Returns whether `calls` exhibit `anomaly` in the history, or `None` if the anomaly is not one that is verified
     /// this way.
-    pub(super) fn is_recorded(&self, anomaly: Anomaly, calls: &[OperationId]) -> Option<bool> {
-        let about: Vec<&Value> = self.about.iter().copied().collect();
-        let element = || about.first().copied();
+    pub(super) fn exhibits_anomaly(&self, anomaly: Anomaly, calls: &[OperationId]) -> Option<bool> {
+        let elements: Vec<&Value> = self.restricted_to.iter().copied().collect();
+        let element = || elements.first().copied();
         let ok = |id: &OperationId| self.history.operation(*id).outcome == Outcome::Ok;
         Some(match anomaly {
             Anomaly::GivenTwice => match calls {
@@ -29,45 +29,47 @@ impl Key<'_> {
                 let items = self.history.operation(*calls.first()?).value.items().unwrap_or_default();
                 items.iter().filter(|item| Some(*item) == element()).count() > 1 && ok(&calls[0])
             }
-            Anomaly::Stale => self.lacks(*calls.first()?, element()?),
+            Anomaly::Stale => self.read_misses_known_element(*calls.first()?, element()?),
             Anomaly::Lost if self.history.operation(*calls.first()?).kind == Kind::Read => {
-                self.lacks(calls[0], element()?) && self.is_last(calls[0], element()?)
+                self.read_misses_known_element(calls[0], element()?)
+                    && self.is_absent_from_later_reads(calls[0], element()?)
             }
             Anomaly::VersionBack => match calls {
                 [later, earlier] => {
                     let version = |id: OperationId| self.history.operation(id).version().and_then(Value::as_integer);
                     let writes = self.history.operation(*later).kind != Kind::Read;
-                    let back = version(*later) < version(*earlier) || writes && version(*later) == version(*earlier);
+                    let goes_backwards =
+                        version(*later) < version(*earlier) || writes && version(*later) == version(*earlier);
                     version(*later).is_some()
-                        && back
+                        && goes_backwards
                         && calls.iter().all(ok)
                         && interval(self.history, *earlier).1 < interval(self.history, *later).0
                 }
                 _ => false,
             },
-            _ if self.model == ModelKind::Kafka => self.is_in_log(anomaly, calls)?,
+            _ if self.model == ModelKind::Kafka => self.exhibits_log_anomaly(anomaly, calls)?,
             _ => return None,
         })
     }
 
-    fn messages(&self, id: OperationId) -> Vec<Told<'_>> {
+    fn log_messages(&self, id: OperationId) -> Vec<LogMessage<'_>> {
         let operation = self.history.operation(id);
-        told(operation.kind, &operation.value, operation.version()).unwrap_or_default()
+        reported_messages(operation.kind, &operation.value, operation.version()).unwrap_or_default()
     }
 
     /// Returns whether `calls` exhibit an anomaly of the Kafka workload, or `None` for any other anomaly.
-    fn is_in_log(&self, anomaly: Anomaly, calls: &[OperationId]) -> Option<bool> {
+    fn exhibits_log_anomaly(&self, anomaly: Anomaly, calls: &[OperationId]) -> Option<bool> {
         let first = *calls.first()?;
         let last = *calls.last()?;
-        let all: Vec<Told<'_>> = calls.iter().flat_map(|id| self.messages(*id)).collect();
+        let all: Vec<LogMessage<'_>> = calls.iter().flat_map(|id| self.log_messages(*id)).collect();
         let pairs = || all.iter().flat_map(|one| all.iter().map(move |other| (one, other)));
-        let is_same = |(one, other): &(&Told<'_>, &Told<'_>)| one.log == other.log;
-        let concerned = |one: &Told<'_>| self.about.contains(one.message);
-        let shows = |id: OperationId, kind: Kind, message: &Value| {
+        let is_same = |(one, other): &(&LogMessage<'_>, &LogMessage<'_>)| one.log == other.log;
+        let is_relevant = |one: &LogMessage<'_>| self.restricted_to.contains(one.message);
+        let reports = |id: OperationId, kind: Kind, message: &Value| {
             let operation = self.history.operation(id);
-            operation.kind == kind && self.messages(id).iter().any(|one| one.message == message)
+            operation.kind == kind && self.log_messages(id).iter().any(|one| one.message == message)
         };
-        let of_outcome = |id: OperationId, outcome: Outcome| self.history.operation(id).outcome == outcome;
+        let has_outcome = |id: OperationId, outcome: Outcome| self.history.operation(id).outcome == outcome;
         Some(match anomaly {
             Anomaly::OffsetTwice => pairs()
                 .filter(is_same)
@@ -78,21 +80,24 @@ impl Key<'_> {
                     && other.offset.is_some()
                     && one.offset < other.offset
             }),
-            Anomaly::NeverWritten | Anomaly::AbortedRead => all.iter().filter(|one| concerned(one)).any(|one| {
-                let sends = |id: &OperationId| shows(*id, Kind::Send, one.message) && !of_outcome(*id, Outcome::Fail);
-                of_outcome(first, Outcome::Ok) && shows(first, Kind::Poll, one.message) && !self.ids.iter().any(sends)
+            Anomaly::NeverWritten | Anomaly::AbortedRead => all.iter().filter(|one| is_relevant(one)).any(|one| {
+                let sends =
+                    |id: &OperationId| reports(*id, Kind::Send, one.message) && !has_outcome(*id, Outcome::Fail);
+                has_outcome(first, Outcome::Ok)
+                    && reports(first, Kind::Poll, one.message)
+                    && !self.ids.iter().any(sends)
             }),
             Anomaly::Missing => {
-                let shown = self.messages(first);
-                let hole = self.messages(last).into_iter().find(concerned)?;
+                let polled_messages = self.log_messages(first);
+                let hole = self.log_messages(last).into_iter().find(is_relevant)?;
                 let of_log: Vec<i128> =
-                    shown.iter().filter(|one| one.log == hole.log).filter_map(|one| one.offset).collect();
+                    polled_messages.iter().filter(|one| one.log == hole.log).filter_map(|one| one.offset).collect();
                 of_log.windows(2).any(|two| Some(two[0]) < hole.offset && hole.offset < Some(two[1]))
             }
             Anomaly::OutOfOrder if first == last => {
-                let shown = self.messages(first);
-                shown.iter().enumerate().any(|(at, one)| {
-                    let next = shown[at + 1..].iter().find(|other| other.log == one.log);
+                let polled_messages = self.log_messages(first);
+                polled_messages.iter().enumerate().any(|(at, one)| {
+                    let next = polled_messages[at + 1..].iter().find(|other| other.log == one.log);
                     next.is_some_and(|next| next.offset.is_some() && next.offset <= one.offset)
                 })
             }
@@ -100,58 +105,59 @@ impl Key<'_> {
                 let second = *calls.get(1)?;
                 let follows = interval(self.history, first).1 < interval(self.history, second).0;
                 // A message's offset may be known only from a poll that returned it.
-                let placed = |id: OperationId| {
-                    let own = self.messages(id);
-                    let is_own =
-                        |told: &&Told<'_>| own.iter().any(|one| (one.log, one.message) == (told.log, told.message));
+                let with_offsets = |id: OperationId| {
+                    let own = self.log_messages(id);
+                    let is_own = |candidate: &&LogMessage<'_>| {
+                        own.iter().any(|one| (one.log, one.message) == (candidate.log, candidate.message))
+                    };
                     all.iter().filter(is_own).copied().collect::<Vec<_>>()
                 };
-                let (one, other) = (placed(first), placed(second));
-                let back = |one: &Told<'_>, other: &Told<'_>| {
+                let (one, other) = (with_offsets(first), with_offsets(second));
+                let goes_backwards = |one: &LogMessage<'_>, other: &LogMessage<'_>| {
                     one.log == other.log && other.offset.is_some() && one.offset > other.offset
                 };
-                follows && one.iter().any(|one| other.iter().any(|other| back(one, other)))
+                follows && one.iter().any(|one| other.iter().any(|other| goes_backwards(one, other)))
             }
             Anomaly::Lost => {
-                let lost = self.messages(first).into_iter().find(concerned)?;
-                let polled = |id: &OperationId| of_outcome(*id, Outcome::Ok) && shows(*id, Kind::Poll, lost.message);
-                let later = |one: &Told<'_>| one.log == lost.log && one.offset > lost.offset;
-                of_outcome(first, Outcome::Ok)
+                let lost = self.log_messages(first).into_iter().find(is_relevant)?;
+                let polled = |id: &OperationId| has_outcome(*id, Outcome::Ok) && reports(*id, Kind::Poll, lost.message);
+                let later = |one: &LogMessage<'_>| one.log == lost.log && one.offset > lost.offset;
+                has_outcome(first, Outcome::Ok)
                     && lost.offset.is_some()
                     && !self.ids.iter().any(polled)
-                    && self.messages(last).iter().any(later)
+                    && self.log_messages(last).iter().any(later)
             }
             _ => return None,
         })
     }
 
-    fn shows(&self, read: OperationId, element: &Value) -> bool {
+    fn read_contains(&self, read: OperationId, element: &Value) -> bool {
         let operation = self.history.operation(read);
         let is_read = operation.kind == Kind::Read && operation.outcome == Outcome::Ok && operation.value != Value::Any;
         is_read && operation.value.items().is_some_and(|items| items.contains(element))
     }
 
     /// Returns whether `read` is missing an element that was known to be present before it began.
-    fn lacks(&self, read: OperationId, element: &Value) -> bool {
+    fn read_misses_known_element(&self, read: OperationId, element: &Value) -> bool {
         let known = self.ids.iter().filter(|id| {
             let operation = self.history.operation(**id);
             operation.kind == Kind::Add && operation.value == *element && operation.outcome == Outcome::Ok
-                || self.shows(**id, element)
+                || self.read_contains(**id, element)
         });
         let known = known.map(|id| interval(self.history, *id).1).min();
-        let at_first = self.rules.init.items().is_some_and(|items| items.contains(element));
-        let known = if at_first { Some(Time::MIN) } else { known };
+        let is_initial = self.rules.init.items().is_some_and(|items| items.contains(element));
+        let known = if is_initial { Some(Time::MIN) } else { known };
         let operation = self.history.operation(read);
         operation.kind == Kind::Read
             && operation.outcome == Outcome::Ok
             && operation.value != Value::Any
-            && !self.shows(read, element)
+            && !self.read_contains(read, element)
             && known.is_some_and(|known| known < interval(self.history, read).0)
     }
 
     /// Returns whether no read that contains the element began after `read`.
-    fn is_last(&self, read: OperationId, element: &Value) -> bool {
-        let place = |id: OperationId| (interval(self.history, id).0, id);
-        !self.ids.iter().any(|id| place(*id) > place(read) && self.shows(*id, element))
+    fn is_absent_from_later_reads(&self, read: OperationId, element: &Value) -> bool {
+        let position = |id: OperationId| (interval(self.history, id).0, id);
+        !self.ids.iter().any(|id| position(*id) > position(read) && self.read_contains(*id, element))
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use super::{Identity, Key, Refusal, State};
+use super::{CertificateError, Identity, KeyVerifier, State};
 use crate::history::{History, KeyId, OperationId, Time};
 use crate::model::ModelKind;
 use crate::model::rules::{Rules, interval};
@@ -16,40 +16,40 @@ pub(crate) fn verify_sessions(
     rules: &Rules,
     order: &[OperationId],
     per_key: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), CertificateError> {
     let by_key = history.by_key();
-    let keys: Vec<Key<'_>> = (0..by_key.keys() as u32)
+    let keys: Vec<KeyVerifier<'_>> = (0..by_key.keys() as u32)
         .map(|key| {
             let ids = by_key.of(KeyId(key));
-            Key::new(history, ids, rules, model.resolved(history, ids), Identity::Value)
+            KeyVerifier::new(history, ids, rules, model.resolved(history, ids), Identity::Value)
         })
         .collect();
-    let mut states: Vec<State<'_>> = keys.iter().map(Key::initial).collect();
-    let mut stands = vec![false; history.len()];
+    let mut states: Vec<State<'_>> = keys.iter().map(KeyVerifier::initial).collect();
+    let mut is_in_order = vec![false; history.len()];
     let mut latest_start: HashMap<(u32, u32), Time> = HashMap::new();
     for id in order {
-        let known = history.operations().get(*id as usize).ok_or(Refusal::Foreign(*id))?;
-        if std::mem::replace(&mut stands[*id as usize], true) {
-            return Err(Refusal::Foreign(*id));
+        let operation = history.operations().get(*id as usize).ok_or(CertificateError::Foreign(*id))?;
+        if std::mem::replace(&mut is_in_order[*id as usize], true) {
+            return Err(CertificateError::Foreign(*id));
         }
         let (start, end) = interval(history, *id);
-        let session = (known.client.0, if per_key { known.key.0 } else { 0 });
+        let session = (operation.client.0, if per_key { operation.key.0 } else { 0 });
         let latest = latest_start.entry(session).or_insert(Time::MIN);
         if end < *latest {
-            return Err(Refusal::AgainstTime(*id));
+            return Err(CertificateError::AgainstTime(*id));
         }
         *latest = start.max(*latest);
-        let key = known.key.0 as usize;
+        let key = operation.key.0 as usize;
         if !keys[key].apply(&mut states[key], *id) {
-            return Err(Refusal::Illegal(*id));
+            return Err(CertificateError::Illegal(*id));
         }
     }
     let is_missing = |id: &OperationId| {
         let key = history.operation(*id).key.0 as usize;
-        !stands[*id as usize] && keys[key].is_required(*id)
+        !is_in_order[*id as usize] && keys[key].is_required(*id)
     };
     match (0..history.len() as OperationId).find(is_missing) {
-        Some(id) => Err(Refusal::Missing(id)),
+        Some(id) => Err(CertificateError::Missing(id)),
         None => Ok(()),
     }
 }

@@ -2,15 +2,15 @@
 
 use std::collections::HashMap;
 
-use super::{Key, drained};
+use super::{KeyVerifier, drained_items};
 use crate::Value;
 use crate::history::{Kind, Operation, OperationId, Outcome};
 use crate::report::Anomaly;
 
 /// Returns the elements in a queue operation's result.
-fn shown(operation: &Operation) -> &[Value] {
+fn returned_elements(operation: &Operation) -> &[Value] {
     match operation.kind {
-        Kind::Drain | Kind::Read => drained(&operation.value).unwrap_or_default(),
+        Kind::Drain | Kind::Read => drained_items(&operation.value).unwrap_or_default(),
         Kind::Dequeue if operation.value != Value::Any && !operation.value.is_absent() => {
             std::slice::from_ref(&operation.value)
         }
@@ -18,58 +18,62 @@ fn shown(operation: &Operation) -> &[Value] {
     }
 }
 
-impl Key<'_> {
+impl KeyVerifier<'_> {
     /// Returns whether `calls` show an element that was dequeued but never enqueued, or enqueued but never dequeued.
-    pub(super) fn breaks_total(&self, anomaly: Anomaly, calls: &[OperationId]) -> bool {
+    pub(super) fn violates_total_queue(&self, anomaly: Anomaly, calls: &[OperationId]) -> bool {
         match anomaly {
             Anomaly::NeverWritten | Anomaly::AbortedRead => {
-                calls.first().is_some_and(|id| self.shows_what_nobody_put(*id))
+                calls.first().is_some_and(|id| self.returns_uninserted_element(*id))
             }
-            Anomaly::Lost => self.is_lost_for_good(calls.first().copied()),
+            Anomaly::Lost => self.is_definitely_lost(calls.first().copied()),
             _ => false,
         }
     }
 
     /// Returns whether the result of operation `id` contains an element that no operation can have inserted.
-    pub(super) fn shows_what_nobody_put(&self, id: OperationId) -> bool {
-        let answer = self.history.operation(id);
-        let at_first = self.rules.init.items().unwrap_or_default();
-        let puts = |put: &Operation, item: &Value| {
+    pub(super) fn returns_uninserted_element(&self, id: OperationId) -> bool {
+        let operation = self.history.operation(id);
+        let initial_items = self.rules.init.items().unwrap_or_default();
+        let inserts = |put: &Operation, item: &Value| {
             matches!(put.kind, Kind::Enqueue | Kind::Add) && put.outcome != Outcome::Fail && put.value == *item
         };
         let is_known = |item: &Value| {
-            at_first.contains(item) || self.ids.iter().any(|other| puts(self.history.operation(*other), item))
+            initial_items.contains(item) || self.ids.iter().any(|other| inserts(self.history.operation(*other), item))
         };
-        answer.outcome == Outcome::Ok && !shown(answer).iter().all(is_known)
+        operation.outcome == Outcome::Ok && !returned_elements(operation).iter().all(is_known)
     }
 
     /// Returns whether the element of `enqueue` (or, for `None`, an initial element) is lost: it was definitely
     /// enqueued before the last drain began, and dequeued fewer times than enqueued. It is not lost if operations with
     /// an unknown outcome may have taken all missing elements.
-    fn is_lost_for_good(&self, put: Option<OperationId>) -> bool {
+    fn is_definitely_lost(&self, enqueue: Option<OperationId>) -> bool {
         let all = || self.ids.iter().map(|id| self.history.operation(*id));
-        let open = |kind: Kind| all().filter(|call| call.kind == kind && call.outcome == Outcome::Unknown).count();
+        let count_unknown =
+            |kind: Kind| all().filter(|call| call.kind == kind && call.outcome == Outcome::Unknown).count();
         let drains = all().filter(|call| call.kind == Kind::Drain && call.outcome == Outcome::Ok);
-        let Some(drained) = drains.map(|drain| drain.invoke).max() else { return false };
-        let mut inside: HashMap<&Value, i64> = HashMap::new();
-        let surely =
-            |call: &&Operation| call.kind == Kind::Enqueue && call.outcome == Outcome::Ok && call.ret < drained;
-        let at_first = self.rules.init.items().unwrap_or_default();
-        for item in at_first.iter().chain(all().filter(surely).map(|call| &call.value)) {
-            *inside.entry(item).or_default() += 1;
-        }
-        for item in all().filter(|call| call.outcome == Outcome::Ok && call.kind != Kind::Read).flat_map(shown) {
-            *inside.entry(item).or_default() -= 1;
-        }
-        let missing = |item: &Value| inside.get(item).is_some_and(|count| *count > 0);
-        let is_named = match put {
-            Some(put) => {
-                let put = self.history.operation(put);
-                surely(&put) && missing(&put.value)
-            }
-            None => at_first.iter().any(missing),
+        let Some(last_drain_start) = drains.map(|drain| drain.invoke).max() else { return false };
+        let mut balance: HashMap<&Value, i64> = HashMap::new();
+        let is_certain_enqueue = |call: &&Operation| {
+            call.kind == Kind::Enqueue && call.outcome == Outcome::Ok && call.ret < last_drain_start
         };
-        let left: i64 = inside.values().filter(|count| **count > 0).sum();
-        is_named && open(Kind::Drain) == 0 && left > open(Kind::Dequeue) as i64
+        let initial_items = self.rules.init.items().unwrap_or_default();
+        for item in initial_items.iter().chain(all().filter(is_certain_enqueue).map(|call| &call.value)) {
+            *balance.entry(item).or_default() += 1;
+        }
+        for item in
+            all().filter(|call| call.outcome == Outcome::Ok && call.kind != Kind::Read).flat_map(returned_elements)
+        {
+            *balance.entry(item).or_default() -= 1;
+        }
+        let missing = |item: &Value| balance.get(item).is_some_and(|count| *count > 0);
+        let is_element_missing = match enqueue {
+            Some(enqueue) => {
+                let enqueue = self.history.operation(enqueue);
+                is_certain_enqueue(&enqueue) && missing(&enqueue.value)
+            }
+            None => initial_items.iter().any(missing),
+        };
+        let missing_count: i64 = balance.values().filter(|count| **count > 0).sum();
+        is_element_missing && count_unknown(Kind::Drain) == 0 && missing_count > count_unknown(Kind::Dequeue) as i64
     }
 }

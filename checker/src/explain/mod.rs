@@ -8,12 +8,13 @@ use crate::Value;
 use crate::history::{ClientId, History, Kind, OperationId, Outcome};
 use crate::report::{Anomaly, Conflict};
 pub(crate) use objects::{
-    held, incomparable, missing, never_empty, never_put, not_held, overtaken, sum, taken_twice, too_early,
+    impossible_sum, incomparable, lock_conflict, missing_element, never_empty, never_inserted, not_held, overtaken,
+    taken_twice, too_early,
 };
-pub(crate) use verdicts::{given_twice, log, lost, shown_twice, version_back};
+pub(crate) use verdicts::{duplicate_element, duplicate_id, log_anomaly, lost_or_stale, version_regression};
 
 /// Returns a client's name for use in a sentence. A numeric name gets a prefix, so that it is not mistaken for a value.
-pub(crate) fn who(history: &History, client: ClientId) -> String {
+pub(crate) fn client_label(history: &History, client: ClientId) -> String {
     let name = history.client_name(client);
     let is_number = name.bytes().all(|byte| byte.is_ascii_digit());
     if is_number { format!("client {name}") } else { name.to_string() }
@@ -23,15 +24,15 @@ pub(crate) fn who(history: &History, client: ClientId) -> String {
 pub fn describe(history: &History, id: OperationId) -> String {
     let operation = history.operation(id);
     let clock = history.clock();
-    let (client, key) = (who(history, operation.client), history.key_name(operation.key));
+    let (client, key) = (client_label(history, operation.client), history.key_name(operation.key));
     // In a history of a single object, the key name may be empty.
-    let with = |word: &str| if key.is_empty() { String::new() } else { format!("{word} {key}") };
-    let key = with("");
+    let key_phrase = |word: &str| if key.is_empty() { String::new() } else { format!("{word} {key}") };
+    let key = key_phrase("");
     let value = &operation.value;
-    let call = match operation.kind {
+    let action = match operation.kind {
         Kind::Read if key.is_empty() && value.is_absent() => "read nothing".to_string(),
-        Kind::Read if key.is_empty() => format!("read {}", briefly(value)),
-        Kind::Read => format!("read{key} → {}", briefly(value)),
+        Kind::Read if key.is_empty() => format!("read {}", abbreviate(value)),
+        Kind::Read => format!("read{key} → {}", abbreviate(value)),
         Kind::Write if *value == Value::Absent => format!("deleted{key}"),
         Kind::Write if key.is_empty() => format!("wrote {value}"),
         Kind::Write => format!("wrote{key} = {value}"),
@@ -40,28 +41,28 @@ pub fn describe(history: &History, id: OperationId) -> String {
             format!("could not swap{key} from {} to {value}{seen}", operation.expected())
         }
         Kind::Cas => format!("swapped{key} from {} to {value}", operation.expected()),
-        Kind::Append => format!("appended {value}{}", with(" to")),
-        Kind::Add => format!("added {value}{}", with(" to")),
-        Kind::Remove => format!("removed {value}{}", with(" from")),
-        Kind::Enqueue => format!("enqueued {value}{}", with(" in")),
-        Kind::Dequeue => format!("dequeued {value}{}", with(" from")),
+        Kind::Append => format!("appended {value}{}", key_phrase(" to")),
+        Kind::Add => format!("added {value}{}", key_phrase(" to")),
+        Kind::Remove => format!("removed {value}{}", key_phrase(" from")),
+        Kind::Enqueue => format!("enqueued {value}{}", key_phrase(" in")),
+        Kind::Dequeue => format!("dequeued {value}{}", key_phrase(" from")),
         Kind::Acquire if value.is_absent() => format!("acquired{key}"),
         Kind::Acquire => format!("acquired{key} with token {value}"),
         Kind::Release => format!("released{key}"),
-        Kind::Drain => format!("drained{key}: {}", briefly(value)),
+        Kind::Drain => format!("drained{key}: {}", abbreviate(value)),
         Kind::Txn => format!("committed {value}"),
-        Kind::Send => format!("sent {value}{}", with(" to")),
-        Kind::Poll => format!("polled{key}: {}", briefly(value)),
+        Kind::Send => format!("sent {value}{}", key_phrase(" to")),
+        Kind::Poll => format!("polled{key}: {}", abbreviate(value)),
         Kind::Generate => format!("received the id {value}"),
     };
     match operation.outcome {
-        Outcome::Unknown => format!("{client} may have {call} from {}", clock.show(operation.invoke)),
-        Outcome::Ok | Outcome::Fail => format!("{client} {call} at {}", clock.show(operation.ret)),
+        Outcome::Unknown => format!("{client} may have {action} from {}", clock.show(operation.invoke)),
+        Outcome::Ok | Outcome::Fail => format!("{client} {action} at {}", clock.show(operation.ret)),
     }
 }
 
 /// Formats a value, or only its element count if it is a long collection.
-pub(crate) fn briefly(value: &Value) -> String {
+pub(crate) fn abbreviate(value: &Value) -> String {
     match value.items() {
         Some(items) if items.len() > LISTED_MAX => format!("({} elements)", items.len()),
         _ => value.to_string(),
@@ -72,7 +73,7 @@ pub(crate) fn briefly(value: &Value) -> String {
 const LISTED_MAX: usize = 8;
 
 /// Returns the explanation of a conflict on a register key.
-pub(crate) fn words(history: &History, conflict: &Conflict) -> String {
+pub(crate) fn explain_conflict(history: &History, conflict: &Conflict) -> String {
     let ids = &conflict.operations;
     let show = |id: OperationId| describe(history, id);
     let clock = history.clock();
@@ -99,7 +100,7 @@ pub(crate) fn words(history: &History, conflict: &Conflict) -> String {
             show(ids[1]),
             start(ids[1])
         ),
-        Anomaly::Overlap => overlap(history, ids),
+        Anomaly::Overlap => explain_overlap(history, ids),
         // Anomalies of other models get their explanations where they are detected.
         Anomaly::Missing
         | Anomaly::Incomparable
@@ -116,8 +117,8 @@ pub(crate) fn words(history: &History, conflict: &Conflict) -> String {
         | Anomaly::HeldTwice
         | Anomaly::NotHeld
         | Anomaly::TokenBack
-        | Anomaly::VersionBack => overlap(history, ids),
-        Anomaly::NoOrder if ids.len() <= LISTED_MAX => overlap(history, ids),
+        | Anomaly::VersionBack => explain_overlap(history, ids),
+        Anomaly::NoOrder if ids.len() <= LISTED_MAX => explain_overlap(history, ids),
         Anomaly::NoOrder => format!(
             "no order of the operations up to {} explains every result; the last to return was: {}",
             end(ids[ids.len() - 1]),
@@ -127,36 +128,38 @@ pub(crate) fn words(history: &History, conflict: &Conflict) -> String {
 }
 
 /// Explains two blocks of operations that must each precede the other. The usual case is a stale read.
-fn overlap(history: &History, ids: &[OperationId]) -> String {
+fn explain_overlap(history: &History, ids: &[OperationId]) -> String {
     let clock = history.clock();
-    let writes = |id: &OperationId| matches!(history.operation(*id).kind, Kind::Write | Kind::Cas);
+    let is_write = |id: &OperationId| matches!(history.operation(*id).kind, Kind::Write | Kind::Cas);
     let stale = ids.iter().find_map(|read| {
         let operation = history.operation(*read);
         // If no operation in the conflict wrote the value, it is the initial value.
-        let initial = !ids.iter().any(|id| writes(id) && history.operation(*id).value == operation.value);
+        let initial = !ids.iter().any(|id| is_write(id) && history.operation(*id).value == operation.value);
         let newer = ids.iter().find(|newer| {
             let other = history.operation(**newer);
-            writes(newer)
+            is_write(newer)
                 && other.value != operation.value
                 && other.outcome == Outcome::Ok
                 && other.ret < operation.invoke
                 && (initial
                     || ids.iter().any(|id| {
                         let old = history.operation(*id);
-                        writes(id) && old.value == operation.value && old.end() < other.invoke
+                        is_write(id) && old.value == operation.value && old.end() < other.invoke
                     }))
         })?;
         (operation.kind == Kind::Read).then_some((*read, *newer))
     });
     if let Some((read, newer)) = stale {
         let newer = history.operation(newer);
-        let what = if newer.value.is_absent() { "delete".to_string() } else { format!("write of {}", newer.value) };
+        let newer_write =
+            if newer.value.is_absent() { "delete".to_string() } else { format!("write of {}", newer.value) };
         let value = &history.operation(read).value;
-        let undone = if value.is_absent() { "deleted it".to_string() } else { format!("overwrote it with {value}") };
+        let restoring_action =
+            if value.is_absent() { "deleted it".to_string() } else { format!("overwrote it with {value}") };
         return format!(
-            "{}, but {}'s {what} was acknowledged at {} and nothing {undone} after that",
+            "{}, but {}'s {newer_write} was acknowledged at {} and nothing {restoring_action} after that",
             describe(history, read),
-            who(history, newer.client),
+            client_label(history, newer.client),
             clock.show(newer.ret),
         );
     }

@@ -10,7 +10,7 @@
 
 use std::fmt::Write;
 
-use crate::explain::briefly;
+use crate::explain::abbreviate;
 use crate::history::{History, Kind, OperationId, Outcome, Time};
 
 /// Returns the short label of an operation that is drawn inside its bar, such as `put v7` or `get→v4`.
@@ -18,7 +18,7 @@ pub fn label(history: &History, id: OperationId) -> String {
     let operation = history.operation(id);
     let value = &operation.value;
     let text = match operation.kind {
-        Kind::Read => format!("get→{}", briefly(value)),
+        Kind::Read => format!("get→{}", abbreviate(value)),
         Kind::Write if value.is_absent() => "del".to_string(),
         Kind::Write => format!("put {value}"),
         Kind::Cas => format!("cas {}→{value}", operation.expected()),
@@ -47,13 +47,13 @@ pub fn label(history: &History, id: OperationId) -> String {
 pub fn timeline(history: &History, operations: &[OperationId]) -> String {
     let mut operations = operations.to_vec();
     operations.sort_unstable_by_key(|id| (history.operation(*id).invoke, *id));
-    let mut moments: Vec<Time> =
+    let mut times: Vec<Time> =
         operations.iter().flat_map(|id| [history.operation(*id).invoke, history.operation(*id).end()]).collect();
-    moments.sort_unstable();
-    moments.dedup();
-    let rank = |time: Time| moments.partition_point(|moment| *moment < time);
+    times.sort_unstable();
+    times.dedup();
+    let rank = |time: Time| times.partition_point(|moment| *moment < time);
     // Shift columns to the right until every bar is wide enough for its label.
-    let mut columns: Vec<usize> = (0..moments.len()).map(|rank| rank * 2).collect();
+    let mut columns: Vec<usize> = (0..times.len()).map(|rank| rank * 2).collect();
     for id in &operations {
         let operation = history.operation(*id);
         let (begin, end) = (rank(operation.invoke), rank(operation.end()));
@@ -70,13 +70,13 @@ pub fn timeline(history: &History, operations: &[OperationId]) -> String {
     for id in &operations {
         let operation = history.operation(*id);
         let (begin, end) = (columns[rank(operation.invoke)], columns[rank(operation.end())]);
-        let words = label(history, *id);
-        let room = (end - begin).saturating_sub(1).max(words.chars().count());
+        let label_text = label(history, *id);
+        let inner_width = (end - begin).saturating_sub(1).max(label_text.chars().count());
         let (fill, last) = if operation.outcome == Outcome::Unknown { ('┄', '→') } else { ('─', '┤') };
         let mut bar = " ".repeat(begin);
         bar.push('├');
-        bar.push_str(&words);
-        (words.chars().count()..room).for_each(|_| bar.push(fill));
+        bar.push_str(&label_text);
+        (label_text.chars().count()..inner_width).for_each(|_| bar.push(fill));
         bar.push(last);
         bars.push(bar);
     }
@@ -99,7 +99,7 @@ mod tests {
     use crate::{Operation, Value};
 
     #[test]
-    fn bars_stand_under_one_axis() {
+    fn bars_are_aligned_on_one_axis() {
         let mut history = History::new();
         let (c1, c2, key) = (history.client("c1"), history.client("client2"), history.key("k"));
         history.push(Operation::new(c1, key, Kind::Write, Value::text("v7"), 1_620_000, 1_640_000));

@@ -6,7 +6,7 @@ pub(crate) fn decode_base64(text: &[u8]) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(text.len() / 4 * 3 + 2);
     let (mut bits, mut count) = (0u32, 0);
     for digit in text {
-        let six = match digit {
+        let sextet = match digit {
             b'A'..=b'Z' => digit - b'A',
             b'a'..=b'z' => digit - b'a' + 26,
             b'0'..=b'9' => digit - b'0' + 52,
@@ -14,7 +14,7 @@ pub(crate) fn decode_base64(text: &[u8]) -> Result<Vec<u8>, String> {
             b'/' => 63,
             _ => return Err("invalid base64".to_string()),
         };
-        bits = bits << 6 | u32::from(six);
+        bits = bits << 6 | u32::from(sextet);
         count += 6;
         if count >= 8 {
             count -= 8;
@@ -32,8 +32,8 @@ pub(crate) fn encode_base64(bytes: &[u8]) -> String {
     for chunk in bytes.chunks(3) {
         let bits = chunk.iter().enumerate().fold(0u32, |bits, (at, byte)| bits | u32::from(*byte) << (16 - 8 * at));
         for digit in 0..4 {
-            let shown = digit <= chunk.len();
-            text.push(if shown { char::from(DIGITS[(bits >> (18 - 6 * digit) & 63) as usize]) } else { '=' });
+            let has_data = digit <= chunk.len();
+            text.push(if has_data { char::from(DIGITS[(bits >> (18 - 6 * digit) & 63) as usize]) } else { '=' });
         }
     }
     text

@@ -6,24 +6,24 @@ use crate::Value;
 use crate::format::base64::encode_base64;
 
 /// Prefix of the comment line that starts an EDN export. The line holds metadata that EDN cannot express.
-pub(crate) const EDN_MARK: &str = "; quorate ";
+pub(crate) const EDN_HEADER_PREFIX: &str = "; quorate ";
 /// EDN tag of a base64-encoded byte string.
 pub(crate) const BYTES_TAG: &str = "#quorate/bytes";
 /// EDN tag of a repeated byte and its count.
 pub(crate) const FILL_TAG: &str = "#quorate/fill";
 
 /// Formats a duration with about three significant digits.
-pub(crate) fn show_took(took: Duration) -> String {
-    match took.as_millis() {
-        0..10 => format!("{:.2} ms", took.as_secs_f64() * 1e3),
+pub(crate) fn format_duration(duration: Duration) -> String {
+    match duration.as_millis() {
+        0..10 => format!("{:.2} ms", duration.as_secs_f64() * 1e3),
         millis @ 10..1_000 => format!("{millis} ms"),
-        _ => format!("{:.1} s", took.as_secs_f64()),
+        _ => format!("{:.1} s", duration.as_secs_f64()),
     }
 }
 
 /// Formats a count with its noun, pluralized: `1 key`, `2 keys`.
-pub(crate) fn counted(count: usize, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+pub(crate) fn pluralize(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Formats a value as EDN, without abbreviation.
@@ -47,7 +47,7 @@ pub(crate) fn edn(value: &Value) -> String {
             let bytes = value.as_bytes().expect("both variants are byte strings");
             let mut text = String::new();
             match std::str::from_utf8(bytes) {
-                Ok(shown) => put_text(shown, &mut text),
+                Ok(utf8) => push_quoted(utf8, &mut text),
                 Err(_) => text = format!("{BYTES_TAG} \"{}\"", encode_base64(bytes)),
             }
             text
@@ -61,7 +61,7 @@ fn is_tag(token: &str) -> bool {
 }
 
 /// Appends `text` as a JSON string literal, which is also a valid EDN string.
-pub(crate) fn put_text(text: &str, line: &mut String) {
+pub(crate) fn push_quoted(text: &str, line: &mut String) {
     line.push('"');
     for character in text.chars() {
         match character {

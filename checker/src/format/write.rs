@@ -5,8 +5,8 @@ use std::io::{self, Write};
 
 use crate::Value;
 use crate::format::base64::encode_base64;
-pub(crate) use crate::format::print::put_text;
-use crate::format::print::{EDN_MARK, edn};
+pub(crate) use crate::format::print::push_quoted;
+use crate::format::print::{EDN_HEADER_PREFIX, edn};
 use crate::history::value::FastSet;
 use crate::history::{
     FailedCas, History, Kind, Level, Meaning, NEVER, Operation, OperationId, Outcome, TIME_MIN, Time,
@@ -20,7 +20,7 @@ pub fn write_jsonl(history: &History, mut to: impl Write) -> io::Result<()> {
     }
     if !history.meaning().init.is_absent() {
         line.push_str(",\"init\":");
-        put_value(&history.meaning().init, &mut line);
+        push_json_value(&history.meaning().init, &mut line);
     }
     writeln!(to, "{line}}}")?;
     for operation in history.operations() {
@@ -43,16 +43,16 @@ pub fn write_jsonl(history: &History, mut to: impl Write) -> io::Result<()> {
 /// # Errors
 /// Returns an `InvalidInput` error with the reason if the history cannot be represented in EDN.
 pub fn write_jepsen_edn(history: &History, to: impl Write) -> io::Result<()> {
-    fits_edn(history).map_err(|reason| io::Error::new(io::ErrorKind::InvalidInput, reason))?;
+    check_representable_in_edn(history).map_err(|reason| io::Error::new(io::ErrorKind::InvalidInput, reason))?;
     write_edn(history, history.meaning(), to)
 }
 
 /// Returns an error with the reason if the history cannot be written as EDN without changing its verdict.
-pub(crate) fn fits_edn(history: &History) -> Result<(), String> {
+pub(crate) fn check_representable_in_edn(history: &History) -> Result<(), String> {
     let ok_reads = |value: Value| {
-        let is_one =
+        let is_match =
             move |read: &&Operation| read.kind == Kind::Read && read.outcome == Outcome::Ok && read.value == value;
-        history.operations().iter().find(is_one)
+        history.operations().iter().find(is_match)
     };
     if let (Some(any), Some(absent)) = (ok_reads(Value::Any), ok_reads(Value::Absent)) {
         return Err(format!(
@@ -70,7 +70,7 @@ pub(crate) fn fits_edn(history: &History) -> Result<(), String> {
             txn.line
         ));
     }
-    match history.operations().iter().find(|operation| holds_any(&operation.value)) {
+    match history.operations().iter().find(|operation| contains_unknown(&operation.value)) {
         Some(operation) => {
             Err(format!("a value contains an unknown element (line {}), which EDN cannot represent", operation.line))
         }
@@ -79,8 +79,8 @@ pub(crate) fn fits_edn(history: &History) -> Result<(), String> {
 }
 
 /// Returns whether a collection contains `Value::Any` at any depth.
-fn holds_any(value: &Value) -> bool {
-    let is_any = |value: &Value| *value == Value::Any || holds_any(value);
+fn contains_unknown(value: &Value) -> bool {
+    let is_any = |value: &Value| *value == Value::Any || contains_unknown(value);
     match value {
         Value::List(items) | Value::Set(items) => items.iter().any(is_any),
         Value::Map(entries) => entries.iter().any(|(name, value)| is_any(name) || is_any(value)),
@@ -91,25 +91,25 @@ fn holds_any(value: &Value) -> bool {
 /// Returns the invocation and return events in EDN order. At equal times a return comes first if its client immediately
 /// invokes another operation. Otherwise invocations come first, so that a checker that uses only the order sees the
 /// overlap.
-fn events(history: &History) -> Vec<(Time, u8, u32, bool)> {
-    let begins: FastSet<(u32, u64)> =
+fn edn_events(history: &History) -> Vec<(Time, u8, u32, bool)> {
+    let invocations: FastSet<(u32, u64)> =
         history.operations().iter().map(|operation| (operation.client.0, operation.invoke as u64)).collect();
-    let mut events = Vec::with_capacity(history.len() * 2);
+    let mut edn_events = Vec::with_capacity(history.len() * 2);
     for (id, operation) in history.operations().iter().enumerate() {
-        events.push((operation.invoke, 1, id as u32, false));
+        edn_events.push((operation.invoke, 1, id as u32, false));
         if operation.end() == NEVER {
             continue;
         }
-        let goes_on = begins.contains(&(operation.client.0, operation.ret as u64));
+        let client_continues = invocations.contains(&(operation.client.0, operation.ret as u64));
         let rank = match operation.invoke == operation.ret {
             true => 1,
-            false if goes_on => 0,
+            false if client_continues => 0,
             false => 2,
         };
-        events.push((operation.ret, rank, id as u32, true));
+        edn_events.push((operation.ret, rank, id as u32, true));
     }
-    events.sort_unstable();
-    events
+    edn_events.sort_unstable();
+    edn_events
 }
 
 /// Writes a history that passed `check_representable_in_edn`, with `meaning` in the header comment.
@@ -117,15 +117,15 @@ pub(crate) fn write_edn(history: &History, meaning: &Meaning, mut to: impl Write
     // If any time overflows in nanoseconds, keep the original unit; only the order matters.
     let tick_ns = history.clock().tick_ns();
     let fits = |time: Time| time.checked_mul(tick_ns).is_some_and(|time| (TIME_MIN..NEVER).contains(&time));
-    let ends = |operation: &Operation| fits(operation.invoke) && (operation.end() == NEVER || fits(operation.ret));
-    let factor = if history.operations().iter().all(ends) { tick_ns } else { 1 };
+    let times_fit = |operation: &Operation| fits(operation.invoke) && (operation.end() == NEVER || fits(operation.ret));
+    let factor = if history.operations().iter().all(times_fit) { tick_ns } else { 1 };
     let any = history.operations().iter().any(|read| read.kind == Kind::Read && read.value == Value::Any);
     let nil = if any { "any" } else { "absent" };
     let failed_cas = match meaning.failed_cas {
         FailedCas::Mismatch => "mismatch",
         FailedCas::Never => "never",
     };
-    writeln!(to, "{EDN_MARK}order=times nil={nil} failed-cas={failed_cas} init={}", edn(&meaning.init))?;
+    writeln!(to, "{EDN_HEADER_PREFIX}order=times nil={nil} failed-cas={failed_cas} init={}", edn(&meaning.init))?;
     let tuples = !history.operations().iter().any(|operation| operation.kind == Kind::Txn);
     // A Jepsen process has at most one open operation. If the client's process is still busy, or its last operation
     // never returned, the client continues as a new process.
@@ -133,7 +133,7 @@ pub(crate) fn write_edn(history: &History, meaning: &Meaning, mut to: impl Write
     let mut next_process = process.len() as u32;
     let mut busy = vec![false; process.len()];
     let mut process_of = vec![0; history.len()];
-    for (index, (time, _, id, is_end)) in events(history).into_iter().enumerate() {
+    for (index, (time, _, id, is_end)) in edn_events(history).into_iter().enumerate() {
         let operation = history.operation(id);
         let client = operation.client.0 as usize;
         if is_end {
@@ -152,95 +152,96 @@ pub(crate) fn write_edn(history: &History, meaning: &Meaning, mut to: impl Write
             Outcome::Fail => "fail",
             Outcome::Unknown => "info",
         };
-        let (called, value) = called(operation, is_end);
-        let mut shown = String::new();
+        let (function, value) = jepsen_function_and_value(operation, is_end);
+        let mut value_text = String::new();
         if tuples {
-            shown.push('[');
-            put_text(history.key_name(operation.key), &mut shown);
-            shown.push_str(&format!(" {value}]"));
+            value_text.push('[');
+            push_quoted(history.key_name(operation.key), &mut value_text);
+            value_text.push_str(&format!(" {value}]"));
         } else {
-            shown.push_str(&value);
+            value_text.push_str(&value);
         }
         let (process, time) = (process_of[id as usize], time * factor);
-        let more = more(operation, is_end, (process != operation.client.0).then_some(operation.client.0));
+        let extra_fields =
+            optional_edn_fields(operation, is_end, (process != operation.client.0).then_some(operation.client.0));
         writeln!(
             to,
-            "{{:process {process}, :type :{phase}, :f :{called}, :value {shown}, :time {time}, :index {index}{more}}}"
+            "{{:process {process}, :type :{phase}, :f :{function}, :value {value_text}, :time {time}, :index {index}{extra_fields}}}"
         )?;
     }
     to.flush()
 }
 
 /// Returns the `:f` name and the `:value` of an operation's event, as in Jepsen.
-fn called(operation: &Operation, is_end: bool) -> (&'static str, String) {
+fn jepsen_function_and_value(operation: &Operation, is_end: bool) -> (&'static str, String) {
     let value = || edn(&operation.value);
-    let known = || if is_end && operation.outcome == Outcome::Ok { value() } else { "nil".to_string() };
+    let result_or_nil = || if is_end && operation.outcome == Outcome::Ok { value() } else { "nil".to_string() };
     match operation.kind {
-        Kind::Read => ("read", known()),
+        Kind::Read => ("read", result_or_nil()),
         Kind::Write => ("write", value()),
         Kind::Cas => ("cas", format!("[{} {}]", edn(operation.expected()), value())),
         Kind::Append | Kind::Add | Kind::Remove | Kind::Enqueue | Kind::Txn | Kind::Send => {
             (operation.kind.name(), value())
         }
         Kind::Dequeue | Kind::Acquire | Kind::Release | Kind::Drain | Kind::Poll | Kind::Generate => {
-            (operation.kind.name(), known())
+            (operation.kind.name(), result_or_nil())
         }
     }
 }
 
 /// Formats the optional fields of an EDN event.
-fn more(operation: &Operation, is_end: bool, client: Option<u32>) -> String {
-    let mut more = String::new();
+fn optional_edn_fields(operation: &Operation, is_end: bool, client: Option<u32>) -> String {
+    let mut fields = String::new();
     if let Some(client) = client {
-        more.push_str(&format!(", :client {client}"));
+        fields.push_str(&format!(", :client {client}"));
     }
     if operation.is_final {
-        more.push_str(", :final? true");
+        fields.push_str(", :final? true");
     }
     if operation.level != Level::Unspecified {
-        more.push_str(&format!(", :level :{}", operation.level.name()));
+        fields.push_str(&format!(", :level :{}", operation.level.name()));
     }
-    let ended = |value| if is_end { value } else { None };
+    let on_return_only = |value| if is_end { value } else { None };
     if let Some(version) = operation.version().filter(|_| is_end || operation.end() == NEVER) {
-        more.push_str(&format!(", :version {}", edn(version)));
+        fields.push_str(&format!(", :version {}", edn(version)));
     }
-    if let Some(seen) = ended(operation.seen()) {
-        more.push_str(&format!(", :seen {}", edn(seen)));
+    if let Some(seen) = on_return_only(operation.seen()) {
+        fields.push_str(&format!(", :seen {}", edn(seen)));
     }
     if let Some(error) = operation.error().filter(|_| is_end) {
-        more.push_str(", :error ");
-        put_text(error, &mut more);
+        fields.push_str(", :error ");
+        push_quoted(error, &mut fields);
     }
-    more
+    fields
 }
 
 /// Appends the JSONL line of one operation to `line`.
 fn write_operation(history: &History, operation: &Operation, line: &mut String) {
-    let called =
+    let function =
         if operation.kind == Kind::Write && operation.value.is_absent() { "del" } else { operation.kind.name() };
     line.push_str("{\"p\":");
-    put_text(history.client_name(operation.client), line);
+    push_quoted(history.client_name(operation.client), line);
     line.push_str(",\"f\":\"");
-    line.push_str(called);
+    line.push_str(function);
     line.push_str("\",\"k\":");
-    put_text(history.key_name(operation.key), line);
+    push_quoted(history.key_name(operation.key), line);
     match operation.kind {
         Kind::Cas => {
             line.push_str(",\"from\":");
-            put_value(operation.expected(), line);
+            push_json_value(operation.expected(), line);
             line.push_str(",\"to\":");
-            put_value(&operation.value, line);
+            push_json_value(&operation.value, line);
         }
         Kind::Write if operation.value.is_absent() => {}
         kind if kind.needs_no_value() && (operation.outcome != Outcome::Ok || kind == Kind::Release) => {}
         _ => {
             line.push_str(",\"v\":");
-            put_value(&operation.value, line);
+            push_json_value(&operation.value, line);
         }
     }
     if let Some(seen) = operation.seen() {
         line.push_str(",\"seen\":");
-        put_value(seen, line);
+        push_json_value(seen, line);
     }
     let result = match operation.outcome {
         Outcome::Ok => "ok",
@@ -251,11 +252,11 @@ fn write_operation(history: &History, operation: &Operation, line: &mut String) 
     line.push_str(&format!(",\"inv\":{},\"ret\":{ret},\"r\":\"{result}\"", operation.invoke));
     if let Some(version) = operation.version() {
         line.push_str(",\"ver\":");
-        put_value(version, line);
+        push_json_value(version, line);
     }
     if let Some(error) = operation.error() {
         line.push_str(",\"error\":");
-        put_text(error, line);
+        push_quoted(error, line);
     }
     if operation.is_final {
         line.push_str(",\"final\":true");
@@ -269,7 +270,7 @@ fn write_operation(history: &History, operation: &Operation, line: &mut String) 
 }
 
 /// Appends a value as JSON.
-pub(crate) fn put_value(value: &Value, line: &mut String) {
+pub(crate) fn push_json_value(value: &Value, line: &mut String) {
     match value {
         Value::Absent => line.push_str("null"),
         Value::Any => line.push_str("{\"any\":1}"),
@@ -277,30 +278,30 @@ pub(crate) fn put_value(value: &Value, line: &mut String) {
         Value::Token(token) if is_json(token) => line.push_str(token),
         Value::Token(token) => {
             line.push_str("{\"edn\":");
-            put_text(token, line);
+            push_quoted(token, line);
             line.push('}');
         }
         Value::Fill { byte, len } => line.push_str(&format!("{{\"fill\":{byte},\"len\":{len}}}")),
         Value::Short(_) | Value::Long(_) => {
             let bytes = value.as_bytes().expect("both variants are byte strings");
             match std::str::from_utf8(bytes) {
-                Ok(text) => put_text(text, line),
+                Ok(text) => push_quoted(text, line),
                 Err(_) => line.push_str(&format!("{{\"b64\":\"{}\"}}", encode_base64(bytes))),
             }
         }
-        Value::List(items) => put_items(items, line),
+        Value::List(items) => push_json_items(items, line),
         Value::Set(items) => {
             line.push_str("{\"set\":");
-            put_items(items, line);
+            push_json_items(items, line);
             line.push('}');
         }
         Value::Map(entries) => {
             line.push_str("{\"map\":[");
             for (at, (name, value)) in entries.iter().enumerate() {
                 line.push_str(if at > 0 { ",[" } else { "[" });
-                put_value(name, line);
+                push_json_value(name, line);
                 line.push(',');
-                put_value(value, line);
+                push_json_value(value, line);
                 line.push(']');
             }
             line.push_str("]}");
@@ -317,38 +318,38 @@ fn is_json(token: &str) -> bool {
     is_number || matches!(token, "true" | "false")
 }
 
-fn put_items(items: &[Value], line: &mut String) {
+fn push_json_items(items: &[Value], line: &mut String) {
     line.push('[');
     for (at, item) in items.iter().enumerate() {
         if at > 0 {
             line.push(',');
         }
-        put_value(item, line);
+        push_json_value(item, line);
     }
     line.push(']');
 }
 
 /// Appends one operation as a JSON object, including its ID and source line.
-pub(crate) fn put_operation(history: &History, id: OperationId, json: &mut String) {
+pub(crate) fn push_json_operation(history: &History, id: OperationId, json: &mut String) {
     let operation = history.operation(id);
-    let called = operation.kind.name();
+    let function = operation.kind.name();
     let _ = write!(json, "{{\"id\":{id},\"line\":{},\"p\":", operation.line);
-    put_text(history.client_name(operation.client), json);
-    let _ = write!(json, ",\"f\":\"{called}\",\"k\":");
-    put_text(history.key_name(operation.key), json);
+    push_quoted(history.client_name(operation.client), json);
+    let _ = write!(json, ",\"f\":\"{function}\",\"k\":");
+    push_quoted(history.key_name(operation.key), json);
     json.push_str(",\"v\":");
-    put_value(&operation.value, json);
+    push_json_value(&operation.value, json);
     if operation.kind == Kind::Cas {
         json.push_str(",\"from\":");
-        put_value(operation.expected(), json);
+        push_json_value(operation.expected(), json);
     }
     if let Some(seen) = operation.seen() {
         json.push_str(",\"seen\":");
-        put_value(seen, json);
+        push_json_value(seen, json);
     }
     if let Some(version) = operation.version() {
         json.push_str(",\"ver\":");
-        put_value(version, json);
+        push_json_value(version, json);
     }
     let result = match operation.outcome {
         Outcome::Ok => "ok",

@@ -54,10 +54,10 @@ impl Clock {
             _ if digits == 0 => format!("{time}"),
             _ => {
                 let unit = 10u64.pow(digits);
-                let (whole, part) = (time.unsigned_abs() / unit, time.unsigned_abs() % unit);
-                let part = format!("{part:0width$}", width = digits as usize);
-                let part = part.trim_end_matches('0');
-                format!("{}{whole}.{part:0<3}s", if time < 0 { "-" } else { "" })
+                let (seconds, fraction) = (time.unsigned_abs() / unit, time.unsigned_abs() % unit);
+                let fraction = format!("{fraction:0width$}", width = digits as usize);
+                let fraction = fraction.trim_end_matches('0');
+                format!("{}{seconds}.{fraction:0<3}s", if time < 0 { "-" } else { "" })
             }
         }
     }

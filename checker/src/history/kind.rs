@@ -94,7 +94,7 @@ impl Kind {
     }
 
     /// Returns whether the operation's value, or an essential part of it, is known only from its result.
-    pub fn learns_its_value(self) -> bool {
+    pub fn value_comes_from_result(self) -> bool {
         match self {
             Kind::Read | Kind::Dequeue | Kind::Acquire | Kind::Drain | Kind::Poll | Kind::Generate => true,
             // The value comes partly from the invocation and partly from the result.
@@ -104,7 +104,7 @@ impl Kind {
     }
 
     /// Returns whether the result reveals something about the previous state.
-    pub(crate) fn observes(self) -> bool {
+    pub(crate) fn observes_state(self) -> bool {
         match self {
             Kind::Read | Kind::Cas | Kind::Dequeue | Kind::Drain | Kind::Acquire | Kind::Release => true,
             Kind::Write | Kind::Append | Kind::Add | Kind::Remove | Kind::Enqueue => false,
@@ -114,7 +114,7 @@ impl Kind {
 
     /// Returns whether an operation of this kind is valid without a value.
     pub fn needs_no_value(self) -> bool {
-        self == Kind::Release || self.learns_its_value() && !matches!(self, Kind::Txn | Kind::Send)
+        self == Kind::Release || self.value_comes_from_result() && !matches!(self, Kind::Txn | Kind::Send)
     }
 }
 

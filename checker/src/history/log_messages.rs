@@ -8,7 +8,7 @@ pub(crate) type Log<'a> = Option<&'a Value>;
 
 /// One log message, as reported by a send or a poll.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Told<'a> {
+pub(crate) struct LogMessage<'a> {
     pub(crate) log: Log<'a>,
     pub(crate) offset: Option<i128>,
     pub(crate) message: &'a Value,
@@ -33,33 +33,45 @@ fn pair(value: &Value) -> Option<(&Value, &Value)> {
 ///
 /// Jepsen's forms are `[[:send log [offset message]]]` and `[[:poll {log [[offset message]]}]]`. In the native form, a
 /// send has the message as its value and the offset as its version, and a poll has a list of offset and message pairs.
-pub(crate) fn told<'a>(kind: Kind, value: &'a Value, version: Option<&Value>) -> Option<Vec<Told<'a>>> {
-    let own = || match kind {
+pub(crate) fn reported_messages<'a>(
+    kind: Kind,
+    value: &'a Value,
+    version: Option<&Value>,
+) -> Option<Vec<LogMessage<'a>>> {
+    let parse_native = || match kind {
         Kind::Send => {
             let offset = version.and_then(Value::as_integer);
-            Some(vec![Told { log: None, offset, message: value }])
+            Some(vec![LogMessage { log: None, offset, message: value }])
         }
         _ if value.is_absent() || *value == Value::Any => Some(Vec::new()),
-        _ => value.items()?.iter().map(|item| placed(None, item)).collect(),
+        _ => value.items()?.iter().map(|item| message_at_offset(None, item)).collect(),
     };
     let name = if kind == Kind::Send { "send" } else { "poll" };
     let steps = value.items().unwrap_or_default();
     let is_step =
         |step: &Value| step.items().and_then(|parts| parts.first()).is_some_and(|first| is_named(first, name));
     if steps.is_empty() || !steps.iter().all(is_step) {
-        return own();
+        return parse_native();
     }
     let mut all = Vec::new();
     for step in steps {
         match step.items()? {
             [_, log, message] if kind == Kind::Send => {
-                all.push(placed(Some(log), message).unwrap_or(Told { log: Some(log), offset: None, message }))
+                all.push(message_at_offset(Some(log), message).unwrap_or(LogMessage {
+                    log: Some(log),
+                    offset: None,
+                    message,
+                }))
             }
             [_] if kind == Kind::Poll => {}
             [_, Value::Map(logs)] if kind == Kind::Poll => {
                 for (log, messages) in logs.iter() {
                     all.extend(
-                        messages.items()?.iter().map(|item| placed(Some(log), item)).collect::<Option<Vec<_>>>()?,
+                        messages
+                            .items()?
+                            .iter()
+                            .map(|item| message_at_offset(Some(log), item))
+                            .collect::<Option<Vec<_>>>()?,
                     );
                 }
             }
@@ -70,8 +82,8 @@ pub(crate) fn told<'a>(kind: Kind, value: &'a Value, version: Option<&Value>) ->
     Some(all)
 }
 
-fn placed<'a>(log: Log<'a>, item: &'a Value) -> Option<Told<'a>> {
+fn message_at_offset<'a>(log: Log<'a>, item: &'a Value) -> Option<LogMessage<'a>> {
     let (offset, message) = pair(item)?;
     let offset = if offset.is_absent() { None } else { Some(offset.as_integer()?) };
-    Some(Told { log, offset, message })
+    Some(LogMessage { log, offset, message })
 }

@@ -4,15 +4,15 @@ use crate::Value;
 
 /// The kind of a micro-operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Micro {
+pub(crate) enum MicroOpKind {
     Append,
     Write,
     Read,
 }
 
 /// Parses a micro-operation into its kind, key and value. Returns `None` if `step` is not a micro-operation.
-pub(crate) fn micro(told: &Value) -> Option<(Micro, &Value, &Value)> {
-    let Value::List(parts) = told else { return None };
+pub(crate) fn parse_micro_op(step: &Value) -> Option<(MicroOpKind, &Value, &Value)> {
+    let Value::List(parts) = step else { return None };
     let (name, key, value) = match parts.as_slice() {
         [name, key] => (name, key, &Value::Absent),
         [name, key, value] => (name, key, value),
@@ -22,11 +22,11 @@ pub(crate) fn micro(told: &Value) -> Option<(Micro, &Value, &Value)> {
         Value::Token(token) => token.as_bytes(),
         other => other.as_bytes()?,
     };
-    let does = match name.strip_prefix(b":").unwrap_or(name) {
-        b"append" => Micro::Append,
-        b"w" | b"write" => Micro::Write,
-        b"r" | b"read" => Micro::Read,
+    let kind = match name.strip_prefix(b":").unwrap_or(name) {
+        b"append" => MicroOpKind::Append,
+        b"w" | b"write" => MicroOpKind::Write,
+        b"r" | b"read" => MicroOpKind::Read,
         _ => return None,
     };
-    Some((does, key, value))
+    Some((kind, key, value))
 }

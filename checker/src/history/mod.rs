@@ -15,7 +15,7 @@ pub(crate) mod value;
 
 pub use clock::Clock;
 pub use kind::{FailedCas, Kind, Level, Meaning, Outcome};
-pub(crate) use micro::{Micro, micro};
+pub(crate) use micro::{MicroOpKind, parse_micro_op};
 pub use names::Names;
 pub use operation::Operation;
 
@@ -107,7 +107,7 @@ impl History {
     }
 
     /// Returns whether any key has an operation of this kind. For a subset, the answer is that of the whole history.
-    pub(crate) fn calls(&self, kind: Kind) -> bool {
+    pub(crate) fn contains_kind(&self, kind: Kind) -> bool {
         self.kinds & kind.bit() != 0
     }
 

@@ -18,7 +18,7 @@ pub struct Names {
 impl Names {
     /// Returns the number of `name`, assigning the next one if it is new.
     pub fn number(&mut self, name: &str) -> u32 {
-        if let Some(number) = self.known(name.as_bytes()) {
+        if let Some(number) = self.find_bytes(name.as_bytes()) {
             return number;
         }
         let number = u32::try_from(self.names.len()).expect("fewer than 2^32 names");
@@ -35,7 +35,7 @@ impl Names {
 
     /// Returns the number of a known name. It takes bytes, so that a short name needs no repeated UTF-8 validation.
     #[inline]
-    pub(crate) fn known(&mut self, name: &[u8]) -> Option<u32> {
+    pub(crate) fn find_bytes(&mut self, name: &[u8]) -> Option<u32> {
         let Some(short) = Short::new(name) else { return self.find(std::str::from_utf8(name).ok()?) };
         match self.last {
             Some((last, number)) if last == short => Some(number),

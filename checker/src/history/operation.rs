@@ -6,22 +6,22 @@ use std::sync::Arc;
 
 /// Rarely used fields, boxed so that most operations stay small.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct More {
+struct Extras {
     expected: Value,
     seen: Option<Value>,
     version: Option<Value>,
     error: Option<Arc<String>>,
 }
 
-impl More {
+impl Extras {
     fn bytes(&self) -> usize {
         let values = [Some(&self.expected), self.seen.as_ref(), self.version.as_ref()];
         let error = self.error.as_ref().map_or(0, |error| size_of::<String>() + error.len());
-        size_of::<More>() + values.into_iter().flatten().map(Value::bytes_behind).sum::<usize>() + error
+        size_of::<Extras>() + values.into_iter().flatten().map(Value::heap_bytes).sum::<usize>() + error
     }
 }
 
-const NO_MORE: More = More { expected: Value::Absent, seen: None, version: None, error: None };
+const NO_EXTRAS: Extras = Extras { expected: Value::Absent, seen: None, version: None, error: None };
 
 /// One operation, with its time interval and outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub struct Operation {
     pub invoke: Time,
     /// The time of the return, or [`NEVER`] if it did not return.
     pub ret: Time,
-    more: Option<Box<More>>,
+    extras: Option<Box<Extras>>,
 }
 
 impl Operation {
@@ -63,14 +63,14 @@ impl Operation {
             value,
             invoke,
             ret,
-            more: None,
+            extras: None,
         }
     }
 
     /// Creates a successful compare-and-set.
     pub fn cas(client: ClientId, key: KeyId, expected: Value, new: Value, invoke: Time, ret: Time) -> Self {
         let mut operation = Operation::new(client, key, Kind::Cas, new, invoke, ret);
-        operation.more_mut().expected = expected;
+        operation.extras_mut().expected = expected;
         operation
     }
 
@@ -100,40 +100,40 @@ impl Operation {
     /// Sets the version (or write ID) that the result carried.
     #[must_use]
     pub fn with_version(mut self, version: Value) -> Self {
-        self.more_mut().version = Some(version);
+        self.extras_mut().version = Some(version);
         self
     }
 
     /// Sets the value that a failed compare-and-set found instead of the expected one.
     #[must_use]
     pub fn having_seen(mut self, seen: Value) -> Self {
-        self.more_mut().seen = Some(seen);
+        self.extras_mut().seen = Some(seen);
         self
     }
 
     /// Returns the value that a compare-and-set expects. It is absent for other operations.
     pub fn expected(&self) -> &Value {
-        &self.more().expected
+        &self.extras().expected
     }
 
     /// Returns the value that made a compare-and-set fail, if it was recorded.
     pub fn seen(&self) -> Option<&Value> {
-        self.more().seen.as_ref()
+        self.extras().seen.as_ref()
     }
 
     /// Returns the version in the result: a write's own version, or the version that a read observed.
     pub fn version(&self) -> Option<&Value> {
-        self.more().version.as_ref()
+        self.extras().version.as_ref()
     }
 
     /// Returns the error as the history states it (`:timeout`, `empty`), if one was recorded.
     pub fn error(&self) -> Option<&str> {
-        self.more().error.as_ref().map(|error| error.as_str())
+        self.extras().error.as_ref().map(|error| error.as_str())
     }
 
     /// Returns whether a failed compare-and-set implies a value mismatch: its error names one, or it has no error. Any
     /// other error means that it never happened.
-    pub fn tells_mismatch(&self) -> bool {
+    pub fn implies_mismatch(&self) -> bool {
         self.error().is_none_or(is_mismatch)
     }
 
@@ -147,44 +147,45 @@ impl Operation {
 
     /// Returns the approximate heap size of the operation in bytes.
     #[inline]
-    pub(crate) fn bytes_behind(&self) -> usize {
-        self.value.bytes_behind() + self.more.as_ref().map_or(0, |more| more.bytes())
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.value.heap_bytes() + self.extras.as_ref().map_or(0, |extras| extras.bytes())
     }
 
-    fn more(&self) -> &More {
-        self.more.as_deref().unwrap_or(&NO_MORE)
+    fn extras(&self) -> &Extras {
+        self.extras.as_deref().unwrap_or(&NO_EXTRAS)
     }
 
     pub(crate) fn set_expected(&mut self, expected: Value) {
-        self.more_mut().expected = expected;
+        self.extras_mut().expected = expected;
     }
 
     pub(crate) fn set_seen(&mut self, seen: Option<Value>) {
-        self.more_mut().seen = seen;
+        self.extras_mut().seen = seen;
     }
 
     pub(crate) fn set_version(&mut self, version: Option<Value>) {
-        self.more_mut().version = version;
+        self.extras_mut().version = version;
     }
 
     pub(crate) fn set_error(&mut self, error: Option<&str>) {
-        if error.is_some() || self.more.is_some() {
-            self.more_mut().error = error.map(|error| Arc::new(error.to_string()));
+        if error.is_some() || self.extras.is_some() {
+            self.extras_mut().error = error.map(|error| Arc::new(error.to_string()));
         }
     }
 
-    fn more_mut(&mut self) -> &mut More {
-        self.more.get_or_insert_with(|| Box::new(NO_MORE))
+    fn extras_mut(&mut self) -> &mut Extras {
+        self.extras.get_or_insert_with(|| Box::new(NO_EXTRAS))
     }
 }
 
 /// Error prefixes that mean a value mismatch. They are matched as whole words, ignoring case and punctuation.
-const MISMATCHES: [&str; 5] = ["mismatch", "cas mismatch", "value mismatch", "precondition failed", "compare failed"];
+const MISMATCH_ERRORS: [&str; 5] =
+    ["mismatch", "cas mismatch", "value mismatch", "precondition failed", "compare failed"];
 
 fn is_mismatch(error: &str) -> bool {
-    let words = error.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty());
-    let words = words.map(str::to_ascii_lowercase).collect::<Vec<String>>().join(" ");
-    MISMATCHES
+    let normalized = error.split(|character: char| !character.is_alphanumeric()).filter(|word| !word.is_empty());
+    let normalized = normalized.map(str::to_ascii_lowercase).collect::<Vec<String>>().join(" ");
+    MISMATCH_ERRORS
         .iter()
-        .any(|known| words.strip_prefix(known).is_some_and(|rest| rest.is_empty() || rest.starts_with(' ')))
+        .any(|known| normalized.strip_prefix(known).is_some_and(|rest| rest.is_empty() || rest.starts_with(' ')))
 }

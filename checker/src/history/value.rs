@@ -137,7 +137,7 @@ impl Value {
         }
     }
 
-    fn is_same_rare(&self, other: &Self) -> bool {
+    fn eq_slow(&self, other: &Self) -> bool {
         match (self, other) {
             (Value::Absent, Value::Absent) | (Value::Any, Value::Any) => true,
             (Value::Int(one), Value::Int(other)) => one == other,
@@ -155,19 +155,19 @@ impl Value {
 
     /// Returns the approximate heap size of the value in bytes.
     #[inline]
-    pub(crate) fn bytes_behind(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         // Two reference counts, the buffer's length and pointer, and the allocator's overhead for both allocations.
-        const SHARED_BYTES: usize = 64;
+        const ARC_OVERHEAD_BYTES: usize = 64;
         match self {
             Value::Absent | Value::Any | Value::Int(_) | Value::Short(_) | Value::Fill { .. } => 0,
-            Value::Long(long) => SHARED_BYTES + long.len(),
-            Value::Token(token) => SHARED_BYTES + token.len(),
+            Value::Long(long) => ARC_OVERHEAD_BYTES + long.len(),
+            Value::Token(token) => ARC_OVERHEAD_BYTES + token.len(),
             Value::List(items) | Value::Set(items) => {
-                SHARED_BYTES + items.iter().map(|item| size_of::<Value>() + item.bytes_behind()).sum::<usize>()
+                ARC_OVERHEAD_BYTES + items.iter().map(|item| size_of::<Value>() + item.heap_bytes()).sum::<usize>()
             }
             Value::Map(entries) => {
-                let entry = |(name, value): &(Value, Value)| name.bytes_behind() + value.bytes_behind();
-                SHARED_BYTES + entries.iter().map(|both| 2 * size_of::<Value>() + entry(both)).sum::<usize>()
+                let entry = |(name, value): &(Value, Value)| name.heap_bytes() + value.heap_bytes();
+                ARC_OVERHEAD_BYTES + entries.iter().map(|both| 2 * size_of::<Value>() + entry(both)).sum::<usize>()
             }
         }
     }
@@ -185,7 +185,7 @@ impl PartialEq for Value {
         match (self, other) {
             (Value::Short(one), Value::Short(other)) => one == other,
             (Value::Int(one), Value::Int(other)) => one == other,
-            (one, other) => one.is_same_rare(other),
+            (one, other) => one.eq_slow(other),
         }
     }
 }
@@ -222,14 +222,14 @@ impl Hash for Short {
 
 /// A folded-multiplication hasher. It takes a few cycles per word, and its quality is sufficient for recorded values.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Folded(u64);
+pub(crate) struct FoldedHasher(u64);
 
 /// A hash map with a fast hasher, for keys that are values or small integers.
-pub(crate) type FastMap<K, V> = HashMap<K, V, BuildHasherDefault<Folded>>;
+pub(crate) type FastMap<K, V> = HashMap<K, V, BuildHasherDefault<FoldedHasher>>;
 /// A hash set with a fast hasher, for values or small integers.
-pub(crate) type FastSet<K> = HashSet<K, BuildHasherDefault<Folded>>;
+pub(crate) type FastSet<K> = HashSet<K, BuildHasherDefault<FoldedHasher>>;
 
-impl Hasher for Folded {
+impl Hasher for FoldedHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -263,7 +263,7 @@ impl Hasher for Folded {
 
 /// Normalizes a decimal number by removing trailing zeros, so that `1.50` equals `1.5`. Other tokens are returned
 /// unchanged.
-pub(crate) fn plain_decimal(token: &str) -> Cow<'_, str> {
+pub(crate) fn normalize_decimal(token: &str) -> Cow<'_, str> {
     let is_number = |text: &str| text.bytes().next().is_some_and(|byte| byte.is_ascii_digit() || byte == b'-');
     let (digits, suffix) = match token.strip_suffix('M') {
         Some(digits) => (digits, "M"),
@@ -276,9 +276,9 @@ pub(crate) fn plain_decimal(token: &str) -> Cow<'_, str> {
         return digits.parse::<f64>().map_or(Cow::Borrowed(token), |number| format!("{number:?}{suffix}").into());
     }
     match digits.split_once('.') {
-        Some((whole, part)) => {
-            let part = part.trim_end_matches('0');
-            format!("{whole}.{}{suffix}", if part.is_empty() { "0" } else { part }).into()
+        Some((integer_part, fraction)) => {
+            let fraction = fraction.trim_end_matches('0');
+            format!("{integer_part}.{}{suffix}", if fraction.is_empty() { "0" } else { fraction }).into()
         }
         None => Cow::Borrowed(token),
     }
@@ -353,7 +353,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn null_zero_and_the_empty_text_are_three_values() {
+    fn null_zero_and_empty_string_are_distinct() {
         let all = [Value::Absent, Value::Int(0), Value::text(""), Value::text("0"), Value::Any];
         for (i, a) in all.iter().enumerate() {
             for (j, b) in all.iter().enumerate() {
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_the_same_value_however_it_was_built() {
+    fn text_and_bytes_constructors_give_equal_values() {
         for text in ["", "fourteen bytes", "fifteen bytes !", "a much longer text than fits in place"] {
             assert_eq!(Value::text(text), Value::bytes(text.as_bytes()));
             assert_eq!(Value::text(text).as_bytes(), Some(text.as_bytes()));

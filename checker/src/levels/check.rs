@@ -4,53 +4,53 @@
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
-use super::observed_writes::Unrelated;
+use super::observed_writes::RelationError;
 use super::relation::Relation;
-use super::table::{How, Object, is_defined, objects};
+use super::table::{CheckMethod, Object, is_defined, objects};
 use super::{
-    Broken, Level, LevelReport, Unjudged, by_search, causal, final_reads, inclusion, origin, per_key, sequential,
-    session,
+    Level, LevelFailure, LevelReport, LevelViolation, by_search, causal, final_reads, inclusion, origin, per_key,
+    sequential, session,
 };
 use crate::history::{History, KeyId, OperationId};
 use crate::linearizable::search::Clock;
 use crate::model::rules::Rules;
 use crate::options::Options;
 use crate::report::{Conflict, Report, Verdict};
-use crate::workloads::total_queue::{self, Total};
+use crate::workloads::total_queue::{self, TotalQueueOutcome};
 
 /// Checks the levels of one history and caches the results.
-pub(crate) struct Judge<'a> {
+pub(crate) struct LevelChecker<'a> {
     history: &'a History,
     report: &'a Report,
     options: &'a Options,
     objects: Vec<Object>,
     rules: Rules,
     clock: Clock,
-    relation: OnceCell<Result<Relation<'a>, Unrelated>>,
-    thin_air: OnceCell<Result<(), Unjudged>>,
-    known: RefCell<BTreeMap<Level, LevelReport>>,
+    relation: OnceCell<Result<Relation<'a>, RelationError>>,
+    thin_air: OnceCell<Result<(), LevelFailure>>,
+    cache: RefCell<BTreeMap<Level, LevelReport>>,
 }
 
 /// The result for one level, with a witness order if there is one.
-type Judged = Result<Option<Vec<OperationId>>, Unjudged>;
+type LevelResult = Result<Option<Vec<OperationId>>, LevelFailure>;
 
-impl<'a> Judge<'a> {
+impl<'a> LevelChecker<'a> {
     pub(crate) fn new(history: &'a History, report: &'a Report, options: &'a Options) -> Self {
-        Judge {
+        LevelChecker {
             history,
             report,
             options,
             objects: objects(history, options.model),
-            rules: Rules { eventual_too: true, ..options.rules() },
-            clock: Clock::of(options),
+            rules: Rules { includes_eventual_reads: true, ..options.rules() },
+            clock: Clock::from_options(options),
             relation: OnceCell::new(),
             thin_air: OnceCell::new(),
-            known: RefCell::new(BTreeMap::new()),
+            cache: RefCell::new(BTreeMap::new()),
         }
     }
 
     /// Returns the levels that are defined for every key of the history, strongest first.
-    pub(crate) fn defined(&self) -> impl Iterator<Item = Level> {
+    pub(crate) fn defined_levels(&self) -> impl Iterator<Item = Level> {
         Level::ALL.into_iter().filter(|level| is_defined(&self.objects, *level))
     }
 
@@ -61,20 +61,20 @@ impl<'a> Judge<'a> {
 
     /// Checks one level. If its own checker is inconclusive, a stronger level that holds or a weaker one that is
     /// violated decides it.
-    pub(crate) fn level(&self, level: Level) -> LevelReport {
-        let found = self.alone(level);
+    pub(crate) fn check_level(&self, level: Level) -> LevelReport {
+        let found = self.check_cached(level);
         if found.verdict != Verdict::Unknown || level == Level::Linearizable {
             return found;
         }
-        for other in self.defined().filter(|other| *other != level) {
+        for other in self.defined_levels().filter(|other| *other != level) {
             if self.implies(other, level) {
-                let stronger = self.alone(other);
+                let stronger = self.check_cached(other);
                 if stronger.verdict == Verdict::Ok {
                     return LevelReport { level, ..stronger };
                 }
             }
             if self.implies(level, other) {
-                let weaker = self.alone(other);
+                let weaker = self.check_cached(other);
                 if weaker.verdict == Verdict::Violation {
                     return LevelReport { level, ..weaker };
                 }
@@ -86,7 +86,8 @@ impl<'a> Judge<'a> {
     /// Returns whether `strong` implies `weak` for this history's data types. Final-read checks rely on real time, so
     /// only linearizability implies them.
     fn implies(&self, strong: Level, weak: Level) -> bool {
-        let by_origin = self.objects.iter().all(|object| object.how(Level::NoThinAir) == Some(How::Origin));
+        let by_origin =
+            self.objects.iter().all(|object| object.check_method(Level::NoThinAir) == Some(CheckMethod::Origin));
         match strong {
             Level::Linearizable => self.is_linearizable(),
             _ if weak == Level::NoThinAir => by_origin,
@@ -104,16 +105,16 @@ impl<'a> Judge<'a> {
         self.report.verdict == Verdict::Ok && strict && is_defined(&self.objects, Level::Linearizable)
     }
 
-    fn alone(&self, level: Level) -> LevelReport {
-        if let Some(known) = self.known.borrow().get(&level) {
+    fn check_cached(&self, level: Level) -> LevelReport {
+        if let Some(known) = self.cache.borrow().get(&level) {
             return known.clone();
         }
-        let found = self.judge(level);
-        self.known.borrow_mut().insert(level, found.clone());
+        let found = self.check_uncached(level);
+        self.cache.borrow_mut().insert(level, found.clone());
         found
     }
 
-    fn judge(&self, level: Level) -> LevelReport {
+    fn check_uncached(&self, level: Level) -> LevelReport {
         if level == Level::Linearizable {
             return super::linearizable(self.history, self.report);
         }
@@ -121,39 +122,47 @@ impl<'a> Judge<'a> {
         if self.is_linearizable() {
             return LevelReport::ok(level);
         }
-        let stranger = self.history.operations().iter().zip(0..).find(|(operation, _)| {
+        let unsupported = self.history.operations().iter().zip(0..).find(|(operation, _)| {
             let object = self.report.keys.get(operation.key.0 as usize);
-            object.is_some_and(|key| !key.model.knows(operation.kind))
+            object.is_some_and(|key| !key.model.supports(operation.kind))
         });
-        if let Some((_, id)) = stranger {
-            let words = "the model does not support one of the operations".to_string();
-            return LevelReport { level, verdict: Verdict::Unknown, words, operations: vec![id], witness: None };
+        if let Some((_, id)) = unsupported {
+            let message = "the model does not support one of the operations".to_string();
+            return LevelReport {
+                level,
+                verdict: Verdict::Unknown,
+                words: message,
+                operations: vec![id],
+                witness: None,
+            };
         }
-        let judged = self.origin().and_then(|()| self.by_table(level));
-        match judged {
+        let result = self.check_thin_air().and_then(|()| self.dispatch(level));
+        match result {
             Ok(witness) => LevelReport { witness, ..LevelReport::ok(level) },
-            Err(Unjudged::Broken(broken)) => LevelReport::violation(level, broken),
-            Err(Unjudged::Unknown(words)) => LevelReport::unknown(level, words),
+            Err(LevelFailure::Violation(violation)) => LevelReport::violation(level, violation),
+            Err(LevelFailure::Unknown(message)) => LevelReport::unknown(level, message),
         }
     }
 
-    fn by_table(&self, level: Level) -> Judged {
-        let how = |object: &Object| object.how(level).expect("only defined levels are checked");
-        match self.objects.iter().map(how).next() {
+    fn dispatch(&self, level: Level) -> LevelResult {
+        let method = |object: &Object| object.check_method(level).expect("only defined levels are checked");
+        match self.objects.iter().map(method).next() {
             None => Ok(None),
-            Some(How::RealTime) => unreachable!("only linearizability is checked by real time alone"),
-            Some(How::OneOrder) => self.one_order(),
-            Some(How::OrderPerKey) => self.order_per_key(),
-            Some(How::ReadsFrom) => self.reads_from(level).map(|()| None),
-            Some(How::Origin | How::FinalReads | How::TotalQueue) => self.end().map(|()| None),
+            Some(CheckMethod::RealTime) => unreachable!("only linearizability is checked by real time alone"),
+            Some(CheckMethod::OneOrder) => self.check_sequential(),
+            Some(CheckMethod::OrderPerKey) => self.check_per_key_sequential(),
+            Some(CheckMethod::ReadsFrom) => self.check_by_reads_from(level).map(|()| None),
+            Some(CheckMethod::Origin | CheckMethod::FinalReads | CheckMethod::TotalQueue) => {
+                self.check_eventual().map(|()| None)
+            }
         }
     }
 
-    fn relation(&self) -> Result<&Relation<'a>, Unjudged> {
+    fn relation(&self) -> Result<&Relation<'a>, LevelFailure> {
         let built = self.relation.get_or_init(|| Relation::new(self.history, self.options));
         built.as_ref().map_err(|unrelated| match unrelated {
-            Unrelated::ThinAir(broken) => Unjudged::Broken(broken.clone()),
-            Unrelated::Unknown(words) => Unjudged::Unknown(words),
+            RelationError::ThinAir(violation) => LevelFailure::Violation(violation.clone()),
+            RelationError::Unknown(message) => LevelFailure::Unknown(message),
         })
     }
 
@@ -163,59 +172,60 @@ impl<'a> Judge<'a> {
     }
 
     /// Checks for thin-air values, which violate every level.
-    fn origin(&self) -> Result<(), Unjudged> {
-        let judged = self.thin_air.get_or_init(|| {
-            if let Err(Unjudged::Broken(broken)) = self.relation() {
-                return Err(Unjudged::Broken(broken));
+    fn check_thin_air(&self) -> Result<(), LevelFailure> {
+        let result = self.thin_air.get_or_init(|| {
+            if let Err(LevelFailure::Violation(violation)) = self.relation() {
+                return Err(LevelFailure::Violation(violation));
             }
             let mut unknown = Ok(());
             for (_, object, ids) in self.ids_of_keys() {
-                match origin::judge(self.history, &ids, object, &self.rules) {
-                    Err(Unjudged::Unknown(words)) => unknown = Err(Unjudged::Unknown(words)),
+                match origin::check_thin_air(self.history, &ids, object, &self.rules) {
+                    Err(LevelFailure::Unknown(message)) => unknown = Err(LevelFailure::Unknown(message)),
                     other => other?,
                 }
             }
             unknown
         });
-        match judged {
+        match result {
             // An exhaustive search may still decide the level.
-            Err(Unjudged::Unknown(_)) => Ok(()),
+            Err(LevelFailure::Unknown(_)) => Ok(()),
             other => other.clone(),
         }
     }
 
-    fn end(&self) -> Result<(), Unjudged> {
-        if let Some(Err(Unjudged::Unknown(words))) = self.thin_air.get() {
-            return Err(Unjudged::Unknown(words));
+    fn check_eventual(&self) -> Result<(), LevelFailure> {
+        if let Some(Err(LevelFailure::Unknown(message))) = self.thin_air.get() {
+            return Err(LevelFailure::Unknown(message));
         }
         let mut unknown = Ok(());
         for (_, object, ids) in self.ids_of_keys() {
-            let judged = match object.how(Level::NoThinAir).expect("only defined levels are checked") {
-                How::FinalReads => final_reads::judge(self.history, &ids, &self.rules, object == Object::Counter),
-                How::TotalQueue => match total_queue::judge(self.history, &ids, &self.rules) {
-                    Total::Whole => Ok(()),
-                    Total::Broken(Conflict { operations, .. }, words) => {
-                        Err(Unjudged::Broken(Broken { words, operations }))
+            let result = match object.check_method(Level::NoThinAir).expect("only defined levels are checked") {
+                CheckMethod::FinalReads => {
+                    final_reads::check_final_reads(self.history, &ids, &self.rules, object == Object::Counter)
+                }
+                CheckMethod::TotalQueue => match total_queue::check(self.history, &ids, &self.rules) {
+                    TotalQueueOutcome::Complete => Ok(()),
+                    TotalQueueOutcome::Violation(Conflict { operations, .. }, message) => {
+                        Err(LevelFailure::Violation(LevelViolation { description: message, operations }))
                     }
-                    Total::Unknown(words) => Err(Unjudged::Unknown(words)),
+                    TotalQueueOutcome::Unknown(message) => Err(LevelFailure::Unknown(message)),
                 },
                 _ => Ok(()),
             };
-            match judged {
-                Err(Unjudged::Unknown(words)) => unknown = Err(Unjudged::Unknown(words)),
+            match result {
+                Err(LevelFailure::Unknown(message)) => unknown = Err(LevelFailure::Unknown(message)),
                 other => other?,
             }
         }
         unknown
     }
 
-    fn reads_from(&self, level: Level) -> Result<(), Unjudged> {
+    fn check_by_reads_from(&self, level: Level) -> Result<(), LevelFailure> {
         let relation = self.relation()?;
-        let judged = match level {
-            Level::CausalConvergence => {
-                causal::convergence(relation, self.options).ok_or(Unjudged::Unknown("the memory budget ran out"))?
-            }
-            Level::Causal => causal::causal(relation),
+        let result = match level {
+            Level::CausalConvergence => causal::check_convergence(relation, self.options)
+                .ok_or(LevelFailure::Unknown("the memory budget ran out"))?,
+            Level::Causal => causal::check_causal(relation),
             Level::ReadYourWrites => session::read_your_writes(relation),
             Level::MonotonicReads => session::monotonic_reads(relation),
             Level::MonotonicWrites => session::monotonic_writes(relation),
@@ -224,63 +234,63 @@ impl<'a> Judge<'a> {
                 unreachable!("these levels need more than the reads-from relation")
             }
         };
-        judged.map_err(Unjudged::Broken)?;
-        if relation.leaves_out > 0 {
-            return Err(Unjudged::Unknown("a failed compare-and-set did not report the value it observed"));
+        result.map_err(LevelFailure::Violation)?;
+        if relation.omitted_swaps > 0 {
+            return Err(LevelFailure::Unknown("a failed compare-and-set did not report the value it observed"));
         }
         Ok(())
     }
 
     /// Checks sequential consistency: one total order across all keys.
-    fn one_order(&self) -> Judged {
+    fn check_sequential(&self) -> LevelResult {
         let all: Vec<KeyId> = (0..self.objects.len() as u32).map(KeyId).collect();
-        let Ok(relation) = self.relation() else { return self.searched(&all) };
+        let Ok(relation) = self.relation() else { return self.search_order(&all) };
         if self.objects.iter().all(|object| *object == Object::GrowOnlySet) {
-            return inclusion::judge(relation, None).map(Some).map_err(Unjudged::Broken);
+            return inclusion::check_grow_only_sets(relation, None).map(Some).map_err(LevelFailure::Violation);
         }
         // A history that violates causal convergence has no total order.
-        if let Some(Err(broken)) = causal::convergence(relation, self.options) {
-            return Err(Unjudged::Broken(broken));
+        if let Some(Err(violation)) = causal::check_convergence(relation, self.options) {
+            return Err(LevelFailure::Violation(violation));
         }
         if self.objects.iter().all(|object| matches!(object, Object::Register | Object::Text)) {
-            match sequential::judge(relation, self.options) {
-                Some(Err(broken)) => return Err(Unjudged::Broken(broken)),
-                Some(Ok(order)) if relation.leaves_out == 0 => return Ok(Some(order)),
+            match sequential::check_sequential(relation, self.options) {
+                Some(Err(violation)) => return Err(LevelFailure::Violation(violation)),
+                Some(Ok(order)) if relation.omitted_swaps == 0 => return Ok(Some(order)),
                 // Some failed compare-and-sets were omitted from the relation, so fall back to the general search.
                 Some(Ok(_)) => {}
-                None => return Err(Unjudged::Unknown("the budget ran out")),
+                None => return Err(LevelFailure::Unknown("the budget ran out")),
             }
         }
-        self.searched(&all)
+        self.search_order(&all)
     }
 
-    fn order_per_key(&self) -> Judged {
+    fn check_per_key_sequential(&self) -> LevelResult {
         let relation = self.relation();
         if let Ok(relation) = &relation
             && self.has_registers()
         {
-            per_key::judge(relation).map_err(Unjudged::Broken)?;
+            per_key::check_per_key_sequential(relation).map_err(LevelFailure::Violation)?;
         }
         let (mut orders, mut unknown) = (Some(Vec::new()), Ok(()));
         for (key, object, _) in self.ids_of_keys() {
-            let judged = match (&relation, object) {
-                (Ok(relation), Object::Register | Object::Text) if relation.leaves_out == 0 => Ok(None),
+            let result = match (&relation, object) {
+                (Ok(relation), Object::Register | Object::Text) if relation.omitted_swaps == 0 => Ok(None),
                 (Ok(relation), Object::GrowOnlySet) => {
-                    inclusion::judge(relation, Some(key)).map(Some).map_err(Unjudged::Broken)
+                    inclusion::check_grow_only_sets(relation, Some(key)).map(Some).map_err(LevelFailure::Violation)
                 }
-                _ => self.searched(&[key]),
+                _ => self.search_order(&[key]),
             };
-            match judged {
+            match result {
                 Ok(Some(order)) => orders.iter_mut().for_each(|orders| orders.extend(&order)),
                 Ok(None) => orders = None,
-                Err(Unjudged::Unknown(words)) => unknown = Err(Unjudged::Unknown(words)),
-                Err(broken) => return Err(broken),
+                Err(LevelFailure::Unknown(message)) => unknown = Err(LevelFailure::Unknown(message)),
+                Err(violation) => return Err(violation),
             }
         }
         unknown.map(|()| orders)
     }
 
-    fn searched(&self, keys: &[KeyId]) -> Judged {
-        by_search::judge(self.history, self.options, keys, &self.clock).map(Some)
+    fn search_order(&self, keys: &[KeyId]) -> LevelResult {
+        by_search::find_sequential_order(self.history, self.options, keys, &self.clock).map(Some)
     }
 }

@@ -17,13 +17,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::io::{BufRead, BufReader, Read};
 
-use super::observed_writes::Unrelated;
+use super::observed_writes::RelationError;
 use super::relation::Relation;
 use super::topological::Node;
 use crate::Value;
 use crate::explain::describe;
-use crate::format::read::{ReadError, json_dump_line};
-use crate::format::write::{put_operation, put_text};
+use crate::format::read::{ReadError, parse_dump_line};
+use crate::format::write::{push_json_operation, push_quoted};
 use crate::history::{Clock, History, KeyId, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time};
 use crate::options::Options;
 use crate::report::Verdict;
@@ -35,7 +35,7 @@ type Replicas = BTreeMap<String, BTreeMap<String, BTreeSet<Value>>>;
 #[derive(Clone, Debug, Default)]
 pub struct Dump {
     /// Snapshots by time. Entries without a time are stored under `NEVER`.
-    moments: BTreeMap<Time, Replicas>,
+    snapshots: BTreeMap<Time, Replicas>,
 }
 
 impl Dump {
@@ -56,12 +56,12 @@ impl Dump {
 
     /// Adds a replica to the snapshot at time `at`, even if it holds nothing.
     pub fn add_replica_at(&mut self, at: Time, replica: &str) {
-        self.moments.entry(at).or_default().entry(replica.to_string()).or_default();
+        self.snapshots.entry(at).or_default().entry(replica.to_string()).or_default();
     }
 
     /// Adds a value that a replica held at time `at`.
     pub fn add_at(&mut self, at: Time, replica: &str, key: &str, value: Value) {
-        let of_replica = self.moments.entry(at).or_default().entry(replica.to_string()).or_default();
+        let of_replica = self.snapshots.entry(at).or_default().entry(replica.to_string()).or_default();
         if !value.is_absent() {
             of_replica.entry(key.to_string()).or_default().insert(value);
         }
@@ -75,25 +75,25 @@ impl Dump {
             if line.trim_ascii().is_empty() {
                 continue;
             }
-            let (moment, replica, key, values) =
-                json_dump_line(&line).map_err(|reason| ReadError::Line { line: at as u64 + 1, reason })?;
-            let moment = moment.unwrap_or(NEVER);
-            dump.add_replica_at(moment, &replica);
-            values.into_iter().for_each(|value| dump.add_at(moment, &replica, &key, value));
+            let (snapshot_time, replica, key, values) =
+                parse_dump_line(&line).map_err(|reason| ReadError::Line { line: at as u64 + 1, reason })?;
+            let snapshot_time = snapshot_time.unwrap_or(NEVER);
+            dump.add_replica_at(snapshot_time, &replica);
+            values.into_iter().for_each(|value| dump.add_at(snapshot_time, &replica, &key, value));
         }
         Ok(dump)
     }
 
     /// Returns the final snapshot.
     fn last(&self) -> Option<&Replicas> {
-        self.moments.values().next_back()
+        self.snapshots.values().next_back()
     }
 
     /// Returns the time of the earliest snapshot from which on all replicas hold their final state.
-    fn agreed_since(&self) -> Option<Time> {
+    fn converged_at(&self) -> Option<Time> {
         let end = self.last()?.values().next()?;
-        let agreed = |(_, replicas): &(&Time, &Replicas)| replicas.values().all(|held| held == end);
-        let since = self.moments.iter().rev().take_while(agreed).last().map(|(time, _)| *time)?;
+        let is_converged = |(_, replicas): &(&Time, &Replicas)| replicas.values().all(|contents| contents == end);
+        let since = self.snapshots.iter().rev().take_while(is_converged).last().map(|(time, _)| *time)?;
         (since != NEVER).then_some(since)
     }
 }
@@ -144,30 +144,30 @@ pub fn check_end(history: &History, dump: &Dump, conflicts: Conflicts, options: 
         may_be_lost: Vec::new(),
         converged_after: converged_after(history, dump),
     };
-    let nothing = Replicas::new();
-    let replicas = dump.last().unwrap_or(&nothing);
+    let no_replicas = Replicas::new();
+    let replicas = dump.last().unwrap_or(&no_replicas);
     report.check_convergence(replicas);
-    let relation = match Relation::of_all_writes(history, options) {
+    let relation = match Relation::with_all_writes(history, options) {
         Ok(relation) => relation,
-        Err(Unrelated::ThinAir(broken)) => {
-            report.find("", broken.words, broken.operations);
+        Err(RelationError::ThinAir(violation)) => {
+            report.add_finding("", violation.description, violation.operations);
             return report;
         }
-        Err(Unrelated::Unknown(_)) => {
+        Err(RelationError::Unknown(_)) => {
             report.verdict = report.verdict.max(Verdict::Unknown);
             return report;
         }
     };
     let empty_replica = BTreeMap::new();
-    let held = replicas.values().next().unwrap_or(&empty_replica);
+    let contents = replicas.values().next().unwrap_or(&empty_replica);
     for key in 0..history.keys().len() as u32 {
         let name = history.key_name(KeyId(key));
         let empty = BTreeSet::new();
-        report.check_key(&relation, KeyId(key), name, held.get(name).unwrap_or(&empty), conflicts);
+        report.check_key(&relation, KeyId(key), name, contents.get(name).unwrap_or(&empty), conflicts);
     }
-    for (key, values) in held.iter().filter(|(key, _)| history.keys().find(key).is_none()) {
+    for (key, values) in contents.iter().filter(|(key, _)| history.keys().find(key).is_none()) {
         let first = values.first().map(Value::to_string).unwrap_or_default();
-        report.find(key, format!("the replicas hold {first}, but no client ever wrote this key"), Vec::new());
+        report.add_finding(key, format!("the replicas hold {first}, but no client ever wrote this key"), Vec::new());
     }
     report
 }
@@ -175,7 +175,7 @@ pub fn check_end(history: &History, dump: &Dump, conflicts: Conflicts, options: 
 /// Returns the time from the last acknowledged write to the first snapshot from which on all replicas agree and nothing
 /// changes.
 fn converged_after(history: &History, dump: &Dump) -> Option<Time> {
-    let since = dump.agreed_since()?;
+    let since = dump.converged_at()?;
     let writes = history.operations().iter().filter(|operation| {
         operation.outcome == Outcome::Ok && !matches!(operation.kind, Kind::Read | Kind::Dequeue | Kind::Drain)
     });
@@ -184,10 +184,10 @@ fn converged_after(history: &History, dump: &Dump) -> Option<Time> {
 }
 
 /// Maximum number of findings shown in the text report.
-const SHOWN_MAX: usize = 5;
+const MAX_TEXT_FINDINGS: usize = 5;
 const JSON_FINDINGS_MAX: usize = 100;
 /// Maximum number of writes listed in the JSON for each of `must_survive` and `may_be_lost`.
-const JSON_LEDGER_MAX: usize = 1_000;
+const JSON_WRITES_MAX: usize = 1_000;
 
 impl EndReport {
     pub(crate) fn text(&self, clock: Clock) -> String {
@@ -203,11 +203,11 @@ impl EndReport {
             None if self.verdict == Verdict::Violation => Ok(()),
             None => writeln!(text, "  replicas converged; the dump does not show when"),
         };
-        for finding in self.findings.iter().take(SHOWN_MAX) {
+        for finding in self.findings.iter().take(MAX_TEXT_FINDINGS) {
             let _ = writeln!(text, "  key {}: {}", finding.key, finding.words);
         }
-        if self.findings.len() > SHOWN_MAX {
-            let _ = writeln!(text, "  … and {} more", self.findings.len() - SHOWN_MAX);
+        if self.findings.len() > MAX_TEXT_FINDINGS {
+            let _ = writeln!(text, "  … and {} more", self.findings.len() - MAX_TEXT_FINDINGS);
         }
         text
     }
@@ -224,13 +224,13 @@ impl EndReport {
         );
         for (at, finding) in self.findings.iter().take(JSON_FINDINGS_MAX).enumerate() {
             json.push_str(if at > 0 { ",{\"key\":" } else { "{\"key\":" });
-            put_text(&finding.key, &mut json);
+            push_quoted(&finding.key, &mut json);
             json.push_str(",\"words\":");
-            put_text(&finding.words, &mut json);
+            push_quoted(&finding.words, &mut json);
             json.push_str(",\"operations\":[");
             for (at, id) in finding.operations.iter().enumerate() {
                 json.push_str(if at > 0 { "," } else { "" });
-                put_operation(history, *id, &mut json);
+                push_json_operation(history, *id, &mut json);
             }
             json.push_str("]}");
         }
@@ -238,7 +238,7 @@ impl EndReport {
         for (at, (name, ids)) in
             [("must_survive", &self.must_survive), ("may_be_lost", &self.may_be_lost)].into_iter().enumerate()
         {
-            let ids = &ids[..ids.len().min(JSON_LEDGER_MAX)];
+            let ids = &ids[..ids.len().min(JSON_WRITES_MAX)];
             let comma = if at > 0 { "," } else { "" };
             let _ = write!(json, "{comma}\"{name}\":{ids:?}");
         }
@@ -246,22 +246,23 @@ impl EndReport {
         json
     }
 
-    fn find(&mut self, key: &str, words: String, operations: Vec<OperationId>) {
+    fn add_finding(&mut self, key: &str, description: String, operations: Vec<OperationId>) {
         self.verdict = Verdict::Violation;
-        self.findings.push(Finding { key: key.to_string(), words, operations });
+        self.findings.push(Finding { key: key.to_string(), words: description, operations });
     }
 
     fn check_convergence(&mut self, replicas: &Replicas) {
-        let Some((first, held)) = replicas.first_key_value() else { return };
+        let Some((first, contents)) = replicas.first_key_value() else { return };
         for (replica, other) in replicas {
-            let keys: BTreeSet<&String> = held.keys().chain(other.keys()).collect();
-            for key in keys.into_iter().filter(|key| held.get(*key) != other.get(*key)) {
+            let keys: BTreeSet<&String> = contents.keys().chain(other.keys()).collect();
+            for key in keys.into_iter().filter(|key| contents.get(*key) != other.get(*key)) {
                 let show = |values: Option<&BTreeSet<Value>>| match values {
                     Some(values) => values.iter().map(Value::to_string).collect::<Vec<_>>().join(", "),
                     None => "nothing".to_string(),
                 };
-                let words = format!("{first} holds {}, {replica} holds {}", show(held.get(key)), show(other.get(key)));
-                self.find(key, words, Vec::new());
+                let description =
+                    format!("{first} holds {}, {replica} holds {}", show(contents.get(key)), show(other.get(key)));
+                self.add_finding(key, description, Vec::new());
             }
         }
     }
@@ -271,16 +272,17 @@ impl EndReport {
         relation: &Relation<'_>,
         key: KeyId,
         name: &str,
-        held: &BTreeSet<Value>,
+        contents: &BTreeSet<Value>,
         conflicts: Conflicts,
     ) {
         let history = relation.history;
         let writes: Vec<Node> =
             relation.writes.get(&key).into_iter().flatten().flat_map(|(_, nodes)| nodes.clone()).collect();
         let operation = |node: Node| history.operation(relation.nodes[node as usize]);
-        let newer = |node: Node| writes.iter().copied().find(|other| relation.is_before(node, *other));
+        let newer = |node: Node| writes.iter().copied().find(|other| relation.happens_before(node, *other));
         let maximal: Vec<Node> = writes.iter().copied().filter(|node| newer(*node).is_none()).collect();
-        let values: Vec<Value> = if held.is_empty() { vec![Value::Absent] } else { held.iter().cloned().collect() };
+        let values: Vec<Value> =
+            if contents.is_empty() { vec![Value::Absent] } else { contents.iter().cloned().collect() };
         for value in &values {
             let of_value: Vec<Node> = writes.iter().copied().filter(|node| operation(*node).value == *value).collect();
             if of_value.iter().any(|node| maximal.contains(node)) {
@@ -291,17 +293,25 @@ impl EndReport {
             match of_value.last() {
                 _ if never_written => {}
                 None if value.is_absent() => {}
-                None => self.find(name, format!("the replicas hold {value}, which was never written"), Vec::new()),
+                None => {
+                    self.add_finding(name, format!("the replicas hold {value}, which was never written"), Vec::new())
+                }
                 Some(old) => {
                     let newer = newer(*old).expect("a non-maximal write has a causal successor");
-                    let words =
-                        format!("the replicas hold the superseded value {value}, although {}", relation.show(newer));
-                    self.find(name, words, vec![relation.nodes[*old as usize], relation.nodes[newer as usize]]);
+                    let description = format!(
+                        "the replicas hold the superseded value {value}, although {}",
+                        relation.describe_node(newer)
+                    );
+                    self.add_finding(
+                        name,
+                        description,
+                        vec![relation.nodes[*old as usize], relation.nodes[newer as usize]],
+                    );
                 }
             }
         }
-        let is_held = |node: Node| values.contains(&operation(node).value);
-        let any_held = maximal.iter().any(|node| is_held(*node));
+        let is_present = |node: Node| values.contains(&operation(node).value);
+        let any_present = maximal.iter().any(|node| is_present(*node));
         for node in writes.iter().copied().filter(|node| operation(*node).outcome == Outcome::Ok) {
             let id = relation.nodes[node as usize];
             let must = newer(node).is_none() && (conflicts == Conflicts::Siblings || maximal.len() == 1);
@@ -312,11 +322,11 @@ impl EndReport {
             }
             let lost = match conflicts {
                 // A tombstone need not be visible next to a concurrent write.
-                Conflicts::Siblings => must && !is_held(node) && !operation(node).value.is_absent(),
-                Conflicts::LastWriterWins => newer(node).is_none() && !any_held,
+                Conflicts::Siblings => must && !is_present(node) && !operation(node).value.is_absent(),
+                Conflicts::LastWriterWins => newer(node).is_none() && !any_present,
             };
             if lost {
-                self.find(name, format!("{}, but that write was lost", describe(history, id)), vec![id]);
+                self.add_finding(name, format!("{}, but that write was lost", describe(history, id)), vec![id]);
             }
         }
     }

@@ -30,13 +30,13 @@ mod verify;
 use std::fmt::Write;
 
 use crate::explain::timeline::timeline;
-use crate::format::write::{put_operation, put_text};
+use crate::format::write::{push_json_operation, push_quoted};
 use crate::history::{History, OperationId};
 use crate::options::Options;
 use crate::report::{Report, Verdict};
-use check::Judge;
+use check::LevelChecker;
 pub use staleness::Staleness;
-pub use table::{How, Object, Undefined, defined};
+pub use table::{CheckMethod, Object, Undefined, defined};
 pub use verify::verify;
 
 /// A consistency level for a whole history.
@@ -134,22 +134,22 @@ impl LevelReport {
         LevelReport { level, verdict: Verdict::Ok, words: String::new(), operations: Vec::new(), witness: None }
     }
 
-    fn unknown(level: Level, words: &str) -> Self {
+    fn unknown(level: Level, reason: &str) -> Self {
         LevelReport {
             level,
             verdict: Verdict::Unknown,
-            words: words.to_string(),
+            words: reason.to_string(),
             operations: Vec::new(),
             witness: None,
         }
     }
 
-    fn violation(level: Level, broken: Broken) -> Self {
+    fn violation(level: Level, violation: LevelViolation) -> Self {
         LevelReport {
             level,
             verdict: Verdict::Violation,
-            words: broken.words,
-            operations: broken.operations,
+            words: violation.description,
+            operations: violation.operations,
             witness: None,
         }
     }
@@ -157,16 +157,16 @@ impl LevelReport {
 
 /// A violation of a level: its description and the operations that demonstrate it.
 #[derive(Clone, Debug)]
-pub(crate) struct Broken {
-    pub(crate) words: String,
+pub(crate) struct LevelViolation {
+    pub(crate) description: String,
     pub(crate) operations: Vec<OperationId>,
 }
 
 /// The reason a level was not shown to hold.
 #[derive(Clone, Debug)]
-pub(crate) enum Unjudged {
+pub(crate) enum LevelFailure {
     /// The level is violated.
-    Broken(Broken),
+    Violation(LevelViolation),
     /// The check was inconclusive, for this reason.
     Unknown(&'static str),
 }
@@ -204,15 +204,15 @@ impl Ladder {
         let mut text = String::from("levels\n");
         let mut drawn: &[OperationId] = &[];
         for report in &self.levels {
-            let words = if report.words.is_empty() { String::new() } else { format!("  {}", report.words) };
-            let line = format!("  {:<20} {:<9}{words}", report.level.name(), report.verdict.name());
+            let explanation = if report.words.is_empty() { String::new() } else { format!("  {}", report.words) };
+            let line = format!("  {:<20} {:<9}{explanation}", report.level.name(), report.verdict.name());
             let _ = writeln!(text, "{}", line.trim_end());
             // A linearizability violation already has its own timeline, and consecutive levels can share one.
             if report.level == Level::Linearizable {
                 drawn = &report.operations;
             } else if report.verdict == Verdict::Violation && drawn != report.operations {
                 drawn = &report.operations;
-                for line in timeline(history, &drawn[..drawn.len().min(DRAWN_MAX)]).lines() {
+                for line in timeline(history, &drawn[..drawn.len().min(MAX_TIMELINE_OPERATIONS)]).lines() {
                     let _ = writeln!(text, "      {line}");
                 }
             }
@@ -226,7 +226,7 @@ impl Ladder {
     pub(crate) fn json(&self, history: &History) -> String {
         let mut json = String::from("{\"strongest\":");
         match self.strongest() {
-            Some(level) => put_text(level.name(), &mut json),
+            Some(level) => push_quoted(level.name(), &mut json),
             None => json.push_str("null"),
         }
         json.push_str(",\"each\":[");
@@ -234,13 +234,13 @@ impl Ladder {
             let comma = if at > 0 { "," } else { "" };
             let (level, verdict) = (report.level.name(), report.verdict.name());
             let _ = write!(json, "{comma}{{\"level\":\"{level}\",\"verdict\":\"{verdict}\",\"words\":");
-            put_text(&report.words, &mut json);
+            push_quoted(&report.words, &mut json);
             json.push_str(",\"operations\":[");
             for (at, id) in report.operations.iter().take(100).enumerate() {
                 if at > 0 {
                     json.push(',');
                 }
-                put_operation(history, *id, &mut json);
+                push_json_operation(history, *id, &mut json);
             }
             json.push_str("]}");
         }
@@ -255,21 +255,24 @@ impl Ladder {
 }
 
 /// Maximum number of operations in one level's timeline.
-const DRAWN_MAX: usize = 12;
+const MAX_TIMELINE_OPERATIONS: usize = 12;
 
 /// Checks one level, or all four session guarantees if it is one of them. The level must be [`defined`] for the
 /// history's data types.
 pub fn check_level(history: &History, report: &Report, options: &Options, level: Level) -> Ladder {
-    let judge = Judge::new(history, report, options);
+    let checker = LevelChecker::new(history, report, options);
     let wanted = |other: &Level| *other == level || level.is_session() && other.is_session();
-    Ladder { levels: judge.defined().filter(wanted).map(|level| judge.level(level)).collect(), staleness: None }
+    Ladder {
+        levels: checker.defined_levels().filter(wanted).map(|level| checker.check_level(level)).collect(),
+        staleness: None,
+    }
 }
 
 /// Checks every level that is defined for the history's data types.
 pub fn ladder(history: &History, report: &Report, options: &Options) -> Ladder {
-    let judge = Judge::new(history, report, options);
-    let levels = judge.defined().map(|level| judge.level(level)).collect();
-    let staleness = judge.has_registers().then(|| staleness::measure(history, options));
+    let checker = LevelChecker::new(history, report, options);
+    let levels = checker.defined_levels().map(|level| checker.check_level(level)).collect();
+    let staleness = checker.has_registers().then(|| staleness::measure(history, options));
     Ladder { levels, staleness }
 }
 
@@ -278,8 +281,8 @@ fn linearizable(history: &History, report: &Report) -> LevelReport {
     match (report.verdict, report.first_violation(history)) {
         (Verdict::Ok, _) => LevelReport::ok(level),
         (Verdict::Violation, Some(violation)) => {
-            let (words, operations) = (violation.words.clone(), violation.operations.clone());
-            LevelReport::violation(level, Broken { words, operations })
+            let (description, operations) = (violation.words.clone(), violation.operations.clone());
+            LevelReport::violation(level, LevelViolation { description, operations })
         }
         (Verdict::Violation, None) | (Verdict::Unknown, _) => LevelReport::unknown(level, "the budget ran out"),
     }

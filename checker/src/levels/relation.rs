@@ -4,10 +4,10 @@
 //! over sessions, so a happens-before test is one comparison. An operation with an unknown outcome does not extend its
 //! client's session: it gets a session of its own, which follows the client's earlier operations.
 
-use super::Broken;
-use super::observed_writes::{Shown, Unrelated};
+use super::LevelViolation;
+use super::observed_writes::{Observations, RelationError};
 use super::table::Object;
-use super::topological::{Node, topological};
+use super::topological::{Node, topological_sort};
 use crate::explain::describe;
 use crate::history::value::FastMap;
 use crate::history::{History, KeyId, Kind, OperationId, Outcome};
@@ -25,64 +25,66 @@ pub(crate) struct Relation<'a> {
     /// Each node's position in its session, starting at 1.
     pub(crate) index: Vec<u32>,
     /// Each node's predecessor in its client's program order.
-    pub(crate) before: Vec<Node>,
+    pub(crate) previous: Vec<Node>,
     /// The write that each node observed, or `None` if it observed none.
-    pub(crate) shows: Vec<Option<Node>>,
+    pub(crate) observed_write: Vec<Option<Node>>,
     /// For reads that observe multiple writes, all of them, starting with the initial value or the last full overwrite.
-    pub(crate) parts: FastMap<Node, Vec<Node>>,
+    pub(crate) observed_writes: FastMap<Node, Vec<Node>>,
     /// For total-order levels: the write that must immediately precede each node. For a read, the last write it
     /// observed; for an observed append, the write it was appended to.
-    pub(crate) follows: Vec<Option<Node>>,
+    pub(crate) preceding_write: Vec<Option<Node>>,
     /// Set if two reads have the same append after different predecessors, which no total order allows.
-    pub(crate) clash: Option<Broken>,
+    pub(crate) append_conflict: Option<LevelViolation>,
     pub(crate) is_write: Vec<bool>,
     pub(crate) sessions: usize,
     /// Each key's writes, grouped by session and in session order.
     pub(crate) writes: FastMap<KeyId, Vec<(u32, Vec<Node>)>>,
     /// The number of failed swaps left out of the relation because they reveal only what the value was not.
-    pub(crate) leaves_out: usize,
+    pub(crate) omitted_swaps: usize,
     clocks: Vec<u32>,
     /// The nodes of a causal cycle, if there is one.
     pub(crate) cycle: Option<Vec<Node>>,
 }
 
 impl<'a> Relation<'a> {
-    pub(crate) fn new(history: &'a History, options: &Options) -> Result<Self, Unrelated> {
+    pub(crate) fn new(history: &'a History, options: &Options) -> Result<Self, RelationError> {
         Self::build(history, options, false)
     }
 
     /// Builds the relation including unobserved writes with an unknown outcome, which a final dump may still contain.
-    pub(crate) fn of_all_writes(history: &'a History, options: &Options) -> Result<Self, Unrelated> {
+    pub(crate) fn with_all_writes(history: &'a History, options: &Options) -> Result<Self, RelationError> {
         Self::build(history, options, true)
     }
 
-    fn build(history: &'a History, options: &Options, all_writes: bool) -> Result<Self, Unrelated> {
-        let rules = Rules { eventual_too: true, ..options.rules() };
+    fn build(history: &'a History, options: &Options, all_writes: bool) -> Result<Self, RelationError> {
+        let rules = Rules { includes_eventual_reads: true, ..options.rules() };
         let by_key = history.by_key();
-        let mut shown = Shown::of(history.len());
+        let mut observations = Observations::of(history.len());
         let mut unknown = None;
         for key in 0..by_key.keys() as u32 {
             let ids = by_key.of(KeyId(key));
             let related = match Object::of(history, ids, options.model) {
-                Object::Register => shown.relate_register(history, ids, &rules),
-                Object::Text => shown.relate_text(history, ids, &rules),
-                Object::GrowOnlySet => shown.relate_set(history, ids, &rules),
-                _ => Err(Unrelated::Unknown("reads of this data type do not identify the writes they observed")),
+                Object::Register => observations.relate_register(history, ids, &rules),
+                Object::Text => observations.relate_text(history, ids, &rules),
+                Object::GrowOnlySet => observations.relate_set(history, ids, &rules),
+                _ => Err(RelationError::Unknown("reads of this data type do not identify the writes they observed")),
             };
             match related {
                 Ok(()) => {}
                 // A thin-air violation on a later key takes precedence over an unknown result.
-                Err(Unrelated::Unknown(words)) => unknown = unknown.or(Some(words)),
+                Err(RelationError::Unknown(message)) => unknown = unknown.or(Some(message)),
                 Err(thin_air) => return Err(thin_air),
             }
         }
-        if let Some(words) = unknown {
-            return Err(Unrelated::Unknown(words));
+        if let Some(message) = unknown {
+            return Err(RelationError::Unknown(message));
         }
-        let Shown { last: writer_of, parts, mut matters, leaves_out } = shown;
+        let Observations { last_write: writer_of, observed_writes: parts, mut is_relevant, omitted_swaps: leaves_out } =
+            observations;
         if all_writes {
-            for (operation, matters) in history.operations().iter().zip(&mut matters) {
-                *matters |= operation.outcome == Outcome::Unknown && matches!(operation.kind, Kind::Write | Kind::Cas);
+            for (operation, is_relevant) in history.operations().iter().zip(&mut is_relevant) {
+                *is_relevant |=
+                    operation.outcome == Outcome::Unknown && matches!(operation.kind, Kind::Write | Kind::Cas);
             }
         }
         let mut relation = Relation {
@@ -91,40 +93,40 @@ impl<'a> Relation<'a> {
             key: Vec::new(),
             session: Vec::new(),
             index: Vec::new(),
-            before: Vec::new(),
-            shows: Vec::new(),
-            parts: FastMap::default(),
-            follows: Vec::new(),
-            clash: None,
+            previous: Vec::new(),
+            observed_write: Vec::new(),
+            observed_writes: FastMap::default(),
+            preceding_write: Vec::new(),
+            append_conflict: None,
             is_write: Vec::new(),
             sessions: history.clients().len(),
             writes: FastMap::default(),
-            leaves_out,
+            omitted_swaps: leaves_out,
             clocks: Vec::new(),
             cycle: None,
         };
-        relation.place(&matters)?;
+        relation.assign_sessions(&is_relevant)?;
         if relation.nodes.len().saturating_mul(relation.sessions) > options.budget.bytes / 4 {
-            return Err(Unrelated::Unknown("the vector clocks exceed the memory budget"));
+            return Err(RelationError::Unknown("the vector clocks exceed the memory budget"));
         }
         let mut node_of = vec![NONE; history.len()];
         for (node, id) in relation.nodes.iter().enumerate() {
             node_of[*id as usize] = node as Node;
         }
         let node = |id: OperationId| if id == NONE { NONE } else { node_of[id as usize] };
-        relation.shows = relation.nodes.iter().map(|id| writer_of[*id as usize].map(node)).collect();
-        for (id, parts) in parts.into_iter().filter(|(id, _)| matters[*id as usize]) {
-            relation.parts.insert(node(id), parts.into_iter().map(node).collect());
+        relation.observed_write = relation.nodes.iter().map(|id| writer_of[*id as usize].map(node)).collect();
+        for (id, parts) in parts.into_iter().filter(|(id, _)| is_relevant[*id as usize]) {
+            relation.observed_writes.insert(node(id), parts.into_iter().map(node).collect());
         }
-        relation.put_appends_in_order();
-        relation.list_writes();
-        relation.tick();
+        relation.order_appends();
+        relation.index_writes();
+        relation.compute_vector_clocks();
         Ok(relation)
     }
 
     /// Creates a node for each relevant operation and assigns it to a session.
-    fn place(&mut self, matters: &[bool]) -> Result<(), Unrelated> {
-        let mut ids: Vec<OperationId> = (0..self.history.len() as u32).filter(|id| matters[*id as usize]).collect();
+    fn assign_sessions(&mut self, is_relevant: &[bool]) -> Result<(), RelationError> {
+        let mut ids: Vec<OperationId> = (0..self.history.len() as u32).filter(|id| is_relevant[*id as usize]).collect();
         ids.sort_by_key(|id| {
             let operation = self.history.operation(*id);
             (operation.invoke, operation.outcome != Outcome::Unknown, operation.end())
@@ -135,12 +137,12 @@ impl<'a> Relation<'a> {
             let operation = self.history.operation(id);
             let (before, count, ended) = last[operation.client.0 as usize];
             if operation.invoke < ended {
-                return Err(Unrelated::Unknown("a client had two concurrent operations"));
+                return Err(RelationError::Unknown("a client had two concurrent operations"));
             }
             let node = self.nodes.len() as Node;
             self.nodes.push(id);
             self.key.push(operation.key);
-            self.before.push(before);
+            self.previous.push(before);
             self.is_write.push(operation.kind != Kind::Read && operation.outcome != Outcome::Fail);
             if operation.outcome == Outcome::Unknown {
                 self.session.push(self.sessions as u32);
@@ -157,26 +159,26 @@ impl<'a> Relation<'a> {
 
     /// In a total order of a key, the writes in one read are contiguous, so each append immediately follows its
     /// predecessor in that read.
-    fn put_appends_in_order(&mut self) {
-        self.follows = self.shows.clone();
-        let mut answers: Vec<Node> =
-            self.parts.keys().copied().filter(|node| self.shows[*node as usize].is_some()).collect();
-        answers.sort_unstable();
+    fn order_appends(&mut self) {
+        self.preceding_write = self.observed_write.clone();
+        let mut readers: Vec<Node> =
+            self.observed_writes.keys().copied().filter(|node| self.observed_write[*node as usize].is_some()).collect();
+        readers.sort_unstable();
         let mut first: FastMap<Node, Node> = FastMap::default();
-        for node in answers {
-            for pair in self.parts[&node].windows(2) {
+        for node in readers {
+            for pair in self.observed_writes[&node].windows(2) {
                 let (before, append) = (pair[0], pair[1]);
-                match self.follows[append as usize].replace(before) {
-                    Some(other) if other != before && self.clash.is_none() => {
-                        let words = format!(
+                match self.preceding_write[append as usize].replace(before) {
+                    Some(other) if other != before && self.append_conflict.is_none() => {
+                        let message = format!(
                             "{}, and {}: one has {} after {}, the other after {}",
-                            self.show(node),
-                            self.show(first[&append]),
-                            self.show(append),
-                            self.show(before),
-                            self.show(other)
+                            self.describe_node(node),
+                            self.describe_node(first[&append]),
+                            self.describe_node(append),
+                            self.describe_node(before),
+                            self.describe_node(other)
                         );
-                        self.clash = Some(self.broken(words, &[node, first[&append], append]));
+                        self.append_conflict = Some(self.violation(message, &[node, first[&append], append]));
                     }
                     _ => {
                         first.entry(append).or_insert(node);
@@ -188,9 +190,9 @@ impl<'a> Relation<'a> {
 
     /// Returns the writes that a node read from. The initial value is `NONE`.
     pub(crate) fn reads(&self, node: Node) -> &[Node] {
-        match self.parts.get(&node) {
+        match self.observed_writes.get(&node) {
             Some(parts) => parts,
-            None => self.shows[node as usize].as_slice(),
+            None => self.observed_write[node as usize].as_slice(),
         }
     }
 
@@ -218,7 +220,7 @@ impl<'a> Relation<'a> {
         })
     }
 
-    fn list_writes(&mut self) {
+    fn index_writes(&mut self) {
         for node in 0..self.nodes.len() {
             if self.is_write[node] {
                 let of_key = self.writes.entry(self.key[node]).or_default();
@@ -231,19 +233,19 @@ impl<'a> Relation<'a> {
     }
 
     /// Computes the vector clocks in causal order, or records a cycle.
-    fn tick(&mut self) {
+    fn compute_vector_clocks(&mut self) {
         let count = self.nodes.len();
         let reads: Vec<(Node, Node)> = (0..count as Node)
             .flat_map(|node| {
-                let alone = self.shows[node as usize].filter(|_| !self.parts.contains_key(&node));
-                let several = if alone.is_none() { self.latest_reads(node) } else { Vec::new() };
-                alone.into_iter().chain(several).map(move |read| (read, node))
+                let single = self.observed_write[node as usize].filter(|_| !self.observed_writes.contains_key(&node));
+                let multiple = if single.is_none() { self.latest_reads(node) } else { Vec::new() };
+                single.into_iter().chain(multiple).map(move |read| (read, node))
             })
             .filter(|(read, _)| *read != NONE)
             .collect();
-        let sessions = (0..count as Node).map(|node| (self.before[node as usize], node));
+        let sessions = (0..count as Node).map(|node| (self.previous[node as usize], node));
         let edges = sessions.filter(|(from, _)| *from != NONE).chain(reads.iter().copied());
-        let order = match topological(count, edges) {
+        let order = match topological_sort(count, edges) {
             Ok(order) => order,
             Err(cycle) => {
                 self.cycle = Some(cycle);
@@ -255,12 +257,12 @@ impl<'a> Relation<'a> {
         for node in order {
             let own = reads.partition_point(|(_, reader)| *reader < node)
                 ..reads.partition_point(|(_, reader)| *reader <= node);
-            for from in reads[own].iter().map(|(read, _)| *read).chain([self.before[node as usize]]) {
+            for from in reads[own].iter().map(|(read, _)| *read).chain([self.previous[node as usize]]) {
                 if from != NONE {
                     for session in 0..width {
-                        let theirs = self.clocks[from as usize * width + session];
+                        let source_entry = self.clocks[from as usize * width + session];
                         let own = &mut self.clocks[node as usize * width + session];
-                        *own = theirs.max(*own);
+                        *own = source_entry.max(*own);
                     }
                 }
             }
@@ -269,13 +271,13 @@ impl<'a> Relation<'a> {
     }
 
     /// Returns the node's vector clock entry for `session`, which includes the node itself.
-    pub(crate) fn seen(&self, node: Node, session: u32) -> u32 {
+    pub(crate) fn clock_entry(&self, node: Node, session: u32) -> u32 {
         self.clocks[node as usize * self.sessions + session as usize]
     }
 
     /// Returns whether `a` causally precedes `b`. The initial value precedes everything.
-    pub(crate) fn is_before(&self, a: Node, b: Node) -> bool {
-        a != b && b != NONE && (a == NONE || self.seen(b, self.session[a as usize]) >= self.index[a as usize])
+    pub(crate) fn happens_before(&self, a: Node, b: Node) -> bool {
+        a != b && b != NONE && (a == NONE || self.clock_entry(b, self.session[a as usize]) >= self.index[a as usize])
     }
 
     /// Returns each session's last write of `key` at or before position `until(session)`.
@@ -288,14 +290,14 @@ impl<'a> Relation<'a> {
         })
     }
 
-    pub(crate) fn show(&self, node: Node) -> String {
+    pub(crate) fn describe_node(&self, node: Node) -> String {
         if node == NONE { "the initial value".to_string() } else { describe(self.history, self.nodes[node as usize]) }
     }
 
-    pub(crate) fn broken(&self, words: String, nodes: &[Node]) -> Broken {
+    pub(crate) fn violation(&self, message: String, nodes: &[Node]) -> LevelViolation {
         let mut operations: Vec<OperationId> =
             nodes.iter().filter(|node| **node != NONE).map(|node| self.nodes[*node as usize]).collect();
         operations.dedup();
-        Broken { words, operations }
+        LevelViolation { description: message, operations }
     }
 }

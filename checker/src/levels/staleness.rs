@@ -15,7 +15,7 @@ use rayon::prelude::*;
 
 use crate::history::{Clock, History, KeyId, Kind, NEVER, OperationId, TIME_MIN, Time};
 use crate::linearizable::register;
-use crate::model::read_groups::{Clusters, NONE};
+use crate::model::read_groups::{NONE, ReadGroups};
 use crate::model::rules::Rules;
 use crate::options::Options;
 
@@ -86,10 +86,10 @@ impl Staleness {
 
 /// Measures staleness over all keys.
 pub fn measure(history: &History, options: &Options) -> Staleness {
-    let rules = Rules { eventual_too: true, ..options.rules() };
+    let rules = Rules { includes_eventual_reads: true, ..options.rules() };
     let by_key = history.by_key();
     let keys = (0..by_key.keys() as u32).into_par_iter();
-    let each: Vec<Staleness> = keys.map(|key| of_key(history, by_key.of(KeyId(key)), &rules)).collect();
+    let each: Vec<Staleness> = keys.map(|key| measure_key(history, by_key.of(KeyId(key)), &rules)).collect();
     let mut all = Staleness { delta: Some(0), ..Staleness::default() };
     for key in each {
         all.reads += key.reads;
@@ -103,9 +103,9 @@ pub fn measure(history: &History, options: &Options) -> Staleness {
     all
 }
 
-fn of_key(history: &History, ids: &[OperationId], rules: &Rules) -> Staleness {
+fn measure_key(history: &History, ids: &[OperationId], rules: &Rules) -> Staleness {
     let is_read = |id: &&OperationId| history.operation(**id).kind == Kind::Read;
-    let clusters = Clusters::of_key(history, ids, rules).ok().filter(|clusters| !clusters.is_guessed);
+    let clusters = ReadGroups::of_key(history, ids, rules).ok().filter(|clusters| !clusters.is_guessed);
     let Some(clusters) = clusters else {
         let unmeasured = ids.iter().filter(is_read).count() as u64;
         return Staleness { unmeasured, delta: Some(0), ..Staleness::default() };
@@ -122,7 +122,7 @@ fn of_key(history: &History, ids: &[OperationId], rules: &Rules) -> Staleness {
     let mut staleness = Staleness { delta: delta(history, ids, &clusters), ..Staleness::default() };
     // For each stale read: its start time, and the index of the first write that began after its own write completed.
     let mut reads: Vec<(Time, usize)> = Vec::new();
-    for (id, cluster) in ids.iter().zip(&clusters.of).filter(|(id, cluster)| **cluster != NONE && is_read(id)) {
+    for (id, cluster) in ids.iter().zip(&clusters.group_of).filter(|(id, cluster)| **cluster != NONE && is_read(id)) {
         staleness.reads += 1;
         let ended = match clusters.all[*cluster as usize].writer {
             NONE => TIME_MIN - 1,
@@ -168,33 +168,33 @@ fn versions_behind(writes: &[(Time, Time)], mut reads: Vec<(Time, usize)>) -> Ve
 }
 
 /// Returns the smallest shift of read start times that makes the key linearizable.
-fn delta(history: &History, ids: &[OperationId], clusters: &Clusters) -> Option<Time> {
-    if register::judge(history, ids, clusters, false).is_ok() {
+fn delta(history: &History, ids: &[OperationId], clusters: &ReadGroups) -> Option<Time> {
+    if register::check(history, ids, clusters, false).is_ok() {
         return Some(0);
     }
-    let mut own = history.subset(ids);
+    let mut subset = history.subset(ids);
     let positions: Vec<OperationId> = (0..ids.len() as OperationId).collect();
     // The clusters use ids from the full history, but the subset numbers its operations by position.
     let clusters =
         clusters.renumbered(|id| ids.binary_search(&id).expect("the operation belongs to this key") as OperationId);
-    let first = own.operations().iter().map(|operation| operation.invoke).min()?;
-    let last = own.operations().iter().map(|operation| operation.invoke).max()?;
-    let starts: Vec<Time> = own.operations().iter().map(|operation| operation.invoke).collect();
-    let mut holds = |shift: Time| {
-        for (operation, start) in own.operations_mut().iter_mut().zip(&starts) {
+    let first = subset.operations().iter().map(|operation| operation.invoke).min()?;
+    let last = subset.operations().iter().map(|operation| operation.invoke).max()?;
+    let starts: Vec<Time> = subset.operations().iter().map(|operation| operation.invoke).collect();
+    let mut is_linearizable = |shift: Time| {
+        for (operation, start) in subset.operations_mut().iter_mut().zip(&starts) {
             if operation.kind == Kind::Read {
                 operation.invoke = start.saturating_sub(shift).max(TIME_MIN);
             }
         }
-        register::judge(&own, &positions, &clusters, false).is_ok()
+        register::check(&subset, &positions, &clusters, false).is_ok()
     };
     let (mut low, mut high) = (0, last.saturating_sub(first).saturating_add(1));
-    if !holds(high) {
+    if !is_linearizable(high) {
         return None;
     }
     while high - low > 1 {
         let middle = low + (high - low) / 2;
-        if holds(middle) { high = middle } else { low = middle }
+        if is_linearizable(middle) { high = middle } else { low = middle }
     }
     Some(high)
 }

@@ -6,19 +6,19 @@ use crate::history::value::FastSet;
 const SUMS_MAX: usize = 1 << 18;
 
 /// All values of a base plus any subset of the increments.
-pub(crate) struct Sums {
-    least: i128,
-    most: i128,
+pub(crate) struct SubsetSums {
+    min: i128,
+    max: i128,
     /// Every possible sum, or `None` if there are too many.
     all: Option<FastSet<i128>>,
 }
 
-impl Sums {
+impl SubsetSums {
     pub(crate) fn of(base: i128, amounts: impl Iterator<Item = i128>) -> Self {
-        let mut sums = Sums { least: base, most: base, all: Some([base].into_iter().collect()) };
+        let mut sums = SubsetSums { min: base, max: base, all: Some([base].into_iter().collect()) };
         for amount in amounts {
-            sums.least = sums.least.saturating_add(amount.min(0));
-            sums.most = sums.most.saturating_add(amount.max(0));
+            sums.min = sums.min.saturating_add(amount.min(0));
+            sums.max = sums.max.saturating_add(amount.max(0));
             let Some(all) = &mut sums.all else { continue };
             let more: Vec<i128> = all.iter().filter_map(|sum| sum.checked_add(amount)).collect();
             all.extend(more);
@@ -30,9 +30,9 @@ impl Sums {
     }
 
     /// Returns whether `sum` is possible, or `None` if that cannot be decided.
-    pub(crate) fn can_be(&self, sum: i128) -> Option<bool> {
+    pub(crate) fn is_possible(&self, sum: i128) -> Option<bool> {
         match &self.all {
-            _ if sum < self.least || sum > self.most => Some(false),
+            _ if sum < self.min || sum > self.max => Some(false),
             Some(all) => Some(all.contains(&sum)),
             None => None,
         }

@@ -39,7 +39,7 @@ pub enum Object {
 
 /// The method used to check a level for a data type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum How {
+pub enum CheckMethod {
     /// The per-key linearizability check: a total order that respects real time.
     RealTime,
     /// One total order of the whole history. Uses reads-from if every read identifies its writes, and otherwise a
@@ -57,9 +57,9 @@ pub enum How {
     TotalQueue,
 }
 
-use How::{FinalReads, OneOrder, OrderPerKey, Origin, ReadsFrom, RealTime};
+use CheckMethod::{FinalReads, OneOrder, OrderPerKey, Origin, ReadsFrom, RealTime};
 
-const CAUSAL: [(Level, How); 6] = [
+const CAUSAL: [(Level, CheckMethod); 6] = [
     (Level::CausalConvergence, ReadsFrom),
     (Level::Causal, ReadsFrom),
     (Level::ReadYourWrites, ReadsFrom),
@@ -68,25 +68,25 @@ const CAUSAL: [(Level, How); 6] = [
     (Level::WritesFollowReads, ReadsFrom),
 ];
 
-const ORDERS: [(Level, How); 3] =
+const ORDERS: [(Level, CheckMethod); 3] =
     [(Level::Linearizable, RealTime), (Level::Sequential, OneOrder), (Level::PerKeySequential, OrderPerKey)];
 
-const ONE_ORDER: [(Level, How); 2] = [(Level::Linearizable, RealTime), (Level::Sequential, OneOrder)];
+const ONE_ORDER: [(Level, CheckMethod); 2] = [(Level::Linearizable, RealTime), (Level::Sequential, OneOrder)];
 
 /// A level and the method that checks it.
-type Cell = (Level, How);
+type LevelEntry = (Level, CheckMethod);
 
 /// The defined levels of each data type, as groups of entries.
-const CELLS: [(Object, &[&[Cell]]); 11] = [
+const LEVEL_TABLE: [(Object, &[&[LevelEntry]]); 11] = [
     (Object::Register, &[&ORDERS, &CAUSAL, &[(Level::NoThinAir, Origin)]]),
     (Object::Text, &[&ORDERS, &CAUSAL, &[(Level::NoThinAir, Origin)]]),
     (Object::Registers, &[&[(Level::Linearizable, RealTime)]]),
     (Object::GrowOnlySet, &[&ORDERS, &CAUSAL, &[(Level::NoThinAir, FinalReads)]]),
     (Object::Set, &[&ORDERS, &[(Level::NoThinAir, FinalReads)]]),
     (Object::Counter, &[&ORDERS, &[(Level::NoThinAir, FinalReads)]]),
-    (Object::Queue, &[&ONE_ORDER, &[(Level::NoThinAir, How::TotalQueue)]]),
-    (Object::UnorderedQueue, &[&ONE_ORDER, &[(Level::NoThinAir, How::TotalQueue)]]),
-    (Object::TotalQueue, &[&[(Level::NoThinAir, How::TotalQueue)]]),
+    (Object::Queue, &[&ONE_ORDER, &[(Level::NoThinAir, CheckMethod::TotalQueue)]]),
+    (Object::UnorderedQueue, &[&ONE_ORDER, &[(Level::NoThinAir, CheckMethod::TotalQueue)]]),
+    (Object::TotalQueue, &[&[(Level::NoThinAir, CheckMethod::TotalQueue)]]),
     (Object::Mutex, &[&ONE_ORDER]),
     (Object::FencedLock, &[&ONE_ORDER]),
 ];
@@ -143,15 +143,15 @@ impl Object {
     }
 
     /// Returns the method that checks `level`, or `None` if the level is not defined for this type.
-    pub fn how(self, level: Level) -> Option<How> {
-        let (_, cells) = CELLS.iter().find(|(object, _)| *object == self)?;
-        cells.iter().flat_map(|list| list.iter()).find(|(other, _)| *other == level).map(|(_, how)| *how)
+    pub fn check_method(self, level: Level) -> Option<CheckMethod> {
+        let (_, entries) = LEVEL_TABLE.iter().find(|(object, _)| *object == self)?;
+        entries.iter().flat_map(|list| list.iter()).find(|(other, _)| *other == level).map(|(_, method)| *method)
     }
 }
 
 /// Error for a level that is not defined for a history's data type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{} is not defined for this model ({}); {}", .level.name(), .object.name(), named(.defined))]
+#[error("{} is not defined for this model ({}); {}", .level.name(), .object.name(), describe_defined(.defined))]
 pub struct Undefined {
     /// The requested level.
     pub level: Level,
@@ -161,7 +161,7 @@ pub struct Undefined {
     pub defined: Vec<Level>,
 }
 
-fn named(defined: &[Level]) -> String {
+fn describe_defined(defined: &[Level]) -> String {
     let names: Vec<&str> = defined.iter().map(|level| level.name()).collect();
     if names.is_empty() {
         "the history's keys have no level in common".to_string()
@@ -178,13 +178,13 @@ pub(crate) fn objects(history: &History, model: ModelKind) -> Vec<Object> {
 
 /// Returns whether `level` is defined for all of `objects`.
 pub(crate) fn is_defined(objects: &[Object], level: Level) -> bool {
-    objects.iter().all(|object| object.how(level).is_some())
+    objects.iter().all(|object| object.check_method(level).is_some())
 }
 
 /// Returns an error if `level` is not defined for some key of the history.
 pub fn defined(history: &History, model: ModelKind, level: Level) -> Result<(), Undefined> {
     let objects = objects(history, model);
-    match objects.iter().find(|object| object.how(level).is_none()) {
+    match objects.iter().find(|object| object.check_method(level).is_none()) {
         None => Ok(()),
         Some(object) => {
             let defined = Level::ALL.into_iter().filter(|level| is_defined(&objects, *level)).collect();

@@ -2,7 +2,7 @@
 //! level. This module maps each level to its definition; the definitions are part of the certificate verifier.
 
 use super::{Ladder, Level};
-use crate::certificate::{Due, Record, Refusal, verify_sessions};
+use crate::certificate::{CertificateError, HistoryVerifier, RequiredWrites, verify_sessions};
 use crate::history::{History, OperationId};
 use crate::model::rules::Rules;
 use crate::options::Options;
@@ -12,10 +12,10 @@ use crate::report::Verdict;
 ///
 /// Evidence is skipped, neither counted nor rejected, if it has too many operations to try every order or concerns text
 /// keys.
-pub fn verify(history: &History, ladder: &Ladder, options: &Options) -> Result<usize, (Level, Refusal)> {
-    let rules = Rules { eventual_too: true, ..options.rules() };
+pub fn verify(history: &History, ladder: &Ladder, options: &Options) -> Result<usize, (Level, CertificateError)> {
+    let rules = Rules { includes_eventual_reads: true, ..options.rules() };
     let by_key = history.by_key();
-    let record = Record::new(history, &by_key, options.model, &rules);
+    let record = HistoryVerifier::new(history, &by_key, options.model, &rules);
     let holds = |report: &super::LevelReport| match (&report.witness, report.verdict) {
         (Some(order), _) => {
             let per_key = report.level != Level::Sequential;
@@ -25,41 +25,45 @@ pub fn verify(history: &History, ladder: &Ladder, options: &Options) -> Result<u
         (None, _) => Ok(false),
     };
     let verified = ladder.levels.iter().map(|report| match holds(report) {
-        Ok(held) => Ok(usize::from(held)),
+        Ok(is_verified) => Ok(usize::from(is_verified)),
         Err(refusal) => Err((report.level, refusal)),
     });
     verified.sum()
 }
 
 /// Verifies that `calls` refute `level`. Returns false if that cannot be decided.
-fn refute(record: &Record<'_>, level: Level, calls: &[OperationId]) -> Result<bool, Refusal> {
+fn refute(record: &HistoryVerifier<'_>, level: Level, calls: &[OperationId]) -> Result<bool, CertificateError> {
     // Linearizability has its own per-key certificates.
     if level == Level::Linearizable {
         return Ok(false);
     }
-    record.are_known(calls)?;
-    let is_shown = record.shows_thin_air(calls)
+    record.check_operations_exist(calls)?;
+    let is_refuted = record.has_thin_air_read(calls)
         || match level {
             Level::Linearizable => unreachable!("handled above"),
-            Level::Sequential => record.misses(calls, Due::Past) || record.disagrees(calls),
-            Level::CausalConvergence => record.misses(calls, Due::Past) || record.disagrees(calls),
-            Level::Causal => record.misses(calls, Due::Past),
+            Level::Sequential => {
+                record.misses_required_write(calls, RequiredWrites::CausalPast) || record.has_order_cycle(calls)
+            }
+            Level::CausalConvergence => {
+                record.misses_required_write(calls, RequiredWrites::CausalPast) || record.has_order_cycle(calls)
+            }
+            Level::Causal => record.misses_required_write(calls, RequiredWrites::CausalPast),
             Level::PerKeySequential => false,
-            Level::ReadYourWrites => record.misses(calls, Due::Own),
-            Level::MonotonicReads => record.misses(calls, Due::Read),
-            Level::MonotonicWrites => record.misses(calls, Due::Earlier),
-            Level::WritesFollowReads => record.misses(calls, Due::Followed),
-            Level::NoThinAir => record.ends_wrong(calls),
+            Level::ReadYourWrites => record.misses_required_write(calls, RequiredWrites::ReadYourWrites),
+            Level::MonotonicReads => record.misses_required_write(calls, RequiredWrites::MonotonicReads),
+            Level::MonotonicWrites => record.misses_required_write(calls, RequiredWrites::MonotonicWrites),
+            Level::WritesFollowReads => record.misses_required_write(calls, RequiredWrites::WritesFollowReads),
+            Level::NoThinAir => record.has_wrong_final_state(calls),
         };
-    if is_shown {
+    if is_refuted {
         return Ok(true);
     }
     if matches!(level, Level::Sequential | Level::PerKeySequential) {
         return match record.has_no_order(calls, level == Level::PerKeySequential) {
             Some(true) => Ok(true),
-            Some(false) => Err(Refusal::Orderable),
+            Some(false) => Err(CertificateError::Orderable),
             None => Ok(false),
         };
     }
-    if record.has_texts() { Ok(false) } else { Err(Refusal::NotRecorded(level.name())) }
+    if record.has_texts() { Ok(false) } else { Err(CertificateError::NotRecorded(level.name())) }
 }

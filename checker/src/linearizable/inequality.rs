@@ -13,7 +13,7 @@ use crate::model::rules::{Role, Rules, interval, role};
 pub(crate) fn insert(
     history: &History,
     order: &[OperationId],
-    differ: &[OperationId],
+    failed_swaps: &[OperationId],
     rules: &Rules,
 ) -> Option<Vec<OperationId>> {
     // Gap g is the position before `order[g]`. An operation may go into gap g if no operation at or after g ended
@@ -32,7 +32,7 @@ pub(crate) fn insert(
             Role::Nothing | Role::Differ(_) => values[values.len() - 1],
         });
     }
-    let mut pending = differ.to_vec();
+    let mut pending = failed_swaps.to_vec();
     pending.sort_unstable_by_key(|id| interval(history, *id).0);
     let (mut ended, mut first_gap) = (0, 0);
     // Track the inserted operations by end time, so that none is placed before one that ended before it started.

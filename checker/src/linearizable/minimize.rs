@@ -8,7 +8,7 @@
 
 use rayon::prelude::*;
 
-use crate::certificate::Key;
+use crate::certificate::KeyVerifier;
 use crate::explain;
 use crate::history::{History, OperationId};
 use crate::linearizable::search::{self, Answer, Clock};
@@ -22,48 +22,55 @@ const TRIAL_STATES: u64 = 200_000;
 /// budget runs out. Does nothing to other kinds of report.
 pub fn minimize(history: &History, report: &mut KeyReport, options: &Options) {
     let by_key = history.by_key();
-    key(history, by_key.of(report.key), report, options, &clock(options, 1));
+    minimize_key(history, by_key.of(report.key), report, options, &start_trial_clock(options, 1));
 }
 
 /// Minimizes every key of a report. All keys share the time budget, and concurrent keys share the memory budget.
 pub(crate) fn minimize_all(history: &History, report: &mut Report, options: &Options) {
-    let at_once = if options.parallel { rayon::current_num_threads().max(1) } else { 1 };
-    let (by_key, clock) = (history.by_key(), clock(options, at_once));
-    let each = |report: &mut KeyReport| key(history, by_key.of(report.key), report, options, &clock);
+    let concurrency = if options.parallel { rayon::current_num_threads().max(1) } else { 1 };
+    let (by_key, trial_clock) = (history.by_key(), start_trial_clock(options, concurrency));
+    let minimize_one =
+        |report: &mut KeyReport| minimize_key(history, by_key.of(report.key), report, options, &trial_clock);
     if options.parallel {
-        report.keys.par_iter_mut().for_each(each);
+        report.keys.par_iter_mut().for_each(minimize_one);
     } else {
-        report.keys.iter_mut().for_each(each);
+        report.keys.iter_mut().for_each(minimize_one);
     }
 }
 
-fn clock(options: &Options, at_once: usize) -> Clock {
-    let bytes = options.budget.bytes / at_once;
-    Clock::start(Budget { states: TRIAL_STATES, bytes, ..options.budget }).stopped_by(&options.stop)
+fn start_trial_clock(options: &Options, concurrency: usize) -> Clock {
+    let bytes = options.budget.bytes / concurrency;
+    Clock::start(Budget { states: TRIAL_STATES, bytes, ..options.budget }).with_stop(&options.stop)
 }
 
-fn key(history: &History, ids: &[OperationId], report: &mut KeyReport, options: &Options, clock: &Clock) {
+fn minimize_key(
+    history: &History,
+    ids: &[OperationId],
+    report: &mut KeyReport,
+    options: &Options,
+    trial_clock: &Clock,
+) {
     let Some(violation) = report.violation.as_mut().filter(|one| one.anomaly == Anomaly::NoOrder) else { return };
     let rules = options.rules();
-    let key = Key::new(history, ids, &rules, report.model, report.identity);
+    let verifier = KeyVerifier::new(history, ids, &rules, report.model, report.identity);
     let is_violation = |operations: &[OperationId]| {
-        if key.missing_from(operations).is_some() {
+        if verifier.find_missing_operation(operations).is_some() {
             return false;
         }
         let mut sorted = operations.to_vec();
         sorted.sort_unstable();
-        let found = search::key(history, &sorted, &rules, report.model, false, clock);
+        let found = search::check_key(history, &sorted, &rules, report.model, false, trial_clock);
         matches!(found, Ok(found) if matches!(found.answer, Answer::Violation(_)))
     };
     let mut kept = violation.operations.clone();
-    let mut run = kept.len().div_ceil(2);
+    let mut chunk_len = kept.len().div_ceil(2);
     // Stop as soon as the budget is exhausted: each further trial would scan the whole key before noticing.
-    let is_over = || clock.ended(0, 0).is_some();
-    while !is_over() {
+    let is_exhausted = || trial_clock.exhausted_limit(0, 0).is_some();
+    while !is_exhausted() {
         let mut shrunk = false;
         let mut begin = 0;
-        while begin < kept.len() && !is_over() {
-            let end = (begin + run).min(kept.len());
+        while begin < kept.len() && !is_exhausted() {
+            let end = (begin + chunk_len).min(kept.len());
             let without = [&kept[..begin], &kept[end..]].concat();
             if is_violation(&without) {
                 kept = without;
@@ -72,12 +79,12 @@ fn key(history: &History, ids: &[OperationId], report: &mut KeyReport, options: 
                 begin = end;
             }
         }
-        if run == 1 && !shrunk {
+        if chunk_len == 1 && !shrunk {
             break;
         }
-        run = run.div_ceil(2).max(1);
+        chunk_len = chunk_len.div_ceil(2).max(1);
     }
     violation.operations = kept;
     let conflict = Conflict { anomaly: violation.anomaly, operations: violation.operations.clone() };
-    violation.words = explain::words(history, &conflict);
+    violation.words = explain::explain_conflict(history, &conflict);
 }

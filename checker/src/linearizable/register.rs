@@ -17,33 +17,33 @@
 
 use crate::history::value::FastSet;
 use crate::history::{History, OperationId, Outcome, Time};
-use crate::model::read_groups::{Cluster, Clusters, INITIAL, NONE};
+use crate::model::read_groups::{INITIAL, NONE, ReadGroup, ReadGroups};
 use crate::model::rules::interval;
 use crate::report::{Anomaly, Conflict};
 
 /// The start or end time of an operation, with the operation's ID.
 #[derive(Clone, Copy, Debug)]
-struct Mark {
+struct TimePoint {
     at: Time,
-    by: OperationId,
+    operation: OperationId,
 }
 
-const BEFORE_ALL: Mark = Mark { at: Time::MIN, by: NONE };
+const BEFORE_ALL: TimePoint = TimePoint { at: Time::MIN, operation: NONE };
 
 /// The earliest end and the latest start among the observers of one group.
 #[derive(Clone, Copy, Debug)]
-struct Reads {
-    ends: Mark,
-    starts: Mark,
+struct ObserverBounds {
+    min_end: TimePoint,
+    max_start: TimePoint,
 }
 
 /// The zone of one block: the span between its earliest end and its latest start.
 #[derive(Clone, Copy, Debug)]
 struct Zone {
     /// The earliest end.
-    f: Mark,
+    f: TimePoint,
     /// The latest start.
-    s: Mark,
+    s: TimePoint,
     root: u32,
 }
 
@@ -56,7 +56,7 @@ impl Zone {
 /// An operation that may serve as evidence of its block's position. The initial value has no operation and precedes
 /// everything.
 #[derive(Clone, Copy, Debug)]
-struct Telling {
+struct Evidence {
     id: OperationId,
     start: Time,
     end: Time,
@@ -66,34 +66,34 @@ struct Telling {
 struct Blocks<'a> {
     history: &'a History,
     ids: &'a [OperationId],
-    clusters: &'a Clusters,
-    reads: Vec<Reads>,
+    groups: &'a ReadGroups,
+    reads: Vec<ObserverBounds>,
     /// For each group, the group that a compare-and-set forces to follow it, or `NONE`.
     next: Vec<u32>,
 }
 
 /// Checks one key. On success, returns a witness order of the live operations if `witness` is set, otherwise an empty
 /// list.
-pub(crate) fn judge(
+pub(crate) fn check(
     history: &History,
     ids: &[OperationId],
-    clusters: &Clusters,
+    groups: &ReadGroups,
     witness: bool,
 ) -> Result<Vec<OperationId>, Conflict> {
-    let blocks = Blocks::new(history, ids, clusters)?;
+    let blocks = Blocks::new(history, ids, groups)?;
     let (mut forward, backward) = blocks.zones()?;
     sort_by_end(&mut forward);
     for pair in forward.windows(2) {
         if pair[1].f.at < pair[0].s.at {
-            return Err(blocks.conflict(&pair[0], &pair[1]));
+            return Err(blocks.overlap_conflict(&pair[0], &pair[1]));
         }
     }
     // A backward zone is positioned at its latest start, or at the end of the forward zone that contains that time.
     let mut backward_at = Vec::with_capacity(backward.len());
     for zone in &backward {
-        let around = forward[..forward.partition_point(|other| other.f.at < zone.s.at)].last();
-        match around {
-            Some(other) if zone.f.at < other.s.at => return Err(blocks.conflict(other, zone)),
+        let enclosing = forward[..forward.partition_point(|other| other.f.at < zone.s.at)].last();
+        match enclosing {
+            Some(other) if zone.f.at < other.s.at => return Err(blocks.overlap_conflict(other, zone)),
             Some(other) => backward_at.push(zone.s.at.max(other.s.at)),
             None => backward_at.push(zone.s.at),
         }
@@ -112,8 +112,8 @@ pub(crate) fn judge(
 /// Sorts zones by earliest end. A history is mostly in return order, so the zones are nearly sorted: use insertion
 /// sort, and fall back to a full sort if it takes too many steps.
 fn sort_by_end(zones: &mut [Zone]) {
-    const STEPS_EACH_MAX: usize = 8;
-    let mut steps_left = zones.len() * STEPS_EACH_MAX;
+    const STEPS_PER_ZONE_MAX: usize = 8;
+    let mut steps_left = zones.len() * STEPS_PER_ZONE_MAX;
     for at in 1..zones.len() {
         let end = zones[at].f.at;
         let later = zones[..at].iter().rev().take_while(|other| other.f.at > end).count();
@@ -126,48 +126,48 @@ fn sort_by_end(zones: &mut [Zone]) {
 }
 
 impl<'a> Blocks<'a> {
-    fn new(history: &'a History, ids: &'a [OperationId], clusters: &'a Clusters) -> Result<Self, Conflict> {
-        let none = Reads { ends: Mark { at: Time::MAX, by: NONE }, starts: BEFORE_ALL };
-        let (reads, next) = (vec![none; clusters.all.len()], vec![NONE; clusters.all.len()]);
-        let mut blocks = Blocks { history, ids, clusters, reads, next };
-        for (id, cluster) in ids.iter().zip(&clusters.of) {
-            if *cluster == NONE || clusters.all[*cluster as usize].writer == *id {
+    fn new(history: &'a History, ids: &'a [OperationId], groups: &'a ReadGroups) -> Result<Self, Conflict> {
+        let none = ObserverBounds { min_end: TimePoint { at: Time::MAX, operation: NONE }, max_start: BEFORE_ALL };
+        let (reads, next) = (vec![none; groups.all.len()], vec![NONE; groups.all.len()]);
+        let mut blocks = Blocks { history, ids, groups, reads, next };
+        for (id, group) in ids.iter().zip(&groups.group_of) {
+            if *group == NONE || groups.all[*group as usize].writer == *id {
                 continue;
             }
             let (start, end) = interval(history, *id);
-            let reads = &mut blocks.reads[*cluster as usize];
-            if reads.ends.by == NONE || end < reads.ends.at {
-                reads.ends = Mark { at: end, by: *id };
+            let reads = &mut blocks.reads[*group as usize];
+            if reads.min_end.operation == NONE || end < reads.min_end.at {
+                reads.min_end = TimePoint { at: end, operation: *id };
             }
-            if start > reads.starts.at {
-                reads.starts = Mark { at: start, by: *id };
+            if start > reads.max_start.at {
+                reads.max_start = TimePoint { at: start, operation: *id };
             }
         }
         let mut twice = None;
-        for (number, cluster) in clusters.all.iter().enumerate().filter(|(_, cluster)| cluster.live) {
-            if cluster.source != NONE {
-                let other = std::mem::replace(&mut blocks.next[cluster.source as usize], number as u32);
+        for (number, group) in groups.all.iter().enumerate().filter(|(_, group)| group.live) {
+            if group.source != NONE {
+                let other = std::mem::replace(&mut blocks.next[group.source as usize], number as u32);
                 twice = twice.or((other != NONE).then_some((other, number as u32)));
             }
         }
         if let Some(swaps) = twice {
-            return Err(blocks.swapped_twice(swaps));
+            return Err(blocks.swapped_twice_conflict(swaps));
         }
         Ok(blocks)
     }
 
-    fn swapped_twice(&self, (one, other): (u32, u32)) -> Conflict {
-        let swap = &self.clusters.all[other as usize];
-        let mut operations = vec![self.clusters.all[one as usize].writer, swap.writer];
+    fn swapped_twice_conflict(&self, (one, other): (u32, u32)) -> Conflict {
+        let swap = &self.groups.all[other as usize];
+        let mut operations = vec![self.groups.all[one as usize].writer, swap.writer];
         // Add the operations that both swaps depend on: the write, or the chain of swaps back to it.
-        let mut cluster = swap.source;
-        while cluster != NONE && self.clusters.all[cluster as usize].writer != NONE {
-            let Cluster { writer, source, .. } = self.clusters.all[cluster as usize];
+        let mut group = swap.source;
+        while group != NONE && self.groups.all[group as usize].writer != NONE {
+            let ReadGroup { writer, source, .. } = self.groups.all[group as usize];
             if operations.contains(&writer) {
                 break;
             }
             operations.push(writer);
-            cluster = source;
+            group = source;
         }
         self.add_observers(&mut operations);
         Conflict { anomaly: Anomaly::SwappedTwice, operations }
@@ -176,47 +176,51 @@ impl<'a> Blocks<'a> {
     /// Returns the forward zones and the backward zones, or the conflict within a block.
     fn zones(&self) -> Result<(Vec<Zone>, Vec<Zone>), Conflict> {
         let (mut forward, mut backward) = (Vec::new(), Vec::new());
-        let mut walked = 0usize;
-        for (root, cluster) in self.clusters.all.iter().enumerate() {
-            if !cluster.live || cluster.source != NONE {
+        let mut visited = 0usize;
+        for (root, group) in self.groups.all.iter().enumerate() {
+            if !group.live || group.source != NONE {
                 continue;
             }
-            let zone = self.zone(root as u32, &mut walked)?;
+            let zone = self.zone(root as u32, &mut visited)?;
             if zone.is_forward() { forward.push(zone) } else { backward.push(zone) }
         }
-        let live = self.clusters.all.iter().filter(|cluster| cluster.live).count();
-        assert!(walked <= live, "each read group belongs to exactly one block");
-        if walked < live { Err(self.cycle()) } else { Ok((forward, backward)) }
+        let live = self.groups.all.iter().filter(|group| group.live).count();
+        assert!(visited <= live, "each read group belongs to exactly one block");
+        if visited < live { Err(self.cycle_conflict()) } else { Ok((forward, backward)) }
     }
 
     /// Computes the zone of one block level by level, checking that no operation ends before an operation of an earlier
     /// level starts.
-    fn zone(&self, root: u32, walked: &mut usize) -> Result<Zone, Conflict> {
-        let mut zone = Zone { f: Mark { at: Time::MAX, by: NONE }, s: BEFORE_ALL, root };
-        let mut cluster = root;
-        while cluster != NONE {
-            *walked += 1;
-            let writer = self.clusters.all[cluster as usize].writer;
+    fn zone(&self, root: u32, visited: &mut usize) -> Result<Zone, Conflict> {
+        let mut zone = Zone { f: TimePoint { at: Time::MAX, operation: NONE }, s: BEFORE_ALL, root };
+        let mut group = root;
+        while group != NONE {
+            *visited += 1;
+            let writer = self.groups.all[group as usize].writer;
             if writer == NONE {
                 zone.f = BEFORE_ALL;
             } else {
                 let (start, end) = interval(self.history, writer);
-                self.pass_level(&mut zone, Mark { at: end, by: writer }, Mark { at: start, by: writer })?;
+                self.add_level(
+                    &mut zone,
+                    TimePoint { at: end, operation: writer },
+                    TimePoint { at: start, operation: writer },
+                )?;
             }
-            let Reads { ends, starts } = self.reads[cluster as usize];
-            if ends.by != NONE {
-                self.pass_level(&mut zone, ends, starts)?;
+            let ObserverBounds { min_end: ends, max_start: starts } = self.reads[group as usize];
+            if ends.operation != NONE {
+                self.add_level(&mut zone, ends, starts)?;
             }
-            cluster = self.next[cluster as usize];
+            group = self.next[group as usize];
         }
         Ok(zone)
     }
 
-    fn pass_level(&self, zone: &mut Zone, ends: Mark, starts: Mark) -> Result<(), Conflict> {
+    fn add_level(&self, zone: &mut Zone, ends: TimePoint, starts: TimePoint) -> Result<(), Conflict> {
         if ends.at < zone.s.at {
-            return Err(self.torn(zone.root, zone.s.by, ends.by));
+            return Err(self.torn_conflict(zone.root, zone.s.operation, ends.operation));
         }
-        if ends.at < zone.f.at || zone.f.by == NONE && zone.root != INITIAL {
+        if ends.at < zone.f.at || zone.f.operation == NONE && zone.root != INITIAL {
             zone.f = ends;
         }
         if starts.at > zone.s.at {
@@ -227,32 +231,32 @@ impl<'a> Blocks<'a> {
 
     /// Builds the conflict in which an operation of a later level (`later`) ended before one of an earlier level
     /// (`earlier`) started.
-    fn torn(&self, root: u32, earlier: OperationId, later: OperationId) -> Conflict {
+    fn torn_conflict(&self, root: u32, earlier: OperationId, later: OperationId) -> Conflict {
         let mut operations = vec![later, earlier];
         self.add_writers(root, &[later, earlier], &mut operations);
         Conflict { anomaly: Anomaly::Torn, operations }
     }
 
     /// Builds the conflict for a cycle of compare-and-sets that depend only on each other.
-    fn cycle(&self) -> Conflict {
-        let mut seen = vec![false; self.clusters.all.len()];
-        for (number, cluster) in self.clusters.all.iter().enumerate() {
-            if cluster.source == NONE {
-                let mut walk = number as u32;
-                while walk != NONE && cluster.live {
-                    seen[walk as usize] = true;
-                    walk = self.next[walk as usize];
+    fn cycle_conflict(&self) -> Conflict {
+        let mut seen = vec![false; self.groups.all.len()];
+        for (number, group) in self.groups.all.iter().enumerate() {
+            if group.source == NONE {
+                let mut current = number as u32;
+                while current != NONE && group.live {
+                    seen[current as usize] = true;
+                    current = self.next[current as usize];
                 }
             }
         }
-        let first = self.clusters.all.iter().zip(&seen).position(|(cluster, seen)| cluster.live && !seen);
+        let first = self.groups.all.iter().zip(&seen).position(|(group, seen)| group.live && !seen);
         let first = first.expect("some live read group was not visited") as u32;
         let mut operations = Vec::new();
-        let mut walk = first;
+        let mut current = first;
         loop {
-            operations.push(self.clusters.all[walk as usize].writer);
-            walk = self.clusters.all[walk as usize].source;
-            if walk == first {
+            operations.push(self.groups.all[current as usize].writer);
+            current = self.groups.all[current as usize].source;
+            if current == first {
                 self.add_observers(&mut operations);
                 return Conflict { anomaly: Anomaly::SwapCycle, operations };
             }
@@ -260,15 +264,16 @@ impl<'a> Blocks<'a> {
     }
 
     /// Builds the smallest conflict that shows that two blocks must each precede the other.
-    fn conflict(&self, a: &Zone, b: &Zone) -> Conflict {
+    fn overlap_conflict(&self, a: &Zone, b: &Zone) -> Conflict {
         // From each block, choose one operation that ended early and one that started late. The write is part of the
         // explanation anyway, and one operation may serve as both.
-        let (of_a, of_b) = (self.telling(a), self.telling(b));
+        let (of_a, of_b) = (self.evidence(a), self.evidence(b));
         let pairs =
-            |of: [Telling; 3]| of.into_iter().flat_map(move |early| of.into_iter().map(move |late| (early, late)));
-        let shown = pairs(of_a).flat_map(|(a_early, a_late)| {
-            let fits =
-                move |(b_early, b_late): &(Telling, Telling)| a_early.end < b_late.start && b_early.end < a_late.start;
+            |of: [Evidence; 3]| of.into_iter().flat_map(move |early| of.into_iter().map(move |late| (early, late)));
+        let candidates = pairs(of_a).flat_map(|(a_early, a_late)| {
+            let fits = move |(b_early, b_late): &(Evidence, Evidence)| {
+                a_early.end < b_late.start && b_early.end < a_late.start
+            };
             pairs(of_b).filter(fits).map(move |(b_early, b_late)| [a_early.id, b_late.id, b_early.id, a_late.id])
         });
         let writers = [of_a[0].id, of_b[0].id];
@@ -279,7 +284,7 @@ impl<'a> Blocks<'a> {
             extra.dedup();
             extra.len()
         };
-        let ids = shown.min_by_key(extra).expect("f(A) < s(B) and f(B) < s(A)");
+        let ids = candidates.min_by_key(extra).expect("f(A) < s(B) and f(B) < s(A)");
         let [a_early, b_late, b_early, a_late] = ids;
         let mut operations = Vec::new();
         operations.extend(ids.into_iter().filter(|id| *id != NONE));
@@ -290,10 +295,10 @@ impl<'a> Blocks<'a> {
     }
 
     /// Returns a block's first write, the operation that ended first, and the operation that started last.
-    fn telling(&self, zone: &Zone) -> [Telling; 3] {
-        [self.clusters.all[zone.root as usize].writer, zone.f.by, zone.s.by].map(|id| {
+    fn evidence(&self, zone: &Zone) -> [Evidence; 3] {
+        [self.groups.all[zone.root as usize].writer, zone.f.operation, zone.s.operation].map(|id| {
             let (start, end) = if id == NONE { (Time::MIN, Time::MIN) } else { interval(self.history, id) };
-            Telling { id, start, end }
+            Evidence { id, start, end }
         })
     }
 
@@ -302,24 +307,25 @@ impl<'a> Blocks<'a> {
         let unknown = |id: &OperationId| self.history.operation(*id).outcome == Outcome::Unknown;
         let writers: Vec<OperationId> = operations.iter().copied().filter(unknown).collect();
         for writer in writers {
-            let cluster = self.cluster_of(writer);
-            if !self.is_shown_by(cluster, operations) {
-                operations.extend(self.path_to_observer(cluster));
+            let group = self.find_group(writer);
+            if !self.is_observed_by(group, operations) {
+                operations.extend(self.path_to_observer(group));
             }
         }
         dedup_in_order(operations);
     }
 
     /// Returns whether one of `operations` with a known outcome depends on this group.
-    fn is_shown_by(&self, mut cluster: u32, operations: &[OperationId]) -> bool {
-        let happened = |id: &&OperationId| self.history.operation(**id).outcome != Outcome::Unknown;
-        let on: FastSet<u32> = operations.iter().filter(happened).map(|id| self.cluster_of(*id)).collect();
-        let mut walked = FastSet::default();
-        while cluster != NONE && walked.insert(cluster) {
-            if on.contains(&cluster) {
+    fn is_observed_by(&self, mut group: u32, operations: &[OperationId]) -> bool {
+        let has_known_outcome = |id: &&OperationId| self.history.operation(**id).outcome != Outcome::Unknown;
+        let observed_groups: FastSet<u32> =
+            operations.iter().filter(has_known_outcome).map(|id| self.find_group(*id)).collect();
+        let mut visited = FastSet::default();
+        while group != NONE && visited.insert(group) {
+            if observed_groups.contains(&group) {
                 return true;
             }
-            cluster = self.next[cluster as usize];
+            group = self.next[group as usize];
         }
         false
     }
@@ -331,13 +337,13 @@ impl<'a> Blocks<'a> {
     fn path_to_observer(&self, from: u32) -> Vec<OperationId> {
         let mut reached = FastSet::from_iter([from]);
         let mut queue = std::collections::VecDeque::from([(from, Vec::new())]);
-        while let Some((cluster, path)) = queue.pop_front() {
-            let by = self.reads[cluster as usize].ends.by;
-            if by != NONE {
-                return [path, vec![by]].concat();
+        while let Some((group, path)) = queue.pop_front() {
+            let observer = self.reads[group as usize].min_end.operation;
+            if observer != NONE {
+                return [path, vec![observer]].concat();
             }
-            for (number, swap) in self.clusters.all.iter().enumerate() {
-                if swap.live && swap.source == cluster && reached.insert(number as u32) {
+            for (number, swap) in self.groups.all.iter().enumerate() {
+                if swap.live && swap.source == group && reached.insert(number as u32) {
                     let path = [path.clone(), vec![swap.writer]].concat();
                     if self.history.operation(swap.writer).outcome == Outcome::Ok {
                         return path;
@@ -351,55 +357,55 @@ impl<'a> Blocks<'a> {
 
     /// Adds the writers that the given operations of one block depend on: the root, and the swaps up to their levels.
     fn add_writers(&self, root: u32, of: &[OperationId], operations: &mut Vec<OperationId>) {
-        let mut wanted: Vec<u32> = of.iter().filter(|id| **id != NONE).map(|id| self.cluster_of(*id)).collect();
-        let mut cluster = root;
-        while cluster != NONE && !wanted.is_empty() {
-            let writer = self.clusters.all[cluster as usize].writer;
+        let mut wanted: Vec<u32> = of.iter().filter(|id| **id != NONE).map(|id| self.find_group(*id)).collect();
+        let mut group = root;
+        while group != NONE && !wanted.is_empty() {
+            let writer = self.groups.all[group as usize].writer;
             if writer != NONE {
                 operations.push(writer);
             }
-            wanted.retain(|other| *other != cluster);
-            cluster = self.next[cluster as usize];
+            wanted.retain(|other| *other != group);
+            group = self.next[group as usize];
         }
         dedup_in_order(operations);
     }
 
     /// Returns the group of an operation. This is a linear scan, used only to explain a violation.
-    fn cluster_of(&self, id: OperationId) -> u32 {
+    fn find_group(&self, id: OperationId) -> u32 {
         let at = self.ids.iter().position(|other| *other == id).expect("the operation belongs to this key");
-        self.clusters.of[at]
+        self.groups.group_of[at]
     }
 
     fn witness(&self, roots: impl Iterator<Item = u32>) -> Vec<OperationId> {
         // Counting sort by group rank. Within a group the writer comes first, then the observers by start time.
-        let mut rank_of = vec![NONE; self.clusters.all.len()];
+        let mut rank_of = vec![NONE; self.groups.all.len()];
         let mut rank = 0;
         for root in roots {
-            let mut cluster = root;
-            while cluster != NONE {
-                rank_of[cluster as usize] = rank;
+            let mut group = root;
+            while group != NONE {
+                rank_of[group as usize] = rank;
                 rank += 1;
-                cluster = self.next[cluster as usize];
+                group = self.next[group as usize];
             }
         }
         let mut begins = vec![0u32; rank as usize + 1];
-        for cluster in self.clusters.of.iter().filter(|cluster| **cluster != NONE) {
-            begins[rank_of[*cluster as usize] as usize + 1] += 1;
+        for group in self.groups.group_of.iter().filter(|group| **group != NONE) {
+            begins[rank_of[*group as usize] as usize + 1] += 1;
         }
         for at in 1..begins.len() {
             begins[at] += begins[at - 1];
         }
         let mut order = vec![NONE; *begins.last().expect("the initial block always exists") as usize];
         let mut next = begins.clone();
-        for (id, cluster) in self.ids.iter().zip(&self.clusters.of).filter(|(_, cluster)| **cluster != NONE) {
-            let at = &mut next[rank_of[*cluster as usize] as usize];
+        for (id, group) in self.ids.iter().zip(&self.groups.group_of).filter(|(_, group)| **group != NONE) {
+            let at = &mut next[rank_of[*group as usize] as usize];
             order[*at as usize] = *id;
             *at += 1;
         }
-        for (cluster, rank) in rank_of.iter().enumerate().filter(|(_, rank)| **rank != NONE) {
-            let writer = self.clusters.all[cluster].writer;
-            let group = &mut order[begins[*rank as usize] as usize..begins[*rank as usize + 1] as usize];
-            group.sort_unstable_by_key(|id| (*id != writer, self.history.operation(*id).invoke));
+        for (group, rank) in rank_of.iter().enumerate().filter(|(_, rank)| **rank != NONE) {
+            let writer = self.groups.all[group].writer;
+            let members = &mut order[begins[*rank as usize] as usize..begins[*rank as usize + 1] as usize];
+            members.sort_unstable_by_key(|id| (*id != writer, self.history.operation(*id).invoke));
         }
         order
     }
@@ -415,24 +421,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zones_are_sorted_however_far_they_are_from_their_places() {
+    fn sort_by_end_handles_any_input_order() {
         const ZONES: i64 = 60;
-        let end = |what, at: i64| match what {
+        let end = |case, at: i64| match case {
             "in place" => at,
             "neighbours exchanged" => at ^ 1,
             "far from their places" => at * 37 % ZONES,
             "turned around" => ZONES - at,
             _ => (ZONES - at) / 3,
         };
-        for what in ["in place", "neighbours exchanged", "far from their places", "turned around", "equal ends"] {
-            let mark = |at| Mark { at, by: NONE };
-            let zone = |at| Zone { f: mark(end(what, at)), s: BEFORE_ALL, root: at as u32 };
+        for case in ["in place", "neighbours exchanged", "far from their places", "turned around", "equal ends"] {
+            let time_point = |at| TimePoint { at, operation: NONE };
+            let zone = |at| Zone { f: time_point(end(case, at)), s: BEFORE_ALL, root: at as u32 };
             let mut zones: Vec<Zone> = (0..ZONES).map(zone).collect();
             sort_by_end(&mut zones);
-            assert!(zones.is_sorted_by_key(|zone| zone.f.at), "{what}: {zones:?}");
+            assert!(zones.is_sorted_by_key(|zone| zone.f.at), "{case}: {zones:?}");
             let mut roots: Vec<u32> = zones.iter().map(|zone| zone.root).collect();
             roots.sort_unstable();
-            assert!(roots.into_iter().eq(0..ZONES as u32), "{what}: the sort must keep every zone");
+            assert!(roots.into_iter().eq(0..ZONES as u32), "{case}: the sort must keep every zone");
         }
     }
 }

@@ -7,22 +7,22 @@
 
 use crate::history::value::FastMap;
 use crate::history::{History, NEVER, OperationId, Outcome, Time};
-use crate::linearizable::online::{Answer, Confirmed, OnlineKey, Stop};
-use crate::model::read_groups::{Cluster, Clusters, NONE};
+use crate::linearizable::online::{ConfirmedWrite, Contradiction, OnlineKey, ReturnOutcome};
+use crate::model::read_groups::{NONE, ReadGroup, ReadGroups};
 use crate::model::rules::{FailedCas, Identity, Rules, interval};
 
 /// The outcome of write inference.
-pub(crate) enum Swept {
+pub(crate) enum Inference {
     /// Every result was attributed to one write.
-    Clusters(Clusters),
+    Attributed(ReadGroups),
     /// Some result could have come from more than one write.
     Undecided,
     /// The result of this operation is impossible, given the operations before it.
-    Illegal(OperationId, Stop),
+    Illegal(OperationId, Contradiction),
 }
 
 /// Attributes the operations of one register key to writes.
-pub(crate) fn attribute(history: &History, ids: &[OperationId], rules: &Rules) -> Swept {
+pub(crate) fn attribute(history: &History, ids: &[OperationId], rules: &Rules) -> Inference {
     let mut events: Vec<(Time, bool, u32)> = Vec::with_capacity(ids.len() * 2);
     for (at, id) in ids.iter().enumerate() {
         let (start, end) = interval(history, *id);
@@ -32,8 +32,8 @@ pub(crate) fn attribute(history: &History, ids: &[OperationId], rules: &Rules) -
     }
     events.sort_unstable();
     let mut key = OnlineKey::new(rules.init.clone(), None);
-    key.keep_confirmed();
-    let mut of = vec![NONE; ids.len()];
+    key.record_confirmed_writes();
+    let mut group_of = vec![NONE; ids.len()];
     let mut inequalities = Vec::new();
     for (_, is_return, at) in events {
         let id = ids[at as usize];
@@ -43,38 +43,38 @@ pub(crate) fn attribute(history: &History, ids: &[OperationId], rules: &Rules) -
             continue;
         }
         match key.on_return(u64::from(id), operation, rules.failed_cas) {
-            Ok(_) if key.undecided => return Swept::Undecided,
-            Ok(Answer::Judged(cluster)) => of[at as usize] = cluster.unwrap_or(NONE),
-            Ok(Answer::NotJudged) => {
+            Ok(_) if key.undecided => return Inference::Undecided,
+            Ok(ReturnOutcome::Checked(group)) => group_of[at as usize] = group.unwrap_or(NONE),
+            Ok(ReturnOutcome::Unchecked) => {
                 debug_assert!(rules.failed_cas == FailedCas::Mismatch && operation.outcome == Outcome::Fail);
                 inequalities.push(id);
             }
-            Err(stop) => return Swept::Illegal(id, stop),
+            Err(stop) => return Inference::Illegal(id, stop),
         }
     }
-    Swept::Clusters(gather(ids, of, inequalities, key.take_confirmed()))
+    Inference::Attributed(build_groups(ids, group_of, inequalities, key.take_confirmed()))
 }
 
 /// Builds the read groups, renumbering the confirmed groups from the initial one.
-fn gather(
+fn build_groups(
     ids: &[OperationId],
-    mut of: Vec<u32>,
+    mut group_of: Vec<u32>,
     inequalities: Vec<OperationId>,
-    confirmed: Vec<Confirmed>,
-) -> Clusters {
-    let numbers: FastMap<u32, u32> = confirmed.iter().zip(0..).map(|(one, at)| (one.cluster, at)).collect();
-    let all = confirmed.iter().map(|one| {
-        let writer = if one.writer == u64::MAX { NONE } else { one.writer as OperationId };
-        Cluster::confirmed(writer, one.source.map_or(NONE, |source| numbers[&source]))
+    confirmed: Vec<ConfirmedWrite>,
+) -> ReadGroups {
+    let numbers: FastMap<u32, u32> = confirmed.iter().zip(0..).map(|(entry, at)| (entry.group, at)).collect();
+    let all = confirmed.iter().map(|entry| {
+        let writer = if entry.writer == u64::MAX { NONE } else { entry.writer as OperationId };
+        ReadGroup::confirmed(writer, entry.source.map_or(NONE, |source| numbers[&source]))
     });
-    let all: Vec<Cluster> = all.collect();
-    for cluster in of.iter_mut().filter(|cluster| **cluster != NONE) {
-        *cluster = numbers[cluster];
+    let all: Vec<ReadGroup> = all.collect();
+    for group in group_of.iter_mut().filter(|group| **group != NONE) {
+        *group = numbers[group];
     }
     // A write with an unknown outcome is confirmed only through its observers, so assign it to its group here.
-    for (number, cluster) in all.iter().enumerate().filter(|(_, cluster)| cluster.writer != NONE) {
-        let at = ids.binary_search(&cluster.writer).expect("the writer belongs to this key");
-        of[at] = number as u32;
+    for (number, group) in all.iter().enumerate().filter(|(_, group)| group.writer != NONE) {
+        let at = ids.binary_search(&group.writer).expect("the writer belongs to this key");
+        group_of[at] = number as u32;
     }
-    Clusters { all, of, inequalities, identity: Identity::Value, is_guessed: false }
+    ReadGroups { all, group_of, inequalities, identity: Identity::Value, is_guessed: false }
 }

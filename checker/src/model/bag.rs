@@ -10,7 +10,7 @@ use crate::Value;
 use crate::history::value::FastMap;
 use crate::history::{History, Kind, OperationId, Outcome};
 use crate::model::rules::Rules;
-use crate::model::{Call, Calls, Model, States};
+use crate::model::{Call, CallsBuilder, Model, StateTable};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Op {
@@ -26,60 +26,62 @@ enum Op {
 }
 
 /// Marker in the element list: one of the elements before it was dequeued.
-const TAKEN: u32 = u32::MAX;
+const DEQUEUE_MARKER: u32 = u32::MAX;
 
 /// The model of one unordered queue.
 #[derive(Clone, Debug)]
 pub(crate) struct Bag {
     initial: Vec<u32>,
     ops: Vec<Op>,
-    states: States<Vec<u32>>,
+    states: StateTable<Vec<u32>>,
 }
 
 /// Returns whether every marker can be matched with a distinct element before it.
-fn fits(held: &[u32]) -> bool {
-    let mut left = 0usize;
-    held.iter().all(|element| {
-        let (next, enough) = if *element == TAKEN { (left.wrapping_sub(1), left > 0) } else { (left + 1, true) };
-        left = next;
+fn is_consistent(elements: &[u32]) -> bool {
+    let mut unmatched = 0usize;
+    elements.iter().all(|element| {
+        let (next, enough) =
+            if *element == DEQUEUE_MARKER { (unmatched.wrapping_sub(1), unmatched > 0) } else { (unmatched + 1, true) };
+        unmatched = next;
         enough
     })
 }
 
 /// Returns whether every element is matched by a marker.
-fn is_empty(held: &[u32]) -> bool {
-    held.iter().filter(|element| **element == TAKEN).count() * 2 == held.len()
+fn is_empty(elements: &[u32]) -> bool {
+    elements.iter().filter(|element| **element == DEQUEUE_MARKER).count() * 2 == elements.len()
 }
 
 /// Removes the last occurrence of `element`. Returns `None` if there is none or the markers can no longer be matched.
-fn take(mut held: Vec<u32>, element: u32) -> Option<Vec<u32>> {
-    let at = held.iter().rposition(|other| *other == element)?;
-    held.remove(at);
-    fits(&held).then_some(held)
+fn remove_element(mut elements: Vec<u32>, element: u32) -> Option<Vec<u32>> {
+    let at = elements.iter().rposition(|other| *other == element)?;
+    elements.remove(at);
+    is_consistent(&elements).then_some(elements)
 }
 
 /// Normalizes a state: sorts the elements between markers, since their order does not matter, and clears an empty
 /// queue.
-fn settled(mut held: Vec<u32>) -> Vec<u32> {
-    if is_empty(&held) {
+fn normalize(mut elements: Vec<u32>) -> Vec<u32> {
+    if is_empty(&elements) {
         return Vec::new();
     }
-    held.split_mut(|element| *element == TAKEN).for_each(<[u32]>::sort_unstable);
-    held
+    elements.split_mut(|element| *element == DEQUEUE_MARKER).for_each(<[u32]>::sort_unstable);
+    elements
 }
 
 impl Bag {
-    fn after(&self, held: &[u32], op: &Op) -> Option<Vec<u32>> {
+    fn apply(&self, elements: &[u32], op: &Op) -> Option<Vec<u32>> {
         match op {
-            Op::Enqueue(element) => Some([held, &[*element]].concat()),
-            Op::Dequeue(None) => is_empty(held).then(Vec::new),
-            Op::Dequeue(Some(element)) => take(held.to_vec(), *element),
+            Op::Enqueue(element) => Some([elements, &[*element]].concat()),
+            Op::Dequeue(None) => is_empty(elements).then(Vec::new),
+            Op::Dequeue(Some(element)) => remove_element(elements.to_vec(), *element),
             Op::DequeueAny => {
-                let marked = [held, &[TAKEN]].concat();
-                Some(if fits(&marked) { marked } else { held.to_vec() })
+                let marked = [elements, &[DEQUEUE_MARKER]].concat();
+                Some(if is_consistent(&marked) { marked } else { elements.to_vec() })
             }
             Op::Drain(all) => {
-                let left = all.iter().try_fold(held.to_vec(), |held, element| take(held, *element))?;
+                let left =
+                    all.iter().try_fold(elements.to_vec(), |elements, element| remove_element(elements, *element))?;
                 is_empty(&left).then(Vec::new)
             }
             Op::DrainAny => Some(Vec::new()),
@@ -90,13 +92,13 @@ impl Bag {
 impl Model for Bag {
     fn initial(&mut self) -> u32 {
         let bytes = self.initial.len() * 4;
-        self.states.number(self.initial.clone(), bytes)
+        self.states.intern(self.initial.clone(), bytes)
     }
 
     fn step(&mut self, state: u32, op: u32) -> Option<u32> {
-        let next = settled(self.after(self.states.get(state), &self.ops[op as usize])?);
+        let next = normalize(self.apply(self.states.get(state), &self.ops[op as usize])?);
         let bytes = next.len() * 4;
-        Some(self.states.number(next, bytes))
+        Some(self.states.intern(next, bytes))
     }
 
     fn bytes(&self) -> usize {
@@ -113,7 +115,7 @@ pub(crate) fn compile(history: &History, ids: &[OperationId], rules: &Rules) -> 
     };
     let mut initial: Vec<u32> = rules.init.items().unwrap_or_default().iter().map(&mut number).collect();
     initial.sort_unstable();
-    let mut calls = Calls::new();
+    let mut calls = CallsBuilder::new();
     for id in ids {
         let operation = history.operation(*id);
         let (op, pure) = match (operation.kind, operation.outcome, &operation.value) {
@@ -134,5 +136,5 @@ pub(crate) fn compile(history: &History, ids: &[OperationId], rules: &Rules) -> 
         calls.push(history, *id, op, pure);
     }
     let (ops, calls) = calls.finish();
-    Ok((Bag { initial, ops, states: States::new() }, calls))
+    Ok((Bag { initial, ops, states: StateTable::new() }, calls))
 }

@@ -12,7 +12,7 @@ use crate::history::value::FastMap;
 use crate::history::{History, Kind, OperationId, Outcome};
 use crate::model;
 use crate::model::rules::{FailedCas, Rules};
-use crate::model::{Call, Calls, Model, States};
+use crate::model::{Call, CallsBuilder, Model, StateTable};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Op {
@@ -31,17 +31,17 @@ enum State {
         first: u32,
         len: u32,
     },
-    Lost,
+    Unobservable,
 }
 
 /// The model of one text key.
 #[derive(Clone, Debug)]
 pub(crate) struct Kv {
     init: Value,
-    shown: Vec<Vec<u8>>,
+    observed_texts: Vec<Vec<u8>>,
     ops: Vec<Op>,
-    states: States<State>,
-    known: FastMap<(u32, u32), Option<u32>>,
+    states: StateTable<State>,
+    transitions: FastMap<(u32, u32), Option<u32>>,
 }
 
 fn text(value: &Value) -> Cow<'_, [u8]> {
@@ -53,7 +53,7 @@ fn text(value: &Value) -> Cow<'_, [u8]> {
 
 impl Kv {
     /// Returns the state that holds exactly this value.
-    fn holding(&self, value: &Value) -> State {
+    fn state_of(&self, value: &Value) -> State {
         if value.is_absent() { State::Absent } else { self.extend(0, 0, &text(value)) }
     }
 
@@ -61,15 +61,16 @@ impl Kv {
     /// share.
     fn extend(&self, first: u32, len: u32, appended: &[u8]) -> State {
         let first = first as usize;
-        let (begin, len) = (&self.shown.get(first).map_or(&[][..], |text| &text[..len as usize]), len as usize);
-        let shares = |text: &Vec<u8>| text.starts_with(begin);
-        let range = &self.shown[first..first + self.shown[first..].partition_point(shares)];
+        let (prefix, len) =
+            (&self.observed_texts.get(first).map_or(&[][..], |text| &text[..len as usize]), len as usize);
+        let shares = |text: &Vec<u8>| text.starts_with(prefix);
+        let range = &self.observed_texts[first..first + self.observed_texts[first..].partition_point(shares)];
         let at = range.partition_point(|text| &text[len..] < appended);
         match range.get(at) {
             Some(text) if text[len..].starts_with(appended) => {
                 State::Text { first: (first + at) as u32, len: (len + appended.len()) as u32 }
             }
-            _ => State::Lost,
+            _ => State::Unobservable,
         }
     }
 
@@ -77,21 +78,21 @@ impl Kv {
         match state {
             State::Absent => value.is_absent(),
             State::Text { first, len } => {
-                !value.is_absent() && self.shown[first as usize][..len as usize] == *text(value)
+                !value.is_absent() && self.observed_texts[first as usize][..len as usize] == *text(value)
             }
-            State::Lost => false,
+            State::Unobservable => false,
         }
     }
 
-    fn after(&self, state: State, op: &Op) -> Option<State> {
+    fn apply(&self, state: State, op: &Op) -> Option<State> {
         match op {
-            Op::Put(value) => Some(self.holding(value)),
+            Op::Put(value) => Some(self.state_of(value)),
             Op::Append(value) => Some(match state {
                 State::Absent => self.extend(0, 0, &text(value)),
                 State::Text { first, len } => self.extend(first, len, &text(value)),
-                State::Lost => State::Lost,
+                State::Unobservable => State::Unobservable,
             }),
-            Op::Swap(expected, value) => self.holds(state, expected).then(|| self.holding(value)),
+            Op::Swap(expected, value) => self.holds(state, expected).then(|| self.state_of(value)),
             Op::Get(value) => self.holds(state, value).then_some(state),
             Op::Differ(value) => (!self.holds(state, value)).then_some(state),
         }
@@ -100,62 +101,62 @@ impl Kv {
 
 impl Model for Kv {
     fn initial(&mut self) -> u32 {
-        let state = self.holding(&self.init.clone());
-        self.states.number(state, 0)
+        let state = self.state_of(&self.init.clone());
+        self.states.intern(state, 0)
     }
 
     fn step(&mut self, state: u32, op: u32) -> Option<u32> {
-        if let Some(known) = self.known.get(&(state, op)) {
+        if let Some(known) = self.transitions.get(&(state, op)) {
             return *known;
         }
-        let next = self.after(*self.states.get(state), &self.ops[op as usize]);
-        let next = next.map(|next| self.states.number(next, 0));
-        self.known.insert((state, op), next);
+        let next = self.apply(*self.states.get(state), &self.ops[op as usize]);
+        let next = next.map(|next| self.states.intern(next, 0));
+        self.transitions.insert((state, op), next);
         next
     }
 
-    fn hides(&self, op: u32) -> bool {
+    fn overwrites(&self, op: u32) -> bool {
         matches!(self.ops[op as usize], Op::Put(_))
     }
 
-    fn is_lost(&self, state: u32) -> bool {
-        *self.states.get(state) == State::Lost
+    fn is_unobservable(&self, state: u32) -> bool {
+        *self.states.get(state) == State::Unobservable
     }
 
     fn bytes(&self) -> usize {
-        self.states.bytes() + self.known.len() * 32
+        self.states.bytes() + self.transitions.len() * 32
     }
 }
 
 /// Compiles the operations of one key into a model and its calls.
 pub(crate) fn compile(history: &History, ids: &[OperationId], rules: &Rules) -> Result<(Kv, Vec<Call>), OperationId> {
-    let mut calls = Calls::new();
-    let mut shown: Vec<Vec<u8>> = vec![];
-    let mut show = |value: &Value| {
+    let mut calls = CallsBuilder::new();
+    let mut observed_texts: Vec<Vec<u8>> = vec![];
+    let mut record_observed = |value: &Value| {
         if !value.is_absent() {
-            shown.push(text(value).into_owned());
+            observed_texts.push(text(value).into_owned());
         }
     };
-    show(&rules.init);
+    record_observed(&rules.init);
     for id in ids {
         let operation = history.operation(*id);
         let value = operation.value.clone();
         let (op, pure) = match (operation.kind, operation.outcome) {
             (Kind::Read, Outcome::Ok) if value == Value::Any => continue,
-            (Kind::Read, Outcome::Ok) if operation.level.is_eventual() && !rules.eventual_too => continue,
+            (Kind::Read, Outcome::Ok) if operation.level.is_eventual() && !rules.includes_eventual_reads => continue,
             (Kind::Read, Outcome::Ok) => {
-                show(&value);
+                record_observed(&value);
                 (Op::Get(value), true)
             }
             (Kind::Read, _) => continue,
-            (Kind::Cas, Outcome::Fail) if rules.failed_cas == FailedCas::Mismatch && operation.tells_mismatch() => {
+            (Kind::Cas, Outcome::Fail) if rules.failed_cas == FailedCas::Mismatch && operation.implies_mismatch() => {
                 match operation.seen() {
                     Some(seen) if seen != operation.expected() => {
-                        show(seen);
+                        record_observed(seen);
                         (Op::Get(seen.clone()), true)
                     }
                     _ => {
-                        show(operation.expected());
+                        record_observed(operation.expected());
                         (Op::Differ(operation.expected().clone()), true)
                     }
                 }
@@ -164,7 +165,7 @@ pub(crate) fn compile(history: &History, ids: &[OperationId], rules: &Rules) -> 
             (Kind::Write, _) => (Op::Put(value), false),
             (Kind::Append, _) => (Op::Append(value), false),
             (Kind::Cas, _) => {
-                show(operation.expected());
+                record_observed(operation.expected());
                 (Op::Swap(operation.expected().clone(), value), false)
             }
             (Kind::Add | Kind::Remove | Kind::Enqueue | Kind::Dequeue, _)
@@ -175,11 +176,11 @@ pub(crate) fn compile(history: &History, ids: &[OperationId], rules: &Rules) -> 
         };
         calls.push(history, *id, op, pure);
     }
-    shown.sort_unstable();
-    shown.dedup();
+    observed_texts.sort_unstable();
+    observed_texts.dedup();
     let (ops, calls) = calls.finish();
-    let states = model::States::new();
-    Ok((Kv { init: rules.init.clone(), shown, ops, states, known: FastMap::default() }, calls))
+    let states = model::StateTable::new();
+    Ok((Kv { init: rules.init.clone(), observed_texts, ops, states, transitions: FastMap::default() }, calls))
 }
 
 #[cfg(test)]
@@ -187,24 +188,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_that_no_answer_begins_with_is_lost_until_it_is_overwritten() {
+    fn unobserved_prefix_is_unobservable_until_overwritten() {
         let kv = Kv {
             init: Value::Absent,
-            shown: ["", "a", "ab", "abc", "b"].map(|text| text.as_bytes().to_vec()).to_vec(),
+            observed_texts: ["", "a", "ab", "abc", "b"].map(|text| text.as_bytes().to_vec()).to_vec(),
             ops: Vec::new(),
-            states: States::new(),
-            known: FastMap::default(),
+            states: StateTable::new(),
+            transitions: FastMap::default(),
         };
         let append =
-            |state, text: &str| kv.after(state, &Op::Append(Value::text(text))).expect("an append is always legal");
+            |state, text: &str| kv.apply(state, &Op::Append(Value::text(text))).expect("an append is always legal");
         let ab = append(append(State::Absent, "a"), "b");
         assert!(kv.holds(ab, &Value::text("ab")) && !kv.holds(ab, &Value::text("abc")));
         assert_eq!(ab, append(State::Absent, "ab"));
-        assert_eq!(append(ab, "b"), State::Lost);
-        assert_eq!(append(State::Lost, "a"), State::Lost);
-        assert_eq!(kv.after(State::Lost, &Op::Put(Value::text("ab"))), Some(ab));
+        assert_eq!(append(ab, "b"), State::Unobservable);
+        assert_eq!(append(State::Unobservable, "a"), State::Unobservable);
+        assert_eq!(kv.apply(State::Unobservable, &Op::Put(Value::text("ab"))), Some(ab));
         // An empty text is not the same as an absent value.
         assert!(!kv.holds(State::Absent, &Value::text("")));
-        assert!(kv.holds(kv.holding(&Value::text("")), &Value::text("")));
+        assert!(kv.holds(kv.state_of(&Value::text("")), &Value::text("")));
     }
 }

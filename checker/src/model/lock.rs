@@ -8,7 +8,7 @@
 use crate::Value;
 use crate::history::value::FastMap;
 use crate::history::{ClientId, History, Kind, Operation, OperationId, Outcome, Time};
-use crate::model::{Call, Calls, Model, States};
+use crate::model::{Call, CallsBuilder, Model, StateTable};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Op {
@@ -28,24 +28,25 @@ struct State {
 #[derive(Clone, Debug)]
 pub(crate) struct Lock {
     ops: Vec<Op>,
-    states: States<State>,
+    states: StateTable<State>,
 }
 
 impl Model for Lock {
     fn initial(&mut self) -> u32 {
-        self.states.number(State { holder: None, token: None }, 0)
+        self.states.intern(State { holder: None, token: None }, 0)
     }
 
     fn step(&mut self, state: u32, op: u32) -> Option<u32> {
         let State { holder, token } = *self.states.get(state);
         let next = match self.ops[op as usize] {
-            Op::Acquire(client, given) => {
-                let grows = given.is_none() || given > token;
-                (holder.is_none() && grows).then_some(State { holder: Some(client), token: given.or(token) })
+            Op::Acquire(client, new_token) => {
+                let is_increasing = new_token.is_none() || new_token > token;
+                (holder.is_none() && is_increasing)
+                    .then_some(State { holder: Some(client), token: new_token.or(token) })
             }
             Op::Release(client) => (holder == Some(client)).then_some(State { holder: None, token }),
         };
-        next.map(|next| self.states.number(next, 0))
+        next.map(|next| self.states.intern(next, 0))
     }
 
     fn bytes(&self) -> usize {
@@ -56,18 +57,19 @@ impl Model for Lock {
 /// Compiles the operations of one lock into a model and its calls. Tokens are checked only if `fenced` is set.
 pub(crate) fn compile(history: &History, ids: &[OperationId], fenced: bool) -> Result<(Lock, Vec<Call>), OperationId> {
     // For each client, the latest time at which it may have released the lock.
-    let mut heard: FastMap<ClientId, Time> = FastMap::default();
+    let mut last_release: FastMap<ClientId, Time> = FastMap::default();
     for operation in ids.iter().map(|id| history.operation(*id)).filter(|one| one.kind == Kind::Release) {
-        let last = heard.entry(operation.client).or_insert(Time::MIN);
+        let last = last_release.entry(operation.client).or_insert(Time::MIN);
         *last = operation.end().max(*last);
     }
-    let is_in_vain = |acquire: &Operation| heard.get(&acquire.client).is_none_or(|last| *last < acquire.invoke);
-    let mut calls = Calls::new();
+    let is_never_released =
+        |acquire: &Operation| last_release.get(&acquire.client).is_none_or(|last| *last < acquire.invoke);
+    let mut calls = CallsBuilder::new();
     for id in ids {
         let operation = history.operation(*id);
         let op = match (operation.kind, operation.outcome) {
             (_, Outcome::Fail) => continue,
-            (Kind::Acquire, Outcome::Unknown) if is_in_vain(operation) => continue,
+            (Kind::Acquire, Outcome::Unknown) if is_never_released(operation) => continue,
             (Kind::Acquire, Outcome::Unknown) => Op::Acquire(operation.client, None),
             (Kind::Acquire, Outcome::Ok) if fenced => match &operation.value {
                 Value::Absent | Value::Any => Op::Acquire(operation.client, None),
@@ -80,5 +82,5 @@ pub(crate) fn compile(history: &History, ids: &[OperationId], fenced: bool) -> R
         calls.push(history, *id, op, false);
     }
     let (ops, calls) = calls.finish();
-    Ok((Lock { ops, states: States::new() }, calls))
+    Ok((Lock { ops, states: StateTable::new() }, calls))
 }

@@ -102,8 +102,8 @@ impl ModelKind {
 
     /// Returns whether the model supports this kind of operation. A key with an unsupported operation gets an unknown
     /// verdict.
-    pub fn knows(self, kind: Kind) -> bool {
-        let only = match self {
+    pub fn supports(self, kind: Kind) -> bool {
+        let mutations = match self {
             ModelKind::Auto => return true,
             ModelKind::Register => &[Kind::Write, Kind::Cas][..],
             ModelKind::Kv => &[Kind::Write, Kind::Cas, Kind::Append],
@@ -119,19 +119,19 @@ impl ModelKind {
             ModelKind::UniqueIds => &[Kind::Generate],
             ModelKind::Kafka => &[Kind::Send, Kind::Poll],
         };
-        kind == Kind::Read || only.contains(&kind)
+        kind == Kind::Read || mutations.contains(&kind)
     }
 
     /// Returns the concrete model for one key, inferring it for `Auto` and `Kv`. A text without appends is a register.
     pub(crate) fn resolved(self, history: &History, ids: &[OperationId]) -> Self {
         match self {
-            ModelKind::Auto | ModelKind::Kv => ModelKind::suggested(history, ids),
-            asked => asked,
+            ModelKind::Auto | ModelKind::Kv => ModelKind::infer(history, ids),
+            requested => requested,
         }
     }
 
     /// Infers the model from the operations on one key.
-    pub(crate) fn suggested(history: &History, ids: &[OperationId]) -> Self {
+    pub(crate) fn infer(history: &History, ids: &[OperationId]) -> Self {
         // Collect the kinds in a bit set without branching: the next kind is unpredictable, and branch mispredictions
         // would dominate the cost.
         let operations = || ids.iter().map(|id| history.operation(*id));
@@ -163,7 +163,10 @@ impl ModelKind {
         } else if lists() {
             // The key is only read, and the reads return collections, which a register does not start with.
             ModelKind::Set
-        } else if history.calls(Kind::Add) && !history.calls(Kind::Write) && !history.calls(Kind::Cas) {
+        } else if history.contains_kind(Kind::Add)
+            && !history.contains_kind(Kind::Write)
+            && !history.contains_kind(Kind::Cas)
+        {
             // The key is only read and other keys are counters, so it may be a counter that has not been incremented
             // yet.
             let number = operations().any(|call| call.kind == Kind::Read && call.value.as_integer().is_some());
@@ -199,22 +202,22 @@ pub(crate) trait Model: Clone + Send {
     fn step(&mut self, state: u32, op: u32) -> Option<u32>;
 
     /// Returns whether the operation overwrites the state, regardless of its previous value.
-    fn hides(&self, _op: u32) -> bool {
+    fn overwrites(&self, _op: u32) -> bool {
         false
     }
 
     /// Returns whether every state-changing operation leaves a state that does not depend on the previous one.
-    fn always_hides(&self) -> bool {
+    fn always_overwrites(&self) -> bool {
         false
     }
 
     /// Returns whether some operation changes one particular state and is illegal in all others.
-    fn swaps(&self) -> bool {
+    fn has_swaps(&self) -> bool {
         false
     }
 
     /// Returns whether no read is legal in this state until an operation overwrites it.
-    fn is_lost(&self, _state: u32) -> bool {
+    fn is_unobservable(&self, _state: u32) -> bool {
         false
     }
 
@@ -259,20 +262,20 @@ impl Model for AnyModel {
         each!(self, model => model.step(state, op))
     }
 
-    fn hides(&self, op: u32) -> bool {
-        each!(self, model => model.hides(op))
+    fn overwrites(&self, op: u32) -> bool {
+        each!(self, model => model.overwrites(op))
     }
 
-    fn always_hides(&self) -> bool {
-        each!(self, model => model.always_hides())
+    fn always_overwrites(&self) -> bool {
+        each!(self, model => model.always_overwrites())
     }
 
-    fn swaps(&self) -> bool {
-        each!(self, model => model.swaps())
+    fn has_swaps(&self) -> bool {
+        each!(self, model => model.has_swaps())
     }
 
-    fn is_lost(&self, state: u32) -> bool {
-        each!(self, model => model.is_lost(state))
+    fn is_unobservable(&self, state: u32) -> bool {
+        each!(self, model => model.is_unobservable(state))
     }
 
     fn bytes(&self) -> usize {
@@ -288,7 +291,7 @@ pub(crate) fn compile(
     rules: &Rules,
     kind: ModelKind,
 ) -> Result<(AnyModel, Vec<Call>), OperationId> {
-    let kind = if kind == ModelKind::Auto { ModelKind::suggested(history, ids) } else { kind };
+    let kind = if kind == ModelKind::Auto { ModelKind::infer(history, ids) } else { kind };
     Ok(match kind {
         // These workloads have no sequential model, so a search cannot decide them.
         ModelKind::SetFull | ModelKind::Broadcast | ModelKind::UniqueIds | ModelKind::Kafka => {
@@ -330,27 +333,27 @@ pub(crate) fn compile(
 }
 
 /// Collects the calls of one key and numbers the distinct operations among them.
-pub(crate) struct Calls<Op> {
+pub(crate) struct CallsBuilder<Op> {
     pub(crate) ops: Vec<Op>,
-    known: FastMap<Op, u32>,
+    op_numbers: FastMap<Op, u32>,
     calls: Vec<Call>,
 }
 
-impl<Op: Clone + Eq + std::hash::Hash> Calls<Op> {
+impl<Op: Clone + Eq + std::hash::Hash> CallsBuilder<Op> {
     pub(crate) fn new() -> Self {
-        Calls { ops: Vec::new(), known: FastMap::default(), calls: Vec::new() }
+        CallsBuilder { ops: Vec::new(), op_numbers: FastMap::default(), calls: Vec::new() }
     }
 
     pub(crate) fn push(&mut self, history: &History, id: OperationId, op: Op, pure: bool) {
         let (start, end) = interval(history, id);
         let optional = history.operation(id).outcome == Outcome::Unknown;
-        let op = *self.known.entry(op.clone()).or_insert_with(|| {
+        let op = *self.op_numbers.entry(op.clone()).or_insert_with(|| {
             self.ops.push(op);
             self.ops.len() as u32 - 1
         });
         // A read-only operation with an unknown outcome imposes no constraint.
         if !(optional && pure) {
-            let observes = history.operation(id).kind.observes();
+            let observes = history.operation(id).kind.observes_state();
             self.calls.push(Call { id, start, end, optional, pure, observes, op });
         }
     }
@@ -362,36 +365,36 @@ impl<Op: Clone + Eq + std::hash::Hash> Calls<Op> {
 
 /// Interns states that are too large to be used as numbers directly.
 #[derive(Clone, Debug)]
-pub(crate) struct States<S> {
+pub(crate) struct StateTable<S> {
     all: Vec<S>,
     by_state: FastMap<S, u32>,
     bytes: usize,
 }
 
-impl<S: Clone + Eq + std::hash::Hash> States<S> {
+impl<S: Clone + Eq + std::hash::Hash> StateTable<S> {
     pub(crate) fn new() -> Self {
-        States { all: Vec::new(), by_state: FastMap::default(), bytes: 0 }
+        StateTable { all: Vec::new(), by_state: FastMap::default(), bytes: 0 }
     }
 
     /// Returns the number of `state`, whose heap size is `bytes`, assigning one if it is new.
-    pub(crate) fn number(&mut self, state: S, bytes: usize) -> u32 {
+    pub(crate) fn intern(&mut self, state: S, bytes: usize) -> u32 {
         if let Some(number) = self.by_state.get(&state) {
             return *number;
         }
         let number = self.all.len() as u32;
         self.all.push(state.clone());
         self.by_state.insert(state, number);
-        self.bytes += Self::bytes_of_one(bytes);
+        self.bytes += Self::state_cost_bytes(bytes);
         number
     }
 
     /// Estimates the memory of one state with the given heap size. The state is stored in both the list and the table.
     /// Each has spare capacity and exists twice while it grows, and each holds its own heap allocation.
-    fn bytes_of_one(behind: usize) -> usize {
+    fn state_cost_bytes(heap_bytes: usize) -> usize {
         const ALLOCATION_BYTES: usize = 32;
-        let behind = if behind > 0 { 2 * (behind + ALLOCATION_BYTES) } else { 0 };
+        let heap_bytes = if heap_bytes > 0 { 2 * (heap_bytes + ALLOCATION_BYTES) } else { 0 };
         let entry = size_of::<S>() + size_of::<u64>();
-        behind + 3 * size_of::<S>() + 3 * entry + entry / 2
+        heap_bytes + 3 * size_of::<S>() + 3 * entry + entry / 2
     }
 
     pub(crate) fn get(&self, number: u32) -> &S {

@@ -4,7 +4,7 @@ use crate::Value;
 use crate::history::value::FastMap;
 use crate::history::{History, Kind, OperationId, Outcome};
 use crate::model::rules::Rules;
-use crate::model::{Call, Calls, Model, States};
+use crate::model::{Call, CallsBuilder, Model, StateTable};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Op {
@@ -25,29 +25,29 @@ enum Op {
 pub(crate) struct Queue {
     initial: Vec<u32>,
     ops: Vec<Op>,
-    states: States<Vec<u32>>,
+    states: StateTable<Vec<u32>>,
 }
 
 impl Model for Queue {
     fn initial(&mut self) -> u32 {
         let bytes = self.initial.len() * 4;
-        self.states.number(self.initial.clone(), bytes)
+        self.states.intern(self.initial.clone(), bytes)
     }
 
     fn step(&mut self, state: u32, op: u32) -> Option<u32> {
-        let held = self.states.get(state);
+        let elements = self.states.get(state);
         let next = match &self.ops[op as usize] {
-            Op::Enqueue(element) => [held.as_slice(), &[*element]].concat(),
-            Op::Dequeue(None) => return held.is_empty().then_some(state),
-            Op::Dequeue(Some(element)) => held.strip_prefix(&[*element])?.to_vec(),
-            Op::DequeueAny if held.is_empty() => return Some(state),
-            Op::DequeueAny => held[1..].to_vec(),
-            Op::Drain(all) if all != held => return None,
+            Op::Enqueue(element) => [elements.as_slice(), &[*element]].concat(),
+            Op::Dequeue(None) => return elements.is_empty().then_some(state),
+            Op::Dequeue(Some(element)) => elements.strip_prefix(&[*element])?.to_vec(),
+            Op::DequeueAny if elements.is_empty() => return Some(state),
+            Op::DequeueAny => elements[1..].to_vec(),
+            Op::Drain(all) if all != elements => return None,
             Op::Drain(_) | Op::DrainAny => Vec::new(),
-            Op::Read(read) => return (read == held).then_some(state),
+            Op::Read(read) => return (read == elements).then_some(state),
         };
         let bytes = next.len() * 4;
-        Some(self.states.number(next, bytes))
+        Some(self.states.intern(next, bytes))
     }
 
     fn bytes(&self) -> usize {
@@ -70,7 +70,7 @@ pub(crate) fn compile(
         Value::List(items) => items.iter().map(&mut number).collect(),
         _ => Vec::new(),
     };
-    let mut calls = Calls::new();
+    let mut calls = CallsBuilder::new();
     for id in ids {
         let operation = history.operation(*id);
         let (op, pure) = match (operation.kind, operation.outcome, &operation.value) {
@@ -90,5 +90,5 @@ pub(crate) fn compile(
         calls.push(history, *id, op, pure);
     }
     let (ops, calls) = calls.finish();
-    Ok((Queue { initial, ops, states: States::new() }, calls))
+    Ok((Queue { initial, ops, states: StateTable::new() }, calls))
 }

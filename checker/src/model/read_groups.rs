@@ -20,7 +20,7 @@ use crate::Value;
 use crate::history::value::FastMap;
 use crate::history::{History, Kind, OperationId, Outcome};
 use crate::model::rules::{Identity, Role, Rules, role};
-use crate::model::writers::Writers;
+use crate::model::writers::WriterIndex;
 
 /// Sentinel for a missing operation ID or group index.
 pub(crate) const NONE: u32 = u32::MAX;
@@ -30,7 +30,7 @@ pub(crate) const INITIAL: u32 = 0;
 
 /// One write and the operations that observed it.
 #[derive(Clone, Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct ReadGroup {
     /// The writing operation, or [`NONE`] for the initial value.
     pub(crate) writer: OperationId,
     /// The group whose value the writer expected if it is a compare-and-set, otherwise [`NONE`].
@@ -41,20 +41,20 @@ pub(crate) struct Cluster {
     pub(crate) live: bool,
 }
 
-impl Cluster {
+impl ReadGroup {
     /// Returns the group of a write that is known to have taken effect.
     pub(crate) fn confirmed(writer: OperationId, source: u32) -> Self {
-        Cluster { writer, source, repeated: false, live: true }
+        ReadGroup { writer, source, repeated: false, live: true }
     }
 }
 
 /// All read groups of one key.
 #[derive(Clone, Debug)]
-pub(crate) struct Clusters {
+pub(crate) struct ReadGroups {
     /// The groups, starting with that of the initial value.
-    pub(crate) all: Vec<Cluster>,
+    pub(crate) all: Vec<ReadGroup>,
     /// The group of each operation of the key, in input order, or [`NONE`] if the operation imposes no constraint.
-    pub(crate) of: Vec<u32>,
+    pub(crate) group_of: Vec<u32>,
     /// Failed compare-and-sets that only imply "not this value".
     pub(crate) inequalities: Vec<OperationId>,
     /// Whether observers were attributed by value or by version.
@@ -66,29 +66,29 @@ pub(crate) struct Clusters {
 
 /// The reason the operations of a key cannot be attributed to writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum AttributionError {
     /// This operation could have observed more than one write.
     Ambiguous(OperationId),
     /// The last of these operations observed a value that was never written. Each operation depends on the next.
     NeverWritten(Vec<OperationId>),
 }
 
-impl Clusters {
+impl ReadGroups {
     /// Returns a copy of the groups with each live writer's ID mapped through `number`.
     pub(crate) fn renumbered(&self, number: impl Fn(OperationId) -> OperationId) -> Self {
-        let mut clusters = self.clone();
-        for cluster in clusters.all.iter_mut().filter(|cluster| cluster.writer != NONE && cluster.live) {
-            cluster.writer = number(cluster.writer);
+        let mut groups = self.clone();
+        for group in groups.all.iter_mut().filter(|group| group.writer != NONE && group.live) {
+            group.writer = number(group.writer);
         }
-        clusters
+        groups
     }
 
     /// Attributes every operation of one register key: by version where possible, otherwise by value.
-    pub(crate) fn of_key(history: &History, ids: &[OperationId], rules: &Rules) -> Result<Self, Trouble> {
-        let versions = ids.iter().any(|id| history.operation(*id).version().is_some());
+    pub(crate) fn of_key(history: &History, ids: &[OperationId], rules: &Rules) -> Result<Self, AttributionError> {
+        let has_versions = ids.iter().any(|id| history.operation(*id).version().is_some());
         // Inconclusive versions give no verdict, so fall back to values.
-        if versions && let Some(clusters) = Builder::new(history, ids, rules).by_version() {
-            return Ok(clusters);
+        if has_versions && let Some(groups) = Builder::new(history, ids, rules).by_version() {
+            return Ok(groups);
         }
         Builder::new(history, ids, rules).by_value()
     }
@@ -98,8 +98,8 @@ struct Builder<'a> {
     history: &'a History,
     ids: &'a [OperationId],
     rules: &'a Rules,
-    clusters: Clusters,
-    by_value: Writers,
+    groups: ReadGroups,
+    by_value: WriterIndex,
     by_version: FastMap<&'a Value, u32>,
     /// Groups of the writes whose result carried no version, by value, in history order.
     unversioned: FastMap<&'a Value, VecDeque<u32>>,
@@ -107,7 +107,7 @@ struct Builder<'a> {
 
 impl<'a> Builder<'a> {
     fn new(history: &'a History, ids: &'a [OperationId], rules: &'a Rules) -> Self {
-        let initial = Cluster { writer: NONE, source: NONE, repeated: false, live: true };
+        let initial = ReadGroup { writer: NONE, source: NONE, repeated: false, live: true };
         let writes = ids.iter().filter(|id| history.operation(**id).kind != Kind::Read).count();
         let mut all = Vec::with_capacity(writes + 1);
         all.push(initial);
@@ -115,100 +115,100 @@ impl<'a> Builder<'a> {
             history,
             ids,
             rules,
-            clusters: Clusters {
+            groups: ReadGroups {
                 all,
-                of: vec![NONE; ids.len()],
+                group_of: vec![NONE; ids.len()],
                 inequalities: Vec::new(),
                 identity: Identity::Value,
                 is_guessed: false,
             },
-            by_value: Writers::with_capacity(writes + 1),
+            by_value: WriterIndex::with_capacity(writes + 1),
             by_version: FastMap::default(),
             unversioned: FastMap::default(),
         }
     }
 
-    fn by_value(mut self) -> Result<Clusters, Trouble> {
-        self.open_clusters();
+    fn by_value(mut self) -> Result<ReadGroups, AttributionError> {
+        self.create_groups();
         for (at, id) in self.ids.iter().enumerate() {
             match role(self.history, *id, self.rules) {
                 Role::Nothing | Role::Write(_) => {}
                 Role::Swap(..) => {
-                    let own = self.clusters.of[at];
-                    if self.clusters.all[own as usize].live {
-                        self.settle(*id, own)?;
+                    let own_group = self.groups.group_of[at];
+                    if self.groups.all[own_group as usize].live {
+                        self.mark_live(*id, own_group)?;
                     }
                 }
                 Role::Observe(value) => {
-                    let cluster = self.written_once(*id, value)?;
-                    self.clusters.of[at] = cluster;
-                    self.settle(*id, cluster)?;
+                    let group = self.unique_group(*id, value)?;
+                    self.groups.group_of[at] = group;
+                    self.mark_live(*id, group)?;
                 }
-                Role::Differ(_) => self.clusters.inequalities.push(*id),
+                Role::Differ(_) => self.groups.inequalities.push(*id),
             }
         }
-        Ok(self.forget_dead())
+        Ok(self.drop_unobserved())
     }
 
     /// Attributes operations by the versions in their results. Returns `None` if the versions are inconclusive.
-    fn by_version(mut self) -> Option<Clusters> {
-        self.open_clusters();
-        self.clusters.identity = Identity::Version;
-        self.open_versions()?;
+    fn by_version(mut self) -> Option<ReadGroups> {
+        self.create_groups();
+        self.groups.identity = Identity::Version;
+        self.index_versions()?;
         for (at, id) in self.ids.iter().enumerate() {
             match role(self.history, *id, self.rules) {
                 Role::Nothing | Role::Write(_) => {}
                 Role::Swap(..) => {
-                    let own = self.clusters.of[at];
-                    if self.clusters.all[own as usize].live {
-                        self.settle(*id, own).ok()?;
+                    let own_group = self.groups.group_of[at];
+                    if self.groups.all[own_group as usize].live {
+                        self.mark_live(*id, own_group).ok()?;
                     }
                 }
                 Role::Observe(value) => {
-                    let cluster = self.of_version(*id, value)?;
-                    self.clusters.of[at] = cluster;
-                    self.settle(*id, cluster).ok()?;
+                    let group = self.group_by_version(*id, value)?;
+                    self.groups.group_of[at] = group;
+                    self.mark_live(*id, group).ok()?;
                 }
                 Role::Differ(expected) => match self.history.operation(*id).version() {
                     Some(version) => {
-                        let cluster = *self.by_version.get(version)?;
-                        if self.value_of(cluster) == expected {
+                        let group = *self.by_version.get(version)?;
+                        if self.value_of(group) == expected {
                             return None;
                         }
-                        self.clusters.of[at] = cluster;
-                        self.settle(*id, cluster).ok()?;
+                        self.groups.group_of[at] = group;
+                        self.mark_live(*id, group).ok()?;
                     }
-                    None => self.clusters.inequalities.push(*id),
+                    None => self.groups.inequalities.push(*id),
                 },
             }
         }
-        Some(self.forget_dead())
+        Some(self.drop_unobserved())
     }
 
     /// Creates one group per write and indexes the groups by value.
-    fn open_clusters(&mut self) {
+    fn create_groups(&mut self) {
         self.by_value.find_or_insert(&self.rules.init, INITIAL, |_| {
             unreachable!("the index is empty, so there is nothing to compare")
         });
         for (at, id) in self.ids.iter().enumerate() {
             let (Role::Write(value) | Role::Swap(_, value)) = role(self.history, *id, self.rules) else { continue };
-            let number = self.clusters.all.len() as u32;
+            let number = self.groups.all.len() as u32;
             let live = self.history.operation(*id).outcome == Outcome::Ok;
-            let value_of = |number| value_of(self.history, self.rules, &self.clusters.all, number);
+            let value_of = |number| value_of(self.history, self.rules, &self.groups.all, number);
             let other = self.by_value.find_or_insert(value, number, value_of);
             if let Some(other) = other {
-                self.clusters.all[other as usize].repeated = true;
+                self.groups.all[other as usize].repeated = true;
             }
             let repeated = other.is_some();
-            self.clusters.all.push(Cluster { writer: *id, source: NONE, repeated, live });
-            self.clusters.of[at] = number;
+            self.groups.all.push(ReadGroup { writer: *id, source: NONE, repeated, live });
+            self.groups.group_of[at] = number;
         }
     }
 
     /// Indexes the groups by version. Returns `None` if two writes carry the same version.
-    fn open_versions(&mut self) -> Option<()> {
-        for number in 1..self.clusters.all.len() as u32 {
-            let writer = self.history.operation(self.clusters.all[number as usize].writer);
+    fn index_versions(&mut self) -> Option<()> {
+        for number in 1..self.groups.all.len() as u32 {
+            let writer = self.history.operation(self.groups.all[number as usize].writer);
             match writer.version() {
                 Some(version) => {
                     if self.by_version.insert(version, number).is_some() {
@@ -221,14 +221,14 @@ impl<'a> Builder<'a> {
         Some(())
     }
 
-    fn of_version(&mut self, id: OperationId, value: &'a Value) -> Option<u32> {
-        let initial_is_unique = !self.clusters.all[INITIAL as usize].repeated;
-        let missed = *value == self.rules.init && initial_is_unique;
+    fn group_by_version(&mut self, id: OperationId, value: &'a Value) -> Option<u32> {
+        let initial_is_unique = !self.groups.all[INITIAL as usize].repeated;
+        let reads_initial = *value == self.rules.init && initial_is_unique;
         let Some(version) = self.history.operation(id).version() else {
-            return if missed { Some(INITIAL) } else { self.written_once(id, value).ok() };
+            return if reads_initial { Some(INITIAL) } else { self.unique_group(id, value).ok() };
         };
-        if let Some(cluster) = self.by_version.get(version) {
-            return (self.value_of(*cluster) == value).then_some(*cluster);
+        if let Some(group) = self.by_version.get(version) {
+            return (self.value_of(*group) == value).then_some(*group);
         }
         match self.unversioned.get_mut(value) {
             // The initial value has no version either, so the read could have observed it or this write.
@@ -236,66 +236,66 @@ impl<'a> Builder<'a> {
             // A write with an unknown outcome has only one version, so it cannot be assigned a second. Among multiple
             // candidates choose the first: it started earliest, so it fits wherever another would.
             Some(writers) => {
-                let cluster = writers.pop_front()?;
-                self.clusters.is_guessed |= !writers.is_empty();
-                self.by_version.insert(version, cluster);
-                Some(cluster)
+                let group = writers.pop_front()?;
+                self.groups.is_guessed |= !writers.is_empty();
+                self.by_version.insert(version, group);
+                Some(group)
             }
             // A miss may carry a floor version that no write has. It is a read of the initial value only if that value
             // was never written again, because a tombstone below the floor may have been garbage-collected.
-            None => missed.then_some(INITIAL),
+            None => reads_initial.then_some(INITIAL),
         }
     }
 
-    fn value_of(&self, cluster: u32) -> &'a Value {
-        value_of(self.history, self.rules, &self.clusters.all, cluster)
+    fn value_of(&self, group: u32) -> &'a Value {
+        value_of(self.history, self.rules, &self.groups.all, group)
     }
 
     /// Returns the only group that an observer of `value` can belong to.
-    fn written_once(&self, id: OperationId, value: &Value) -> Result<u32, Trouble> {
+    fn unique_group(&self, id: OperationId, value: &Value) -> Result<u32, AttributionError> {
         match self.by_value.find(value, |number| self.value_of(number)) {
-            Some(cluster) if self.clusters.all[cluster as usize].repeated => Err(Trouble::Ambiguous(id)),
-            Some(cluster) => Ok(cluster),
-            None => Err(Trouble::NeverWritten(vec![id])),
+            Some(group) if self.groups.all[group as usize].repeated => Err(AttributionError::Ambiguous(id)),
+            Some(group) => Ok(group),
+            None => Err(AttributionError::NeverWritten(vec![id])),
         }
     }
 
     /// Marks a write as live because `observer` saw it, and likewise the chain of writes that it depends on through
     /// compare-and-sets.
-    fn settle(&mut self, by: OperationId, mut cluster: u32) -> Result<(), Trouble> {
+    fn mark_live(&mut self, observer: OperationId, mut group: u32) -> Result<(), AttributionError> {
         let mut path = Vec::new();
         loop {
-            let number = cluster as usize;
-            self.clusters.all[number].live = true;
-            let Cluster { writer, source, .. } = self.clusters.all[number];
+            let number = group as usize;
+            self.groups.all[number].live = true;
+            let ReadGroup { writer, source, .. } = self.groups.all[number];
             if writer == NONE || source != NONE {
                 return Ok(());
             }
             let Role::Swap(expected, _) = role(self.history, writer, self.rules) else { return Ok(()) };
-            path.extend(path.is_empty().then_some(by));
+            path.extend(path.is_empty().then_some(observer));
             path.push(writer);
-            cluster = self.written_once(writer, expected).map_err(|trouble| match trouble {
-                Trouble::NeverWritten(_) => Trouble::NeverWritten(std::mem::take(&mut path)),
-                Trouble::Ambiguous(id) => Trouble::Ambiguous(id),
+            group = self.unique_group(writer, expected).map_err(|error| match error {
+                AttributionError::NeverWritten(_) => AttributionError::NeverWritten(std::mem::take(&mut path)),
+                AttributionError::Ambiguous(id) => AttributionError::Ambiguous(id),
             })?;
-            self.clusters.all[number].source = cluster;
+            self.groups.all[number].source = group;
         }
     }
 
     /// Removes the writes with an unknown outcome that no operation observed.
-    fn forget_dead(mut self) -> Clusters {
-        for cluster in &mut self.clusters.of {
-            if *cluster != NONE && !self.clusters.all[*cluster as usize].live {
-                *cluster = NONE;
+    fn drop_unobserved(mut self) -> ReadGroups {
+        for group in &mut self.groups.group_of {
+            if *group != NONE && !self.groups.all[*group as usize].live {
+                *group = NONE;
             }
         }
-        self.clusters
+        self.groups
     }
 }
 
 /// Returns the value written in a group.
-fn value_of<'a>(history: &'a History, rules: &'a Rules, all: &[Cluster], cluster: u32) -> &'a Value {
-    match all[cluster as usize].writer {
+fn value_of<'a>(history: &'a History, rules: &'a Rules, all: &[ReadGroup], group: u32) -> &'a Value {
+    match all[group as usize].writer {
         NONE => &rules.init,
         writer => &history.operation(writer).value,
     }

@@ -7,7 +7,7 @@ use crate::Value;
 use crate::history::value::FastMap;
 use crate::history::{History, OperationId};
 use crate::model::rules::{Role, Rules, role};
-use crate::model::{Call, Calls, Model};
+use crate::model::{Call, CallsBuilder, Model};
 
 /// An operation on a register, with its values numbered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -36,7 +36,7 @@ impl Register {
     }
 
     /// Returns a copy of the model with a different initial value.
-    pub(crate) fn beginning_with(&self, initial: u32) -> Self {
+    pub(crate) fn with_initial(&self, initial: u32) -> Self {
         Register { initial, ..self.clone() }
     }
 }
@@ -55,15 +55,15 @@ impl Model for Register {
         }
     }
 
-    fn hides(&self, op: u32) -> bool {
+    fn overwrites(&self, op: u32) -> bool {
         matches!(self.ops[op as usize], Op::Write(_))
     }
 
-    fn always_hides(&self) -> bool {
+    fn always_overwrites(&self) -> bool {
         true
     }
 
-    fn swaps(&self) -> bool {
+    fn has_swaps(&self) -> bool {
         self.swaps
     }
 
@@ -87,7 +87,7 @@ pub(crate) fn compile(
         }
     }
     let number = |value| numbers.get(value).copied().unwrap_or(UNOBSERVED);
-    let mut calls = Calls::new();
+    let mut calls = CallsBuilder::new();
     for id in ids {
         let (op, pure) = match role(history, *id, rules) {
             Role::Nothing => continue,

@@ -5,9 +5,9 @@
 
 use crate::Value;
 use crate::history::value::FastMap;
-use crate::history::{History, Kind, Micro, OperationId, Outcome, micro};
+use crate::history::{History, Kind, MicroOpKind, OperationId, Outcome, parse_micro_op};
 use crate::model::rules::Rules;
-use crate::model::{Call, Calls, Model, States};
+use crate::model::{Call, CallsBuilder, Model, StateTable};
 
 /// One micro-operation, with its register and value numbered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -21,7 +21,7 @@ enum Step {
 pub(crate) struct Registers {
     count: usize,
     ops: Vec<Vec<Step>>,
-    states: States<Vec<u32>>,
+    states: StateTable<Vec<u32>>,
 }
 
 /// The number of the initial value.
@@ -29,20 +29,20 @@ const INITIAL: u32 = 0;
 
 impl Model for Registers {
     fn initial(&mut self) -> u32 {
-        self.states.number(vec![INITIAL; self.count], self.count * size_of::<u32>())
+        self.states.intern(vec![INITIAL; self.count], self.count * size_of::<u32>())
     }
 
     fn step(&mut self, state: u32, op: u32) -> Option<u32> {
-        let mut held = self.states.get(state).clone();
+        let mut values_held = self.states.get(state).clone();
         for step in &self.ops[op as usize] {
             match *step {
-                Step::Read { register, value } if held[register as usize] != value => return None,
+                Step::Read { register, value } if values_held[register as usize] != value => return None,
                 Step::Read { .. } => {}
-                Step::Write { register, value } => held[register as usize] = value,
+                Step::Write { register, value } => values_held[register as usize] = value,
             }
         }
-        let bytes = held.len() * size_of::<u32>();
-        Some(self.states.number(held, bytes))
+        let bytes = values_held.len() * size_of::<u32>();
+        Some(self.states.intern(values_held, bytes))
     }
 
     fn bytes(&self) -> usize {
@@ -58,7 +58,7 @@ pub(crate) fn compile(
 ) -> Result<(Registers, Vec<Call>), OperationId> {
     let mut registers: FastMap<&Value, u32> = FastMap::default();
     let mut values = FastMap::from_iter([(&rules.init, INITIAL)]);
-    let mut calls = Calls::new();
+    let mut calls = CallsBuilder::new();
     for id in ids {
         let operation = history.operation(*id);
         let steps = match (operation.kind, operation.outcome, &operation.value) {
@@ -66,29 +66,29 @@ pub(crate) fn compile(
             (Kind::Txn, _, Value::List(steps)) => steps,
             _ => return Err(*id),
         };
-        let mut of_call = Vec::with_capacity(steps.len());
+        let mut compiled_steps = Vec::with_capacity(steps.len());
         for step in steps.iter() {
-            let (does, register, value) = micro(step).ok_or(*id)?;
+            let (kind, register, value) = parse_micro_op(step).ok_or(*id)?;
             let next = registers.len() as u32;
             let register = *registers.entry(register).or_insert(next);
             let mut number = || {
                 let next = values.len() as u32;
                 *values.entry(value).or_insert(next)
             };
-            match does {
-                Micro::Append => return Err(*id),
-                Micro::Write => of_call.push(Step::Write { register, value: number() }),
-                Micro::Read if operation.outcome == Outcome::Ok && *value != Value::Any => {
-                    of_call.push(Step::Read { register, value: number() });
+            match kind {
+                MicroOpKind::Append => return Err(*id),
+                MicroOpKind::Write => compiled_steps.push(Step::Write { register, value: number() }),
+                MicroOpKind::Read if operation.outcome == Outcome::Ok && *value != Value::Any => {
+                    compiled_steps.push(Step::Read { register, value: number() });
                 }
-                Micro::Read => {}
+                MicroOpKind::Read => {}
             }
         }
-        if !of_call.is_empty() {
-            let pure = of_call.iter().all(|step| matches!(step, Step::Read { .. }));
-            calls.push(history, *id, of_call, pure);
+        if !compiled_steps.is_empty() {
+            let pure = compiled_steps.iter().all(|step| matches!(step, Step::Read { .. }));
+            calls.push(history, *id, compiled_steps, pure);
         }
     }
     let (ops, calls) = calls.finish();
-    Ok((Registers { count: registers.len(), ops, states: States::new() }, calls))
+    Ok((Registers { count: registers.len(), ops, states: StateTable::new() }, calls))
 }

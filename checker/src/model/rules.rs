@@ -10,7 +10,7 @@ pub(crate) struct Rules {
     pub(crate) init: Value,
     pub(crate) failed_cas: FailedCas,
     /// Whether reads at an eventual consistency level also impose constraints. Used for the weaker levels.
-    pub(crate) eventual_too: bool,
+    pub(crate) includes_eventual_reads: bool,
 }
 
 /// How the checker determined which write a result came from.
@@ -42,11 +42,11 @@ pub(crate) fn role<'a>(history: &'a History, id: OperationId, rules: &Rules) -> 
     let operation = history.operation(id);
     match (operation.kind, operation.outcome) {
         (Kind::Read, Outcome::Ok) if matches!(operation.value, Value::Any) => Role::Nothing,
-        (Kind::Read, Outcome::Ok) if operation.level.is_eventual() && !rules.eventual_too => Role::Nothing,
+        (Kind::Read, Outcome::Ok) if operation.level.is_eventual() && !rules.includes_eventual_reads => Role::Nothing,
         (Kind::Read, Outcome::Ok) => Role::Observe(&operation.value),
         (Kind::Write, Outcome::Ok | Outcome::Unknown) => Role::Write(&operation.value),
         (Kind::Cas, Outcome::Ok | Outcome::Unknown) => Role::Swap(operation.expected(), &operation.value),
-        (Kind::Cas, Outcome::Fail) if rules.failed_cas == FailedCas::Mismatch && operation.tells_mismatch() => {
+        (Kind::Cas, Outcome::Fail) if rules.failed_cas == FailedCas::Mismatch && operation.implies_mismatch() => {
             match operation.seen() {
                 Some(seen) if seen != operation.expected() => Role::Observe(seen),
                 _ => Role::Differ(operation.expected()),

@@ -7,19 +7,19 @@
 use std::hash::{BuildHasher, BuildHasherDefault};
 
 use crate::Value;
-use crate::history::value::Folded;
+use crate::history::value::FoldedHasher;
 
 /// A map from values to write indexes. It never grows, because the number of writes is known in advance.
 #[derive(Debug)]
-pub(crate) struct Writers {
+pub(crate) struct WriterIndex {
     /// Each slot holds the upper half of the hash and the index plus one, or 0 if it is empty.
     slots: Vec<u64>,
 }
 
-impl Writers {
+impl WriterIndex {
     /// Creates a table for `writes` entries, with a load factor of at most one half.
     pub(crate) fn with_capacity(writes: usize) -> Self {
-        Writers { slots: vec![0; (writes * 2).next_power_of_two().max(2)] }
+        WriterIndex { slots: vec![0; (writes * 2).next_power_of_two().max(2)] }
     }
 
     /// Returns the index stored for `value`. If there is none, inserts `number` and returns `None`.
@@ -47,7 +47,7 @@ impl Writers {
     #[inline]
     fn slot<'v>(&self, value: &Value, value_of: impl Fn(u32) -> &'v Value) -> Result<u32, (usize, u64)> {
         const TAG: u64 = 0xffff_ffff << 32;
-        let hash = BuildHasherDefault::<Folded>::default().hash_one(value);
+        let hash = BuildHasherDefault::<FoldedHasher>::default().hash_one(value);
         let mask = self.slots.len() - 1;
         let mut at = hash as usize & mask;
         loop {
@@ -69,35 +69,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_value_keeps_the_number_it_got_first() {
+    fn first_inserted_index_is_kept() {
         let values: Vec<Value> =
             (0..3_000).map(|n| if n % 2 == 0 { n.into() } else { Value::text(&format!("v{n}")) }).collect();
         let value_of = |number: u32| &values[number as usize];
-        let mut writers = Writers::with_capacity(values.len());
+        let mut writers = WriterIndex::with_capacity(values.len());
         for (value, number) in values.iter().zip(0..) {
             assert_eq!(writers.find(value, value_of), None);
             assert_eq!(writers.find_or_insert(value, number, value_of), None);
             assert_eq!(writers.find_or_insert(value, number + 1, value_of), Some(number));
         }
-        let looks = std::cell::Cell::new(0);
+        let comparisons = std::cell::Cell::new(0);
         let counted = |number: u32| {
-            looks.set(looks.get() + 1);
+            comparisons.set(comparisons.get() + 1);
             value_of(number)
         };
         for (value, number) in values.iter().zip(0..) {
             assert_eq!(writers.find(value, counted), Some(number));
         }
-        assert_eq!(looks.get(), 3_000, "a value must be compared only when its hash tag matches");
+        assert_eq!(comparisons.get(), 3_000, "a value must be compared only when its hash tag matches");
     }
 
     #[test]
-    fn values_of_one_hash_are_told_apart() {
+    fn values_with_equal_hashes_are_distinguished() {
         // The hashes of these values collide in pairs: an integer with a fill of that length, and `Absent` with 1.
         let values = [Value::Int(5), Value::Fill { byte: 0, len: 5 }, Value::Absent, Value::Int(1)];
-        let hash = |value: &Value| BuildHasherDefault::<Folded>::default().hash_one(value);
+        let hash = |value: &Value| BuildHasherDefault::<FoldedHasher>::default().hash_one(value);
         assert_eq!((hash(&values[0]), hash(&values[2])), (hash(&values[1]), hash(&values[3])));
         let value_of = |number: u32| &values[number as usize];
-        let mut writers = Writers::with_capacity(values.len());
+        let mut writers = WriterIndex::with_capacity(values.len());
         for (value, number) in values.iter().zip(0..) {
             assert_eq!(writers.find_or_insert(value, number, value_of), None);
         }

@@ -3,12 +3,12 @@
 use crate::history::{History, KeyId, OperationId};
 use crate::levels::Ladder;
 use crate::report::{KeyReport, Report, Verdict};
-use crate::run::criterion::Asked;
+use crate::run::criterion::RequestedLevel;
 use crate::txn::{self, TxnReport};
 
 /// A checked history with its findings.
 #[derive(Debug, Default)]
-pub struct Judged {
+pub struct CheckedHistory {
     /// The history that was checked.
     pub history: History,
     /// The result for each key. Empty for transactions, which span keys.
@@ -30,10 +30,15 @@ pub struct Finding {
     pub operations: Vec<OperationId>,
 }
 
-impl Judged {
+impl CheckedHistory {
     /// Collects the findings for non-transactional operations. If a weaker level was requested, only level violations
     /// are included.
-    pub(super) fn of_calls(history: &History, report: &Report, ladder: Option<&Ladder>, asked: Asked) -> Self {
+    pub(super) fn from_operations(
+        history: &History,
+        report: &Report,
+        ladder: Option<&Ladder>,
+        asked: RequestedLevel,
+    ) -> Self {
         let violations = report.violations_by_time(history).into_iter().map(|violation| Finding {
             name: violation.anomaly.name().to_string(),
             key: Some(violation.key),
@@ -41,37 +46,39 @@ impl Judged {
             operations: violation.operations.clone(),
         });
         let levels = ladder.map(|ladder| &ladder.levels[..]).unwrap_or_default().iter();
-        let broken = levels.filter(|level| level.verdict == Verdict::Violation).map(|level| Finding {
+        let violated = levels.filter(|level| level.verdict == Verdict::Violation).map(|level| Finding {
             name: level.level.name().to_string(),
             key: None,
             words: level.words.clone(),
             operations: level.operations.clone(),
         });
         let findings = match asked {
-            Asked::Weaker(_) => broken.collect(),
-            Asked::Linearizable | Asked::Strongest | Asked::Isolation(_) => violations.chain(broken).collect(),
+            RequestedLevel::Weaker(_) => violated.collect(),
+            RequestedLevel::Linearizable | RequestedLevel::Strongest | RequestedLevel::Isolation(_) => {
+                violations.chain(violated).collect()
+            }
         };
-        Judged { history: History::new(), keys: report.keys.clone(), findings }
+        CheckedHistory { history: History::new(), keys: report.keys.clone(), findings }
     }
 
     /// Collects the findings for transactions at one isolation level.
-    pub(super) fn of_transactions(report: &TxnReport, level: txn::Level) -> Self {
+    pub(super) fn from_transactions(report: &TxnReport, level: txn::Level) -> Self {
         let findings = report.against(level).map(|finding| Finding {
             name: finding.anomaly.name(),
             key: None,
             words: finding.words.clone(),
             operations: finding.operations.clone(),
         });
-        Judged { findings: findings.collect(), ..Judged::default() }
+        CheckedHistory { findings: findings.collect(), ..CheckedHistory::default() }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use crate::levels::Level;
-    use crate::{Asked, FileVerdict, RunOptions, Source, run};
+    use crate::{FileVerdict, RequestedLevel, RunOptions, Source, run};
 
-    fn judged(asked: Asked, keep: bool) -> FileVerdict {
+    fn check_stale_read(asked: RequestedLevel, keep: bool) -> FileVerdict {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/histories/stale-read.jsonl");
         let options = RunOptions { asked, keep, ..RunOptions::default() };
         run(&[Source::from_argument(file)], &options, &|_| {})
@@ -82,13 +89,16 @@ mod tests {
     }
 
     #[test]
-    fn who_draws_a_history_is_given_all_of_it_with_what_is_wrong() {
-        assert!(judged(Asked::Linearizable, false).judged.is_none(), "the history is kept only on request");
-        let found = judged(Asked::Linearizable, true).judged.expect("`keep` was set");
+    fn keep_option_returns_history_and_findings() {
+        assert!(
+            check_stale_read(RequestedLevel::Linearizable, false).judged.is_none(),
+            "the history is kept only on request"
+        );
+        let found = check_stale_read(RequestedLevel::Linearizable, true).judged.expect("`keep` was set");
         let [finding] = &found.findings[..] else { panic!("{:?}", found.findings) };
         assert_eq!((found.history.len(), found.keys.len(), finding.operations.len()), (3, 1, 3));
         assert_eq!((finding.name.as_str(), finding.key), ("overlap", Some(found.keys[0].key)));
-        let weaker = judged(Asked::Weaker(Level::Causal), true).judged.expect("`keep` was set");
+        let weaker = check_stale_read(RequestedLevel::Weaker(Level::Causal), true).judged.expect("`keep` was set");
         assert!(weaker.findings.iter().all(|finding| finding.name != "overlap"), "{:?}", weaker.findings);
     }
 }

@@ -5,7 +5,7 @@ use crate::txn;
 
 /// The consistency level to check a history against.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Asked {
+pub enum RequestedLevel {
     /// Linearizability of every key.
     #[default]
     Linearizable,
@@ -17,15 +17,15 @@ pub enum Asked {
     Strongest,
 }
 
-impl Asked {
+impl RequestedLevel {
     /// Parses the argument of `--level`.
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
-            "linearizable" => Some(Asked::Linearizable),
-            "strongest" => Some(Asked::Strongest),
+            "linearizable" => Some(RequestedLevel::Linearizable),
+            "strongest" => Some(RequestedLevel::Strongest),
             other => {
-                let isolation = || txn::Level::from_name(other).map(Asked::Isolation);
-                Level::from_name(other).map(Asked::Weaker).or_else(isolation)
+                let isolation = || txn::Level::from_name(other).map(RequestedLevel::Isolation);
+                Level::from_name(other).map(RequestedLevel::Weaker).or_else(isolation)
             }
         }
     }

@@ -11,10 +11,10 @@ mod remarks;
 pub(crate) mod render;
 mod source;
 
-pub use checked::{Finding, Judged};
+pub use checked::{CheckedHistory, Finding};
 pub use outcome::{FileReport, FileVerdict, RunError, RunReport};
 use remarks::remarks;
-use source::Counted;
+use source::ProgressReader;
 pub use source::Source;
 
 use std::fs::File;
@@ -26,7 +26,7 @@ use rayon::prelude::*;
 
 use crate::Value;
 use crate::check::{check_history, check_history_with, verify_all};
-use crate::format::read::{self, ReadError, ReadOptions, Recorded, Room, give_back_aside};
+use crate::format::read::{self, ReadError, ReadLimits, ReadOptions, Recorded, drop_in_background};
 use crate::format::write;
 use crate::history::{History, Meaning};
 use crate::levels;
@@ -38,8 +38,8 @@ use crate::model::ModelKind;
 use crate::model::rules::FailedCas;
 use crate::options::{Budget, Options};
 use crate::report::{Report, Verdict};
-use crate::run::criterion::Asked;
-use crate::txn::{self, RegisterOrder, TxnAsked, TxnOptions};
+use crate::run::criterion::RequestedLevel;
+use crate::txn::{self, RegisterOrder, TxnOptions, TxnQuery};
 
 /// Options for [`run`].
 #[derive(Clone, Debug, Default)]
@@ -54,7 +54,7 @@ pub struct RunOptions {
     /// The meaning of a failed compare-and-set. Overrides the format's default.
     pub failed_cas: Option<FailedCas>,
     /// The consistency level to check.
-    pub asked: Asked,
+    pub asked: RequestedLevel,
     /// Whether to verify every certificate with the independent verifier.
     pub verify: bool,
     /// Whether to minimize counterexamples found by search.
@@ -88,26 +88,26 @@ pub enum Progress<'a> {
 
 /// Checks every source, in parallel if the options allow it.
 pub fn run(sources: &[Source], options: &RunOptions, progress: &(dyn Fn(Progress<'_>) + Sync)) -> RunReport {
-    let side_by_side = options.options.parallel && sources.len() > 1;
+    let parallel = options.options.parallel && sources.len() > 1;
     let mut options = options.clone();
-    if side_by_side {
+    if parallel {
         // Files checked in parallel share the memory budget.
         options.options.budget.bytes /= rayon::current_num_threads().clamp(1, sources.len());
     }
-    let judge = |source: &Source| {
+    let check_one = |source: &Source| {
         let name = source.name();
-        let outcome = judge_source(source, &name, &options, progress);
+        let outcome = check_source(source, &name, &options, progress);
         if let Ok(found) = &outcome {
             progress(Progress::Done(&name, found.verdict));
         }
         FileReport { name, outcome }
     };
     let files =
-        if side_by_side { sources.par_iter().map(judge).collect() } else { sources.iter().map(judge).collect() };
+        if parallel { sources.par_iter().map(check_one).collect() } else { sources.iter().map(check_one).collect() };
     RunReport { files }
 }
 
-fn judge_source(
+fn check_source(
     source: &Source,
     name: &str,
     options: &RunOptions,
@@ -116,13 +116,14 @@ fn judge_source(
     let started = Instant::now();
     // A stream has no time limit: it is checked until it ends.
     let time = options.options.budget.time.filter(|_| !options.stream);
-    let clock = Clock::start(Budget { time, ..options.options.budget }).stopped_by(&options.options.stop);
+    let clock = Clock::start(Budget { time, ..options.options.budget }).with_stop(&options.options.stop);
     let opened = source.open(&clock)?;
-    let say = |read| progress(Progress::Reading(name, read, opened.bytes));
-    let input = Counted { input: opened.input, read: 0, said: 0, say: &say, clock };
+    let report_progress = |read| progress(Progress::Reading(name, read, opened.bytes));
+    let input =
+        ProgressReader { input: opened.input, read: 0, last_reported: 0, report_progress: &report_progress, clock };
     if options.stream {
-        let judged = settled(options, &Meaning::default());
-        let report = read::check_stream(input, &judged)?;
+        let effective = effective_options(options, &Meaning::default());
+        let report = read::check_stream(input, &effective)?;
         if report.operations == 0 {
             return Err(RunError::Nothing { notes: Vec::new() });
         }
@@ -137,27 +138,27 @@ fn judge_source(
             judged: None,
         });
     }
-    let mut room = Room::new(&options.options);
-    let mut recorded = read::read_within(input, &options.reading, &mut room)?;
+    let mut memory = ReadLimits::new(&options.options);
+    let mut recorded = read::read_within(input, &options.reading, &mut memory)?;
     recorded.notes.splice(0..0, opened.notes);
     if options.options.model == ModelKind::MultiRegister {
-        recorded.take_nil_of_steps();
+        recorded.reinterpret_nil_in_transactions();
     }
-    let mut outcome = judge_recorded(&recorded, name, options, &room, started, progress);
-    if let Ok(FileVerdict { judged: Some(judged), .. }) = &mut outcome {
-        judged.history = std::mem::take(&mut recorded.history);
+    let mut outcome = check_recorded(&recorded, name, options, &memory, started, progress);
+    if let Ok(FileVerdict { judged: Some(effective), .. }) = &mut outcome {
+        effective.history = std::mem::take(&mut recorded.history);
     }
     if options.options.stop.is_set() {
-        give_back_aside(recorded);
+        drop_in_background(recorded);
     }
     outcome
 }
 
-fn judge_recorded(
+fn check_recorded(
     recorded: &Recorded,
     name: &str,
     options: &RunOptions,
-    room: &Room,
+    memory: &ReadLimits,
     started: Instant,
     progress: &(dyn Fn(Progress<'_>) + Sync),
 ) -> Result<FileVerdict, RunError> {
@@ -165,106 +166,109 @@ fn judge_recorded(
     if history.is_empty() && options.dump.is_none() {
         return Err(RunError::Nothing { notes: recorded.notes.clone() });
     }
-    let mut judged = settled(options, history.meaning());
+    let mut effective = effective_options(options, history.meaning());
     if let Some(file) = &options.export_edn {
-        export(history, &judged, file)?;
+        export(history, &effective, file)?;
     }
-    let asked_as_one = judged.model == ModelKind::MultiRegister && !matches!(options.asked, Asked::Isolation(_));
-    let of_transactions = txn::is_transactional(history) && !asked_as_one;
-    if let (Asked::Weaker(level), false) = (options.asked, of_transactions) {
+    let as_multi_register =
+        effective.model == ModelKind::MultiRegister && !matches!(options.asked, RequestedLevel::Isolation(_));
+    let is_transactional = txn::is_transactional(history) && !as_multi_register;
+    if let (RequestedLevel::Weaker(level), false) = (options.asked, is_transactional) {
         levels::defined(history, options.options.model, level)
             .map_err(|undefined| RunError::NotDefined(undefined.to_string()))?;
     }
     progress(Progress::Judging(name, history.len()));
-    judged.budget.bytes = room.left();
+    effective.budget.bytes = memory.remaining_bytes();
     // Reading, checking, minimizing and the weaker levels share one time budget.
-    let left = |judged: &Options| {
-        options.options.budget.time.map(|time| time.saturating_sub(started.elapsed())).or(judged.budget.time)
+    let time_left = |effective: &Options| {
+        options.options.budget.time.map(|time| time.saturating_sub(started.elapsed())).or(effective.budget.time)
     };
-    judged.budget.time = left(&judged);
-    if of_transactions {
-        let found = judge_transactions(recorded, name, options, &judged, started)?;
-        if found.verdict != Verdict::Ok || !has_no_order(history, options.asked, &judged) {
+    effective.budget.time = time_left(&effective);
+    if is_transactional {
+        let found = check_transactional_history(recorded, name, options, &effective, started)?;
+        if found.verdict != Verdict::Ok || !has_no_serial_order(history, options.asked, &effective) {
             return Ok(found);
         }
         // The search found a violation. Report it through the multi-register check below.
-        judged.model = ModelKind::MultiRegister;
-    } else if let Asked::Isolation(level) = options.asked {
+        effective.model = ModelKind::MultiRegister;
+    } else if let RequestedLevel::Isolation(level) = options.asked {
         let defined = levels::Level::ALL.iter().map(|level| level.name().to_string());
         return Err(not_defined(&level.name(), "non-transactional operations", defined));
     }
-    let mut report = check_history_with(history, &judged, &|done, all| progress(Progress::Keys(name, done, all)));
-    judged.budget.time = left(&judged);
-    let mut verified = finish(history, &mut report, &judged, options)?;
-    judged.budget.time = left(&judged);
+    let mut report = check_history_with(history, &effective, &|done, all| progress(Progress::Keys(name, done, all)));
+    effective.budget.time = time_left(&effective);
+    let mut verified = minimize_and_verify(history, &mut report, &effective, options)?;
+    effective.budget.time = time_left(&effective);
     let ladder = match options.asked {
-        Asked::Linearizable | Asked::Isolation(_) => None,
-        Asked::Weaker(level) => Some(levels::check_level(history, &report, &judged, level)),
-        Asked::Strongest => Some(levels::ladder(history, &report, &judged)),
+        RequestedLevel::Linearizable | RequestedLevel::Isolation(_) => None,
+        RequestedLevel::Weaker(level) => Some(levels::check_level(history, &report, &effective, level)),
+        RequestedLevel::Strongest => Some(levels::ladder(history, &report, &effective)),
     };
     if let (Some(ladder), true) = (&ladder, options.verify) {
-        verified += levels::verify(history, ladder, &judged).map_err(|(level, refusal)| RunError::Certificate {
+        verified += levels::verify(history, ladder, &effective).map_err(|(level, refusal)| RunError::Certificate {
             key: format!("(all keys, level {})", level.name()),
             refusal,
         })?;
     }
-    let end = options.dump.as_ref().map(|file| judge_end(history, file, options, &judged, room)).transpose()?;
-    let of_calls = match (&ladder, options.asked) {
-        (Some(ladder), Asked::Weaker(level)) => ladder.verdict(level),
+    let end =
+        options.dump.as_ref().map(|file| check_replica_dump(history, file, options, &effective, memory)).transpose()?;
+    let operations_verdict = match (&ladder, options.asked) {
+        (Some(ladder), RequestedLevel::Weaker(level)) => ladder.verdict(level),
         _ => report.verdict,
     };
-    let verdict = end.as_ref().map_or(of_calls, |end| of_calls.max(end.verdict));
-    let remarks = remarks(recorded, options, &judged, of_calls, started);
+    let verdict = end.as_ref().map_or(operations_verdict, |end| operations_verdict.max(end.verdict));
+    let remarks = remarks(recorded, options, &effective, operations_verdict, started);
     let took = started.elapsed();
     let (ladder, end) = (ladder.as_ref(), end.as_ref());
-    let shown = render::Shown {
+    let shown = render::HistoryView {
         name,
         format,
         history,
         notes: &recorded.notes,
         remarks: &remarks,
         report: &report,
-        asked: options.asked,
+        requested: options.asked,
         ladder,
         end,
         verdict,
         verified,
         minimized: options.minimize,
-        took,
+        elapsed: took,
     };
-    let judged = options.keep.then(|| Judged::of_calls(history, &report, ladder, options.asked));
+    let effective = options.keep.then(|| CheckedHistory::from_operations(history, &report, ladder, options.asked));
     let (text, json) = (shown.text(), shown.json());
-    Ok(FileVerdict { verdict, operations: history.len(), text, json, verified, took, judged })
+    Ok(FileVerdict { verdict, operations: history.len(), text, json, verified, took, judged: effective })
 }
 
 /// Returns whether a search proves that register transactions have no valid serial order although no cycle was found.
 /// Cycle detection needs the version order, which register reads reveal only in part.
-fn has_no_order(history: &History, asked: Asked, judged: &Options) -> bool {
-    const SEARCHED_MAX: usize = 20_000;
+fn has_no_serial_order(history: &History, asked: RequestedLevel, effective: &Options) -> bool {
+    const MAX_OPERATIONS: usize = 20_000;
     const STATES_MAX: u64 = 200_000;
-    let one_order = matches!(asked, Asked::Linearizable | Asked::Isolation(txn::Level::STRICT_SERIALIZABLE));
-    if !one_order || history.len() > SEARCHED_MAX {
+    let needs_total_order =
+        matches!(asked, RequestedLevel::Linearizable | RequestedLevel::Isolation(txn::Level::STRICT_SERIALIZABLE));
+    if !needs_total_order || history.len() > MAX_OPERATIONS {
         return false;
     }
-    let budget = Budget { states: judged.budget.states.min(STATES_MAX), ..judged.budget };
-    let options = Options { model: ModelKind::MultiRegister, budget, certificates: false, ..judged.clone() };
+    let budget = Budget { states: effective.budget.states.min(STATES_MAX), ..effective.budget };
+    let options = Options { model: ModelKind::MultiRegister, budget, certificates: false, ..effective.clone() };
     check_history(history, &options).verdict == Verdict::Violation
 }
 
 /// Checks a transactional history as a whole, because transactions span keys.
-fn judge_transactions(
+fn check_transactional_history(
     recorded: &Recorded,
     name: &str,
     options: &RunOptions,
-    judged: &Options,
+    effective: &Options,
     started: Instant,
 ) -> Result<FileVerdict, RunError> {
     let undefined = |asked: &str| Err(not_defined(asked, "transactions", txn::Level::all().map(|level| level.name())));
     let asked = match options.asked {
-        Asked::Linearizable => TxnAsked::Level(txn::Level::STRICT_SERIALIZABLE),
-        Asked::Isolation(level) => TxnAsked::Level(level),
-        Asked::Strongest => TxnAsked::Strongest,
-        Asked::Weaker(level) => return undefined(level.name()),
+        RequestedLevel::Linearizable => TxnQuery::Level(txn::Level::STRICT_SERIALIZABLE),
+        RequestedLevel::Isolation(level) => TxnQuery::Level(level),
+        RequestedLevel::Strongest => TxnQuery::Strongest,
+        RequestedLevel::Weaker(level) => return undefined(level.name()),
     };
     if options.dump.is_some() {
         return undefined("a replica dump");
@@ -272,17 +276,34 @@ fn judge_transactions(
     let (history, format, notes) = (&recorded.history, recorded.format, &recorded.notes[..]);
     let txn_options = TxnOptions {
         order: txn::Order::Realtime,
-        init: judged.init.clone(),
+        init: effective.init.clone(),
         registers: options.registers,
-        budget: judged.budget,
-        stop: judged.stop.clone(),
+        budget: effective.budget,
+        stop: effective.stop.clone(),
     };
     let report = txn::check_transactions(history, &txn_options)?;
     let verified = if options.verify { txn::verify(history, &report, &txn_options)? } else { 0 };
-    let shown = txn::Shown { name, format, notes, history, report: &report, asked, verified, took: started.elapsed() };
+    let shown = txn::TxnReportView {
+        name,
+        format,
+        notes,
+        history,
+        report: &report,
+        query: asked,
+        verified,
+        took: started.elapsed(),
+    };
     let (text, json, took) = (shown.text(), shown.json(), shown.took);
-    let judged = options.keep.then(|| Judged::of_transactions(&report, asked.level()));
-    Ok(FileVerdict { verdict: shown.verdict(), operations: history.len(), text, json, verified, took, judged })
+    let effective = options.keep.then(|| CheckedHistory::from_transactions(&report, asked.level()));
+    Ok(FileVerdict {
+        verdict: shown.verdict(),
+        operations: history.len(),
+        text,
+        json,
+        verified,
+        took,
+        judged: effective,
+    })
 }
 
 fn not_defined(asked: &str, of: &str, defined: impl Iterator<Item = String>) -> RunError {
@@ -290,36 +311,36 @@ fn not_defined(asked: &str, of: &str, defined: impl Iterator<Item = String>) -> 
     RunError::NotDefined(format!("{asked} is not defined for {of}; supported levels: {}", defined.join(", ")))
 }
 
-fn export(history: &History, judged: &Options, file: &Path) -> Result<(), RunError> {
-    let meaning = Meaning { init: judged.init.clone(), failed_cas: judged.failed_cas };
+fn export(history: &History, effective: &Options, file: &Path) -> Result<(), RunError> {
+    let meaning = Meaning { init: effective.init.clone(), failed_cas: effective.failed_cas };
     let failed = |error| RunError::Export { file: file.to_path_buf(), error };
-    if let Err(reason) = write::fits_edn(history) {
+    if let Err(reason) = write::check_representable_in_edn(history) {
         return Err(RunError::NotExported { file: file.to_path_buf(), reason });
     }
     write::write_edn(history, &meaning, BufWriter::new(File::create(file).map_err(failed)?)).map_err(failed)
 }
 
-fn judge_end(
+fn check_replica_dump(
     history: &History,
     file: &Path,
     options: &RunOptions,
-    judged: &Options,
-    room: &Room,
+    effective: &Options,
+    memory: &ReadLimits,
 ) -> Result<EndReport, RunError> {
     // Indexed by replica and key, a dump takes more memory than its text.
-    const TIMES_ITS_TEXT: usize = 4;
+    const MEMORY_PER_TEXT_BYTE: usize = 4;
     let read = || -> Result<Dump, ReadError> {
-        let mut input = File::open(file)?.take((room.left() / TIMES_ITS_TEXT) as u64);
+        let mut input = File::open(file)?.take((memory.remaining_bytes() / MEMORY_PER_TEXT_BYTE) as u64);
         let dump = Dump::read(&mut input);
         // A truncated dump is invalid even if it parses.
-        if input.limit() == 0 { Err(room.exhausted(0)) } else { dump }
+        if input.limit() == 0 { Err(memory.memory_error(0)) } else { dump }
     };
     let dump = read().map_err(|error| RunError::Dump { file: file.to_path_buf(), error })?;
-    Ok(check_end(history, &dump, options.conflicts, judged))
+    Ok(check_end(history, &dump, options.conflicts, effective))
 }
 
 /// Returns the checker options with the history format's defaults filled in.
-fn settled(options: &RunOptions, meaning: &Meaning) -> Options {
+fn effective_options(options: &RunOptions, meaning: &Meaning) -> Options {
     Options {
         init: options.init.clone().unwrap_or_else(|| meaning.init.clone()),
         failed_cas: options.failed_cas.unwrap_or(meaning.failed_cas),
@@ -329,14 +350,19 @@ fn settled(options: &RunOptions, meaning: &Meaning) -> Options {
 }
 
 /// Minimizes counterexamples and verifies certificates, as requested. Returns the number of certificates verified.
-fn finish(history: &History, report: &mut Report, judged: &Options, options: &RunOptions) -> Result<usize, RunError> {
+fn minimize_and_verify(
+    history: &History,
+    report: &mut Report,
+    effective: &Options,
+    options: &RunOptions,
+) -> Result<usize, RunError> {
     if options.minimize {
-        minimize_all(history, report, judged);
+        minimize_all(history, report, effective);
     }
     if !options.verify {
         return Ok(0);
     }
-    verify_all(history, report, judged)
+    verify_all(history, report, effective)
         .map_err(|(key, refusal)| RunError::Certificate { key: history.key_name(key).to_string(), refusal })
 }
 
@@ -353,19 +379,20 @@ mod tests {
     use std::io;
 
     #[test]
-    fn a_wrong_verdict_is_our_own_fault_and_outranks_every_other_end() {
+    fn rejected_certificate_is_an_internal_error_with_highest_exit_priority() {
         let mut history = History::new();
         let (client, key) = (history.client("c1"), history.key("reg/k"));
         for at in 0..2 {
             history.push(Operation::new(client, key, Kind::Write, Value::Int(at), at * 10, at * 10 + 5));
         }
         let options = RunOptions { verify: true, ..RunOptions::default() };
-        let judged = settled(&options, &Meaning::default());
-        let mut report = check_history(&history, &judged);
-        assert_eq!(finish(&history, &mut report, &judged, &options).ok(), Some(1));
+        let effective = effective_options(&options, &Meaning::default());
+        let mut report = check_history(&history, &effective);
+        assert_eq!(minimize_and_verify(&history, &mut report, &effective, &options).ok(), Some(1));
         // Simulate a checker bug: swap two writes in the witness.
         report.keys[0].witness.as_mut().expect("`verify` keeps witnesses").swap(0, 1);
-        let error = finish(&history, &mut report, &judged, &options).expect_err("the witness violates real-time order");
+        let error = minimize_and_verify(&history, &mut report, &effective, &options)
+            .expect_err("the witness violates real-time order");
         assert!(matches!(&error, RunError::Certificate { key, .. } if key == "reg/k"), "{error}");
         let file = |outcome| FileReport { name: "h".to_string(), outcome };
         let missing = || RunError::Read(ReadError::Io(io::ErrorKind::NotFound.into()));
@@ -373,11 +400,11 @@ mod tests {
         assert_eq!((report.exit_code(), report.verdict()), (70, None));
         assert!(report.text().contains("OUR FAULT  h: the verdict on key reg/k is wrong"), "{}", report.text());
         assert!(report.json().contains("\"verdict\":null,\"exit\":70,"), "{}", report.json());
-        let unasked = RunOptions { verify: false, ..options };
-        let mut wrong = check_history(&history, &judged);
+        let without_verify = RunOptions { verify: false, ..options };
+        let mut wrong = check_history(&history, &effective);
         wrong.keys[0].witness.as_mut().expect("the witness is kept").swap(0, 1);
         assert_eq!(
-            finish(&history, &mut wrong, &judged, &unasked).ok(),
+            minimize_and_verify(&history, &mut wrong, &effective, &without_verify).ok(),
             Some(0),
             "certificates are verified only on request"
         );

@@ -1,7 +1,7 @@
 //! Run results: a verdict or an error for each source, and one exit code for the whole run.
 
-use super::checked::Judged;
-use crate::certificate::Refusal;
+use super::checked::CheckedHistory;
+use crate::certificate::CertificateError;
 use crate::format::read::ReadError;
 use crate::report::Verdict;
 use crate::run::render;
@@ -42,7 +42,7 @@ pub enum RunError {
         error: io::Error,
     },
     /// The history has no client operations, so nothing was checked.
-    #[error("nothing was checked: the history has no client operations{}", in_brackets(notes))]
+    #[error("nothing was checked: the history has no client operations{}", format_notes(notes))]
     Nothing {
         /// Parser notes on skipped input.
         notes: Vec<String>,
@@ -67,11 +67,11 @@ pub enum RunError {
         /// The key.
         key: String,
         /// The verifier's reason.
-        refusal: Refusal,
+        refusal: CertificateError,
     },
 }
 
-fn in_brackets(notes: &[String]) -> String {
+fn format_notes(notes: &[String]) -> String {
     if notes.is_empty() { String::new() } else { format!(" ({})", notes.join("; ")) }
 }
 
@@ -111,7 +111,7 @@ pub struct FileVerdict {
     /// The time spent reading and checking.
     pub took: Duration,
     /// The history and its findings, if `RunOptions::keep` is set.
-    pub judged: Option<Judged>,
+    pub judged: Option<CheckedHistory>,
 }
 
 /// The results for all sources.

@@ -2,12 +2,12 @@
 
 use super::RunOptions;
 use crate::check::check_history;
-use crate::format::read::{NilReads, Recorded, Room};
+use crate::format::read::{NilReads, ReadLimits, Recorded};
 use crate::history::{History, Kind, Operation, Outcome};
 use crate::model::rules::FailedCas;
 use crate::options::{Budget, Options};
 use crate::report::Verdict;
-use crate::run::criterion::Asked;
+use crate::run::criterion::RequestedLevel;
 use crate::{Value, levels};
 use std::time::{Duration, Instant};
 
@@ -16,31 +16,37 @@ use std::time::{Duration, Instant};
 pub(super) fn remarks(
     recorded: &Recorded,
     options: &RunOptions,
-    judged: &Options,
+    effective: &Options,
     verdict: Verdict,
     started: Instant,
 ) -> Vec<String> {
     let mut remarks = Vec::new();
     let history = &recorded.history;
-    if verdict == Verdict::Ok && !history.operations().iter().any(|operation| observes(operation, judged.failed_cas)) {
+    if verdict == Verdict::Ok
+        && !history.operations().iter().any(|operation| is_observation(operation, effective.failed_cas))
+    {
         remarks.push("no answer was observed".to_string());
     }
     let count = recorded.nil_reads();
     let Some(nil) = recorded.nil.filter(|_| count > 0) else { return remarks };
     let plural = if count == 1 { "" } else { "s" };
-    let mut remark = format!("{count} nil read{plural} treated as {}", nil.words());
-    let (flag, as_what) = (if nil == NilReads::Any { "absent" } else { "any" }, nil.other().words());
+    let mut remark = format!("{count} nil read{plural} treated as {}", nil.describe());
+    let (flag, alternative) = (if nil == NilReads::Any { "absent" } else { "any" }, nil.other().describe());
     // Checking the other interpretation needs a second copy of the history.
-    let bytes = judged.budget.bytes.saturating_sub(Room::bytes_of(history));
-    let time = judged.budget.time.map(|time| time.saturating_sub(started.elapsed()));
+    let bytes = effective.budget.bytes.saturating_sub(ReadLimits::history_bytes(history));
+    let time = effective.budget.time.map(|time| time.saturating_sub(started.elapsed()));
     if bytes == 0 || time == Some(Duration::ZERO) {
-        remark.push_str(&format!(" (not checked with nil as {as_what}; use --nil {flag})"));
+        remark.push_str(&format!(" (not checked with nil as {alternative}; use --nil {flag})"));
     } else {
-        let budget = Budget { bytes, time, ..judged.budget };
-        let options_of_it = Options { budget, certificates: false, ..judged.clone() };
-        let otherwise = of_calls(&recorded.with_nil_as(nil.other()), &options_of_it, options.asked);
-        if otherwise != verdict {
-            remark.push_str(&format!(" (with nil as {as_what} the verdict is {}; use --nil {flag})", otherwise.name()));
+        let budget = Budget { bytes, time, ..effective.budget };
+        let alternative_options = Options { budget, certificates: false, ..effective.clone() };
+        let alternative_verdict =
+            operations_verdict(&recorded.with_nil_as(nil.other()), &alternative_options, options.asked);
+        if alternative_verdict != verdict {
+            remark.push_str(&format!(
+                " (with nil as {alternative} the verdict is {}; use --nil {flag})",
+                alternative_verdict.name()
+            ));
         }
     }
     remarks.push(remark);
@@ -48,19 +54,19 @@ pub(super) fn remarks(
 }
 
 /// Returns only the verdict on the client operations, without evidence.
-fn of_calls(history: &History, judged: &Options, asked: Asked) -> Verdict {
-    let report = check_history(history, judged);
+fn operations_verdict(history: &History, effective: &Options, asked: RequestedLevel) -> Verdict {
+    let report = check_history(history, effective);
     match asked {
-        Asked::Linearizable | Asked::Strongest | Asked::Isolation(_) => report.verdict,
-        Asked::Weaker(level) => levels::check_level(history, &report, judged, level).verdict(level),
+        RequestedLevel::Linearizable | RequestedLevel::Strongest | RequestedLevel::Isolation(_) => report.verdict,
+        RequestedLevel::Weaker(level) => levels::check_level(history, &report, effective, level).verdict(level),
     }
 }
 
 /// Returns whether the operation's result could reveal a violation.
-fn observes(operation: &Operation, failed_cas: FailedCas) -> bool {
+fn is_observation(operation: &Operation, failed_cas: FailedCas) -> bool {
     match (operation.kind, operation.outcome) {
         (Kind::Read, Outcome::Ok) => operation.value != Value::Any,
-        (Kind::Cas, Outcome::Fail) => failed_cas == FailedCas::Mismatch && operation.tells_mismatch(),
+        (Kind::Cas, Outcome::Fail) => failed_cas == FailedCas::Mismatch && operation.implies_mismatch(),
         (Kind::Txn, Outcome::Ok) => {
             let reads = |micro: &Value| micro.items().is_some_and(|parts| parts.first() == Some(&Value::text("r")));
             operation.value.items().is_some_and(|all| all.iter().any(reads))

@@ -1,6 +1,6 @@
 //! History sources (files, directories, pipes and standard input) and read progress.
 
-use crate::format::read::{self, EndedBy, ReadError};
+use crate::format::read::{self, Interrupted, ReadError};
 use crate::linearizable::search::Clock;
 use std::borrow::Cow;
 use std::fs::{self, File};
@@ -37,37 +37,37 @@ impl Source {
     /// directory without a history.
     pub fn file(&self) -> Option<PathBuf> {
         match self {
-            Source::File(folder) if folder.is_dir() => read::history_in(folder).ok(),
+            Source::File(folder) if folder.is_dir() => read::find_history_file(folder).ok(),
             Source::File(file) => Some(file.clone()),
             Source::Stdin => None,
         }
     }
 
     /// Opens the source; for a directory, the history file in it.
-    pub(super) fn open(&self, clock: &Clock) -> Result<Opened, ReadError> {
+    pub(super) fn open(&self, clock: &Clock) -> Result<OpenSource, ReadError> {
         let Source::File(path) = self else {
-            let input = Piped::new(clock.clone(), || Ok(io::stdin()));
-            return Ok(Opened { input: Box::new(input), bytes: None, notes: Vec::new() });
+            let input = PipeReader::new(clock.clone(), || Ok(io::stdin()));
+            return Ok(OpenSource { input: Box::new(input), bytes: None, notes: Vec::new() });
         };
         let mut notes = Vec::new();
         let mut path = Cow::Borrowed(path);
         if path.is_dir() {
-            path = Cow::Owned(read::history_in(&path)?);
+            path = Cow::Owned(read::find_history_file(&path)?);
             notes.push(format!("using {} from the directory", path.display()));
         }
-        let about = fs::metadata(path.as_ref())?;
-        if about.is_file() {
-            return Ok(Opened { input: Box::new(File::open(path.as_ref())?), bytes: Some(about.len()), notes });
+        let metadata = fs::metadata(path.as_ref())?;
+        if metadata.is_file() {
+            return Ok(OpenSource { input: Box::new(File::open(path.as_ref())?), bytes: Some(metadata.len()), notes });
         }
         // Opening a pipe can block just like reading it, so do both on the reader thread.
         let path = path.into_owned();
-        let input = Piped::new(clock.clone(), move || File::open(path));
-        Ok(Opened { input: Box::new(input), bytes: None, notes })
+        let input = PipeReader::new(clock.clone(), move || File::open(path));
+        Ok(OpenSource { input: Box::new(input), bytes: None, notes })
     }
 }
 
 /// An open source, with its size if known.
-pub(super) struct Opened {
+pub(super) struct OpenSource {
     pub(super) input: Box<dyn Read>,
     pub(super) bytes: Option<u64>,
     pub(super) notes: Vec<String>,
@@ -75,29 +75,29 @@ pub(super) struct Opened {
 
 /// A pipe read on its own thread. The writer may stall forever, and the run must still honor its deadline and stop
 /// signal.
-struct Piped {
-    pieces: Receiver<io::Result<Vec<u8>>>,
-    piece: Cursor<Vec<u8>>,
+struct PipeReader {
+    buffers: Receiver<io::Result<Vec<u8>>>,
+    buffer: Cursor<Vec<u8>>,
     clock: Clock,
 }
 
-impl Piped {
+impl PipeReader {
     fn new<R: Read>(clock: Clock, open: impl FnOnce() -> io::Result<R> + Send + 'static) -> Self {
-        const PIECE_BYTES: usize = 64 << 10;
-        const WAITING_MAX: usize = 8;
-        let (sender, pieces) = mpsc::sync_channel(WAITING_MAX);
+        const BUFFER_BYTES: usize = 64 << 10;
+        const MAX_QUEUED_BUFFERS: usize = 8;
+        let (sender, buffers) = mpsc::sync_channel(MAX_QUEUED_BUFFERS);
         // The thread exits at end of input, or after its next read once the receiver is dropped.
         thread::spawn(move || {
             let read = open().and_then(|mut input| {
                 loop {
-                    let mut piece = vec![0; PIECE_BYTES];
-                    match input.read(&mut piece) {
+                    let mut buffer = vec![0; BUFFER_BYTES];
+                    match input.read(&mut buffer) {
                         Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                         Err(error) => return Err(error),
                         Ok(0) => return Ok(()),
                         Ok(bytes) => {
-                            piece.truncate(bytes);
-                            if sender.send(Ok(piece)).is_err() {
+                            buffer.truncate(bytes);
+                            if sender.send(Ok(buffer)).is_err() {
                                 return Ok(());
                             }
                         }
@@ -109,49 +109,49 @@ impl Piped {
                 let _ = sender.send(Err(error));
             }
         });
-        Piped { pieces, piece: Cursor::default(), clock }
+        PipeReader { buffers, buffer: Cursor::default(), clock }
     }
 }
 
-impl Read for Piped {
+impl Read for PipeReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        const LOOK_EVERY: Duration = Duration::from_millis(20);
+        const POLL_INTERVAL: Duration = Duration::from_millis(20);
         loop {
-            match self.piece.read(into)? {
+            match self.buffer.read(into)? {
                 0 if !into.is_empty() => {}
                 bytes => return Ok(bytes),
             }
-            match self.pieces.recv_timeout(LOOK_EVERY) {
-                Ok(piece) => self.piece = Cursor::new(piece?),
+            match self.buffers.recv_timeout(POLL_INTERVAL) {
+                Ok(buffer) => self.buffer = Cursor::new(buffer?),
                 Err(RecvTimeoutError::Disconnected) => return Ok(0),
-                Err(RecvTimeoutError::Timeout) => still_wanted(&self.clock)?,
+                Err(RecvTimeoutError::Timeout) => check_cancelled(&self.clock)?,
             }
         }
     }
 }
 
-fn still_wanted(clock: &Clock) -> io::Result<()> {
-    clock.ended(0, 0).map_or(Ok(()), |by| Err(io::Error::other(EndedBy(by))))
+fn check_cancelled(clock: &Clock) -> io::Result<()> {
+    clock.exhausted_limit(0, 0).map_or(Ok(()), |by| Err(io::Error::other(Interrupted(by))))
 }
 
 /// A reader that periodically reports progress, and fails once the deadline passes or the run is stopped.
-pub(super) struct Counted<'a, R> {
+pub(super) struct ProgressReader<'a, R> {
     pub(super) input: R,
     pub(super) read: u64,
-    pub(super) said: u64,
-    pub(super) say: &'a dyn Fn(u64),
+    pub(super) last_reported: u64,
+    pub(super) report_progress: &'a dyn Fn(u64),
     pub(super) clock: Clock,
 }
 
-impl<R: Read> Read for Counted<'_, R> {
+impl<R: Read> Read for ProgressReader<'_, R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        const SAID_EVERY_BYTES: u64 = 8 << 20;
-        still_wanted(&self.clock)?;
+        const REPORT_INTERVAL_BYTES: u64 = 8 << 20;
+        check_cancelled(&self.clock)?;
         let read = self.input.read(into)?;
         self.read += read as u64;
-        if self.read - self.said >= SAID_EVERY_BYTES {
-            self.said = self.read;
-            (self.say)(self.read);
+        if self.read - self.last_reported >= REPORT_INTERVAL_BYTES {
+            self.last_reported = self.read;
+            (self.report_progress)(self.read);
         }
         Ok(read)
     }

@@ -7,12 +7,12 @@
 //!
 //! See Tarjan, *Depth-first search and linear graph algorithms* (SIAM J. Comput. 1972).
 
-use super::budget::{Ended, Meter};
+use super::budget::{BudgetExhausted, Meter};
 use super::graph::{Graph, Label};
 use super::transactions::NONE;
 
 /// An automaton that restricts which sequences of edge labels a path may have.
-pub(crate) trait Walk {
+pub(crate) trait EdgeAutomaton {
     /// The number of states. The initial state is 0.
     const STATES: u32;
 
@@ -22,81 +22,82 @@ pub(crate) trait Walk {
 
 /// Calls `visit` with each component that has more than one vertex, where a vertex is `node * STATES + state`. Stops
 /// early if `visit` returns `false`.
-pub(crate) fn each<W: Walk>(
+pub(crate) fn for_each_component<W: EdgeAutomaton>(
     graph: &Graph,
-    walk: &W,
+    automaton: &W,
     meter: &mut Meter,
     mut visit: impl FnMut(&[u32]) -> bool,
-) -> Result<(), Ended> {
-    let places = graph.nodes() * W::STATES as usize;
-    meter.take::<u32>(5 * places)?;
-    let result = tarjan(graph, walk, places, meter, &mut visit);
-    meter.give::<u32>(5 * places);
+) -> Result<(), BudgetExhausted> {
+    let vertices = graph.nodes() * W::STATES as usize;
+    meter.reserve::<u32>(5 * vertices)?;
+    let result = tarjan(graph, automaton, vertices, meter, &mut visit);
+    meter.release::<u32>(5 * vertices);
     result
 }
 
 /// A vertex on the depth-first path, and its next edge to visit.
 struct Frame {
-    place: u32,
+    vertex: u32,
     edge: u32,
 }
 
-fn tarjan<W: Walk>(
+fn tarjan<W: EdgeAutomaton>(
     graph: &Graph,
-    walk: &W,
-    places: usize,
+    automaton: &W,
+    vertices: usize,
     meter: &mut Meter,
     visit: &mut dyn FnMut(&[u32]) -> bool,
-) -> Result<(), Ended> {
+) -> Result<(), BudgetExhausted> {
     // Each vertex's discovery index and low-link. The low-link is `NONE` once the vertex's component is complete.
-    let mut found = vec![NONE; places];
-    let mut low = vec![NONE; places];
-    let mut open: Vec<u32> = Vec::new();
+    let mut index = vec![NONE; vertices];
+    let mut low = vec![NONE; vertices];
+    let mut stack: Vec<u32> = Vec::new();
     let mut path: Vec<Frame> = Vec::new();
     let mut next = 0;
-    for root in 0..places as u32 {
-        if found[root as usize] != NONE || !graph.is_transaction(root / W::STATES) {
+    for root in 0..vertices as u32 {
+        if index[root as usize] != NONE || !graph.is_transaction(root / W::STATES) {
             continue;
         }
-        let mut enter = |place: u32, path: &mut Vec<Frame>, open: &mut Vec<u32>, low: &mut [u32], found: &mut [u32]| {
-            found[place as usize] = next;
-            low[place as usize] = next;
-            next += 1;
-            open.push(place);
-            path.push(Frame { place, edge: graph.leaving(place / W::STATES).start });
-        };
-        enter(root, &mut path, &mut open, &mut low, &mut found);
+        let mut enter =
+            |vertex: u32, path: &mut Vec<Frame>, stack: &mut Vec<u32>, low: &mut [u32], index: &mut [u32]| {
+                index[vertex as usize] = next;
+                low[vertex as usize] = next;
+                next += 1;
+                stack.push(vertex);
+                path.push(Frame { vertex, edge: graph.outgoing(vertex / W::STATES).start });
+            };
+        enter(root, &mut path, &mut stack, &mut low, &mut index);
         while let Some(frame) = path.last_mut() {
             meter.step()?;
-            let place = frame.place;
-            if frame.edge < graph.leaving(place / W::STATES).end {
+            let vertex = frame.vertex;
+            if frame.edge < graph.outgoing(vertex / W::STATES).end {
                 let (to, label) = graph.edge(frame.edge);
                 frame.edge += 1;
-                let state = place % W::STATES;
-                let state = if label == Label::Pass { Some(state) } else { walk.step(state, label) };
+                let state = vertex % W::STATES;
+                let state = if label == Label::Pass { Some(state) } else { automaton.step(state, label) };
                 let Some(state) = state else { continue };
                 let to = to * W::STATES + state;
-                if found[to as usize] == NONE {
-                    enter(to, &mut path, &mut open, &mut low, &mut found);
+                if index[to as usize] == NONE {
+                    enter(to, &mut path, &mut stack, &mut low, &mut index);
                 } else if low[to as usize] != NONE {
-                    low[place as usize] = low[place as usize].min(found[to as usize]);
+                    low[vertex as usize] = low[vertex as usize].min(index[to as usize]);
                 }
                 continue;
             }
             path.pop();
-            let lowest = low[place as usize];
+            let lowest = low[vertex as usize];
             if let Some(parent) = path.last() {
-                low[parent.place as usize] = low[parent.place as usize].min(lowest);
+                low[parent.vertex as usize] = low[parent.vertex as usize].min(lowest);
             }
-            if lowest == found[place as usize] {
-                let at = open
+            if lowest == index[vertex as usize] {
+                let at = stack
                     .iter()
-                    .rposition(|other| *other == place)
+                    .rposition(|other| *other == vertex)
                     .expect("a vertex stays on the stack until its component is complete");
-                open[at..].iter().for_each(|done| low[*done as usize] = NONE);
-                let goes_on = open.len() - at < 2 || visit(&open[at..]);
-                open.truncate(at);
-                if !goes_on {
+                stack[at..].iter().for_each(|done| low[*done as usize] = NONE);
+                let keep_going = stack.len() - at < 2 || visit(&stack[at..]);
+                stack.truncate(at);
+                if !keep_going {
                     return Ok(());
                 }
             }

@@ -7,8 +7,8 @@
 //! automaton (`AnomalyAutomaton`) selects the walks that qualify. That search visits a limited number of edges, but the
 //! verdict for a level never depends on it.
 
-use super::budget::{Ended, Meter};
-use super::components::{self, Walk};
+use super::budget::{BudgetExhausted, Meter};
+use super::components::{self, EdgeAutomaton};
 use super::graph::{Edge, Edges, Graph, Label};
 use super::level::{Anomaly, Isolation, Order, Shape};
 use super::transactions::{NONE, Transactions};
@@ -31,11 +31,11 @@ pub(crate) struct Cycle {
 }
 
 /// Maximum number of edges visited in the search for a shortest cycle of one anomaly.
-const WORK_MAX: u64 = 40_000_000;
+const MAX_EDGE_VISITS: u64 = 40_000_000;
 
 /// The result of cycle detection.
 #[derive(Debug, Default)]
-pub(crate) struct Circles {
+pub(crate) struct CycleSearch {
     /// At most one cycle per anomaly.
     pub(crate) cycles: Vec<Cycle>,
     /// The number of strongly connected components that contain a cycle.
@@ -43,149 +43,177 @@ pub(crate) struct Circles {
     /// The total number of transactions in those components.
     pub(crate) members: usize,
     /// Set if the budget ran out before the search finished.
-    pub(crate) ended: Option<Ended>,
+    pub(crate) ended: Option<BudgetExhausted>,
 }
 
 /// Finds cycles, using ordering edges up to `order`.
-pub(crate) fn find(read: &Transactions<'_>, edges: Edges, order: Order, meter: &mut Meter) -> Circles {
-    let mut found = Circles::default();
-    if let Err(ended) = search(read, edges, order, meter, &mut found) {
+pub(crate) fn find(parsed: &Transactions<'_>, edges: Edges, order: Order, meter: &mut Meter) -> CycleSearch {
+    let mut found = CycleSearch::default();
+    if let Err(ended) = search(parsed, edges, order, meter, &mut found) {
         found.ended = Some(ended);
     }
     // A cycle under a weaker order is also one under every stronger order, so report each shape only once.
     let known: Vec<Anomaly> = found.cycles.iter().map(|cycle| cycle.anomaly).collect();
-    let is_more = |more: Anomaly| known.iter().any(|other| other.shape == more.shape && other.order < more.order);
-    found.cycles.retain(|cycle| !is_more(cycle.anomaly));
+    let is_redundant =
+        |anomaly: Anomaly| known.iter().any(|other| other.shape == anomaly.shape && other.order < anomaly.order);
+    found.cycles.retain(|cycle| !is_redundant(cycle.anomaly));
     found.cycles.sort_by_key(|cycle| cycle.anomaly);
     found
 }
 
 fn search(
-    read: &Transactions<'_>,
+    parsed: &Transactions<'_>,
     edges: Edges,
     order: Order,
     meter: &mut Meter,
-    found: &mut Circles,
-) -> Result<(), Ended> {
-    let graph = Graph::new(read.txns.len() as u32, &edges, meter)?;
-    meter.give::<Edge>(edges.list.capacity());
+    found: &mut CycleSearch,
+) -> Result<(), BudgetExhausted> {
+    let graph = Graph::new(parsed.txns.len() as u32, &edges, meter)?;
+    meter.release::<Edge>(edges.list.capacity());
     drop(edges);
-    let mut groups: Vec<Vec<u32>> = Vec::new();
-    components::each(&graph, &Plain(ALL), meter, |group| {
-        groups.push(group.to_vec());
+    let mut sccs: Vec<Vec<u32>> = Vec::new();
+    components::for_each_component(&graph, &LabelFilter(ALL), meter, |scc| {
+        sccs.push(scc.to_vec());
         true
     })?;
-    found.components = groups.len();
-    if groups.is_empty() {
+    found.components = sccs.len();
+    if sccs.is_empty() {
         return Ok(());
     }
     // Small components first: they are cheap, and a short cycle found in one bounds the search in the rest.
-    groups.sort_by_key(Vec::len);
-    meter.take::<u32>(graph.nodes())?;
+    sccs.sort_by_key(Vec::len);
+    meter.reserve::<u32>(graph.nodes())?;
     let mut local_of = vec![NONE; graph.nodes()];
-    let mut locals = Vec::new();
-    for group in &mut groups {
-        let local = Local::new(&graph, group, &mut local_of, meter)?;
+    let mut subgraphs = Vec::new();
+    for scc in &mut sccs {
+        let local = Component::new(&graph, scc, &mut local_of, meter)?;
         found.members += local.txns.len();
-        locals.push(local);
+        subgraphs.push(local);
     }
-    let mut broken = Vec::new();
-    for local in &locals {
-        broken.push(local.broken(order, found, meter)?);
+    let mut violated = Vec::new();
+    for local in &subgraphs {
+        violated.push(local.violated_isolations(order, found, meter)?);
     }
-    shorten(&locals, &broken, order, found, meter)
+    find_shortest_cycles(&subgraphs, &violated, order, found, meter)
 }
 
 /// The isolations that a component violates, indexed by order and then by position in `CHECKED_ISOLATIONS`.
-type Broken = [[bool; 4]; 3];
+type ViolatedIsolations = [[bool; 4]; 3];
 
 /// The isolations decided by a graph search. Serializable uses the same graph as repeatable read.
-const DECIDED: [Isolation; 4] =
+const CHECKED_ISOLATIONS: [Isolation; 4] =
     [Isolation::ReadUncommitted, Isolation::ReadCommitted, Isolation::SnapshotIsolation, Isolation::RepeatableRead];
 
 /// One strongly connected component, as a separate graph.
-struct Local {
+struct Component {
     graph: Graph,
     /// Maps local transaction indices to global ones.
     txns: Vec<u32>,
 }
 
-impl Local {
-    fn new(graph: &Graph, group: &mut [u32], local_of: &mut [u32], meter: &mut Meter) -> Result<Self, Ended> {
-        group.sort_unstable();
-        let transactions = group.partition_point(|node| graph.is_transaction(*node));
-        for (local, node) in group.iter().enumerate() {
+impl Component {
+    fn new(graph: &Graph, scc: &mut [u32], local_of: &mut [u32], meter: &mut Meter) -> Result<Self, BudgetExhausted> {
+        scc.sort_unstable();
+        let transactions = scc.partition_point(|node| graph.is_transaction(*node));
+        for (local, node) in scc.iter().enumerate() {
             local_of[*node as usize] = local as u32;
         }
-        let mut edges = Edges::new(group.len());
-        for node in group.iter() {
-            for edge in graph.leaving(*node) {
+        let mut edges = Edges::new(scc.len());
+        for node in scc.iter() {
+            for edge in graph.outgoing(*node) {
                 let (to, label) = graph.edge(edge);
                 if local_of[to as usize] != NONE {
                     edges.link(local_of[*node as usize], local_of[to as usize], label, meter)?;
                 }
             }
         }
-        let txns = group[..transactions].to_vec();
+        let txns = scc[..transactions].to_vec();
         let local = Graph::new(transactions as u32, &edges, meter)?;
-        meter.give::<Edge>(edges.list.capacity());
-        group.iter().for_each(|node| local_of[*node as usize] = NONE);
-        Ok(Local { graph: local, txns })
+        meter.release::<Edge>(edges.list.capacity());
+        scc.iter().for_each(|node| local_of[*node as usize] = NONE);
+        Ok(Component { graph: local, txns })
     }
 
     /// Decides which isolations are violated, and records one cycle as evidence for each.
-    fn broken(&self, order: Order, found: &mut Circles, meter: &mut Meter) -> Result<Broken, Ended> {
-        let mut broken = Broken::default();
+    fn violated_isolations(
+        &self,
+        order: Order,
+        found: &mut CycleSearch,
+        meter: &mut Meter,
+    ) -> Result<ViolatedIsolations, BudgetExhausted> {
+        let mut violated = ViolatedIsolations::default();
         for at in Order::ALL.into_iter().filter(|at| *at <= order) {
-            for (number, isolation) in DECIDED.into_iter().enumerate() {
+            for (number, isolation) in CHECKED_ISOLATIONS.into_iter().enumerate() {
                 // A violation of a weaker level is also a violation of every stronger one.
-                let implied = DECIDED.iter().enumerate().any(|(weaker, other)| {
-                    isolation.implies(*other) && (0..=at as usize).any(|before| broken[before][weaker])
+                let implied = CHECKED_ISOLATIONS.iter().enumerate().any(|(weaker, other)| {
+                    isolation.implies(*other) && (0..=at as usize).any(|before| violated[before][weaker])
                 });
-                broken[at as usize][number] = implied || self.shows(isolation, at, found, meter)?;
+                violated[at as usize][number] = implied || self.violates(isolation, at, found, meter)?;
             }
         }
-        Ok(broken)
+        Ok(violated)
     }
 
-    fn shows(&self, isolation: Isolation, order: Order, found: &mut Circles, meter: &mut Meter) -> Result<bool, Ended> {
-        let orders = orders(order);
+    fn violates(
+        &self,
+        isolation: Isolation,
+        order: Order,
+        found: &mut CycleSearch,
+        meter: &mut Meter,
+    ) -> Result<bool, BudgetExhausted> {
+        let order_labels = order_labels(order);
         let walk = match isolation {
-            Isolation::ReadUncommitted => self.circle(&Plain(orders | bit(Label::Ww)), meter)?,
-            Isolation::ReadCommitted => self.circle(&Plain(orders | bit(Label::Ww) | bit(Label::Wr)), meter)?,
-            Isolation::SnapshotIsolation => self.circle(&Snapshot(orders | DATA), meter)?,
-            Isolation::RepeatableRead | Isolation::Serializable => self.circle(&Plain(orders | DATA), meter)?,
+            Isolation::ReadUncommitted => self.find_closed_walk(&LabelFilter(order_labels | bit(Label::Ww)), meter)?,
+            Isolation::ReadCommitted => {
+                self.find_closed_walk(&LabelFilter(order_labels | bit(Label::Ww) | bit(Label::Wr)), meter)?
+            }
+            Isolation::SnapshotIsolation => self.find_closed_walk(&NonadjacentRw(order_labels | DATA), meter)?,
+            Isolation::RepeatableRead | Isolation::Serializable => {
+                self.find_closed_walk(&LabelFilter(order_labels | DATA), meter)?
+            }
         };
-        let is_broken = walk.is_some();
-        for steps in walk.into_iter().flat_map(simple) {
-            self.keep(steps, false, found);
+        let is_violated = walk.is_some();
+        for steps in walk.into_iter().flat_map(simple_cycles) {
+            self.record_cycle(steps, false, found);
         }
-        Ok(is_broken)
+        Ok(is_violated)
     }
 
     /// Returns a closed walk in the smallest component of the product graph, if there is one.
-    fn circle<W: Walk>(&self, walk: &W, meter: &mut Meter) -> Result<Option<Vec<Step>>, Ended> {
+    fn find_closed_walk<W: EdgeAutomaton>(
+        &self,
+        automaton: &W,
+        meter: &mut Meter,
+    ) -> Result<Option<Vec<Step>>, BudgetExhausted> {
         let mut smallest: Option<(usize, u32)> = None;
-        components::each(&self.graph, walk, meter, |places| {
-            let start = places.iter().find(|place| self.graph.is_transaction(**place / W::STATES));
+        components::for_each_component(&self.graph, automaton, meter, |vertices| {
+            let start = vertices.iter().find(|vertex| self.graph.is_transaction(**vertex / W::STATES));
             if let Some(start) = start
-                && smallest.is_none_or(|(size, _)| places.len() < size)
+                && smallest.is_none_or(|(size, _)| vertices.len() < size)
             {
-                smallest = Some((places.len(), *start));
+                smallest = Some((vertices.len(), *start));
             }
             true
         })?;
-        let Some((_, place)) = smallest else { return Ok(None) };
-        let (start, state) = (place / W::STATES, place % W::STATES);
-        let mut room = Room::new(&self.graph, W::STATES, meter)?;
+        let Some((_, vertex)) = smallest else { return Ok(None) };
+        let (start, state) = (vertex / W::STATES, vertex % W::STATES);
+        let mut scratch = BfsScratch::new(&self.graph, W::STATES, meter)?;
         let mut work = u64::MAX;
-        let closed = room.closed(&self.graph, walk, (start, state), |end| end == state, usize::MAX, &mut work, meter);
-        room.give(meter);
+        let closed = scratch.shortest_closed_walk(
+            &self.graph,
+            automaton,
+            (start, state),
+            |end| end == state,
+            usize::MAX,
+            &mut work,
+            meter,
+        );
+        scratch.release(meter);
         closed
     }
 
     /// Records a cycle if it is the first of its anomaly, or shorter than the recorded one.
-    fn keep(&self, steps: Vec<Step>, is_shortest: bool, found: &mut Circles) {
+    fn record_cycle(&self, steps: Vec<Step>, is_shortest: bool, found: &mut CycleSearch) {
         let anomaly = classify(&steps);
         let steps: Vec<Step> = steps
             .into_iter()
@@ -204,26 +232,26 @@ impl Local {
 }
 
 /// Finds a shortest cycle for each anomaly that may exist, given the violated levels.
-fn shorten(
-    locals: &[Local],
-    broken: &[Broken],
+fn find_shortest_cycles(
+    subgraphs: &[Component],
+    violated: &[ViolatedIsolations],
     order: Order,
-    found: &mut Circles,
+    found: &mut CycleSearch,
     meter: &mut Meter,
-) -> Result<(), Ended> {
+) -> Result<(), BudgetExhausted> {
     for at in Order::ALL.into_iter().filter(|at| *at <= order) {
-        for (shape, decided) in
+        for (shape, isolation_index) in
             [(Shape::G0, 0), (Shape::G1c, 1), (Shape::GSingle, 2), (Shape::GNonadjacent, 2), (Shape::G2Item, 3)]
         {
-            let class = Class { shape, order: at };
+            let automaton = AnomalyAutomaton { shape, order: at };
             let anomaly = Anomaly { shape, order: at };
             if found.cycles.iter().any(|cycle| cycle.anomaly.shape == shape && cycle.anomaly.order < at) {
                 continue;
             }
-            let (mut work, mut is_simple) = (WORK_MAX, true);
-            for (local, broken) in locals.iter().zip(broken) {
-                if broken[at as usize][decided] {
-                    is_simple &= local.shortest(&class, found, &mut work, meter)?;
+            let (mut work, mut is_simple) = (MAX_EDGE_VISITS, true);
+            for (local, violated) in subgraphs.iter().zip(violated) {
+                if violated[at as usize][isolation_index] {
+                    is_simple &= local.find_shortest(&automaton, found, &mut work, meter)?;
                 }
             }
             if work > 0
@@ -237,30 +265,44 @@ fn shorten(
     Ok(())
 }
 
-impl Local {
+impl Component {
     /// Searches for a shortest cycle of one anomaly. Returns false if a walk visited a transaction twice, because a
     /// longer walk that was not explored may then be the shortest simple cycle.
-    fn shortest(&self, class: &Class, found: &mut Circles, work: &mut u64, meter: &mut Meter) -> Result<bool, Ended> {
-        let anomaly = Anomaly { shape: class.shape, order: class.order };
-        let best = |found: &Circles| {
-            let of_this = found.cycles.iter().find(|cycle| cycle.anomaly == anomaly);
-            of_this.map_or(usize::MAX, |cycle| cycle.steps.len())
+    fn find_shortest(
+        &self,
+        automaton: &AnomalyAutomaton,
+        found: &mut CycleSearch,
+        work: &mut u64,
+        meter: &mut Meter,
+    ) -> Result<bool, BudgetExhausted> {
+        let anomaly = Anomaly { shape: automaton.shape, order: automaton.order };
+        let best = |found: &CycleSearch| {
+            let recorded = found.cycles.iter().find(|cycle| cycle.anomaly == anomaly);
+            recorded.map_or(usize::MAX, |cycle| cycle.steps.len())
         };
-        let mut room = Room::new(&self.graph, Class::STATES, meter)?;
+        let mut scratch = BfsScratch::new(&self.graph, AnomalyAutomaton::STATES, meter)?;
         let mut is_simple = true;
         for start in 0..self.txns.len() as u32 {
             let limit = best(found);
-            if limit <= class.least() || *work == 0 {
+            if limit <= automaton.min_cycle_length() || *work == 0 {
                 break;
             }
-            let closed = room.closed(&self.graph, class, (start, 0), |end| class.ends(end), limit, work, meter)?;
-            let cycles: Vec<Vec<Step>> = closed.into_iter().flat_map(simple).collect();
+            let closed = scratch.shortest_closed_walk(
+                &self.graph,
+                automaton,
+                (start, 0),
+                |end| automaton.is_accepting(end),
+                limit,
+                work,
+                meter,
+            )?;
+            let cycles: Vec<Vec<Step>> = closed.into_iter().flat_map(simple_cycles).collect();
             is_simple &= cycles.len() < 2;
             for steps in cycles {
-                self.keep(steps, false, found);
+                self.record_cycle(steps, false, found);
             }
         }
-        room.give(meter);
+        scratch.release(meter);
         Ok(is_simple)
     }
 }
@@ -273,7 +315,7 @@ const DATA: u8 = bit(Label::Ww) | bit(Label::Wr) | bit(Label::Rw);
 const ALL: u8 = DATA | bit(Label::Process) | bit(Label::Realtime);
 
 /// Returns the label mask of the ordering edges up to `order`.
-fn orders(order: Order) -> u8 {
+fn order_labels(order: Order) -> u8 {
     match order {
         Order::Data => 0,
         Order::Process => bit(Label::Process),
@@ -282,9 +324,9 @@ fn orders(order: Order) -> u8 {
 }
 
 /// Accepts any walk whose labels are in the mask.
-struct Plain(u8);
+struct LabelFilter(u8);
 
-impl Walk for Plain {
+impl EdgeAutomaton for LabelFilter {
     const STATES: u32 = 1;
 
     fn step(&self, _: u32, label: Label) -> Option<u32> {
@@ -293,9 +335,9 @@ impl Walk for Plain {
 }
 
 /// Accepts walks without two adjacent anti-dependencies. State 1 means that the last edge was an anti-dependency.
-struct Snapshot(u8);
+struct NonadjacentRw(u8);
 
-impl Walk for Snapshot {
+impl EdgeAutomaton for NonadjacentRw {
     const STATES: u32 = 2;
 
     fn step(&self, state: u32, label: Label) -> Option<u32> {
@@ -311,21 +353,21 @@ impl Walk for Snapshot {
 /// A state is `2 * phase`, plus 1 once the walk has taken an edge of the order in the anomaly's name (process or real
 /// time). A cycle with anti-dependencies must start with one; any such cycle can be rotated so that it does.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Class {
+pub(crate) struct AnomalyAutomaton {
     shape: Shape,
     order: Order,
 }
 
-impl Class {
+impl AnomalyAutomaton {
     /// Returns the minimum length of a cycle of this anomaly.
-    fn least(&self) -> usize {
+    fn min_cycle_length(&self) -> usize {
         if self.shape == Shape::GNonadjacent { 4 } else { 2 }
     }
 
-    fn ends(&self, state: u32) -> bool {
+    fn is_accepting(&self, state: u32) -> bool {
         let phase = state / 2;
-        let is_named = self.order == Order::Data || state % 2 == 1;
-        is_named
+        let has_order_edge = self.order == Order::Data || state % 2 == 1;
+        has_order_edge
             && match self.shape {
                 Shape::G0 => phase == 0,
                 Shape::G1c | Shape::GSingle => phase == 1,
@@ -335,12 +377,12 @@ impl Class {
     }
 }
 
-impl Walk for Class {
+impl EdgeAutomaton for AnomalyAutomaton {
     const STATES: u32 = 10;
 
     fn step(&self, state: u32, label: Label) -> Option<u32> {
-        let (phase, named) = (state / 2, state % 2);
-        let naming = match label {
+        let (phase, seen_order_edge) = (state / 2, state % 2);
+        let is_order_edge = match label {
             Label::Process if self.order >= Order::Process => u32::from(self.order == Order::Process),
             Label::Realtime if self.order == Order::Realtime => 1,
             Label::Process | Label::Realtime => return None,
@@ -366,7 +408,7 @@ impl Walk for Class {
             (_, 1) if !is_rw => return None,
             _ => 2,
         };
-        Some(phase * 2 + (named | naming))
+        Some(phase * 2 + (seen_order_edge | is_order_edge))
     }
 }
 
@@ -392,7 +434,7 @@ pub(crate) fn classify(steps: &[Step]) -> Anomaly {
 }
 
 /// Decomposes a closed walk into simple cycles.
-fn simple(walk: Vec<Step>) -> Vec<Vec<Step>> {
+fn simple_cycles(walk: Vec<Step>) -> Vec<Vec<Step>> {
     let (mut cycles, mut path) = (Vec::new(), Vec::new());
     for step in walk {
         path.push(step);
@@ -404,76 +446,76 @@ fn simple(walk: Vec<Step>) -> Vec<Vec<Step>> {
 }
 
 /// Scratch space for breadth-first search, reused for every start vertex.
-struct Room {
+struct BfsScratch {
     /// For each vertex, the id of the last search that reached it.
     seen: Vec<u32>,
     /// For each vertex, its predecessor and the edge from it.
-    from: Vec<(u32, u32)>,
-    walk: u32,
-    places: usize,
+    predecessors: Vec<(u32, u32)>,
+    search_id: u32,
+    vertices: usize,
 }
 
-impl Room {
-    fn new(graph: &Graph, states: u32, meter: &mut Meter) -> Result<Self, Ended> {
-        let places = graph.nodes() * states as usize;
-        meter.take::<[u32; 3]>(places)?;
-        Ok(Room { seen: vec![0; places], from: vec![(NONE, NONE); places], walk: 0, places })
+impl BfsScratch {
+    fn new(graph: &Graph, states: u32, meter: &mut Meter) -> Result<Self, BudgetExhausted> {
+        let vertices = graph.nodes() * states as usize;
+        meter.reserve::<[u32; 3]>(vertices)?;
+        Ok(BfsScratch { seen: vec![0; vertices], predecessors: vec![(NONE, NONE); vertices], search_id: 0, vertices })
     }
 
-    fn give(self, meter: &mut Meter) {
-        meter.give::<[u32; 3]>(self.places);
+    fn release(self, meter: &mut Meter) {
+        meter.release::<[u32; 3]>(self.vertices);
     }
 
     /// Returns the shortest closed walk from transaction `start` in `state` that ends in an accepting state, if it is
     /// shorter than `limit`.
     #[allow(clippy::too_many_arguments)]
-    fn closed<W: Walk>(
+    fn shortest_closed_walk<W: EdgeAutomaton>(
         &mut self,
         graph: &Graph,
-        walk: &W,
+        automaton: &W,
         (start, state): (u32, u32),
-        ends: impl Fn(u32) -> bool,
+        is_accepting: impl Fn(u32) -> bool,
         limit: usize,
         work: &mut u64,
         meter: &mut Meter,
-    ) -> Result<Option<Vec<Step>>, Ended> {
-        self.walk += 1;
+    ) -> Result<Option<Vec<Step>>, BudgetExhausted> {
+        self.search_id += 1;
         let begin = start * W::STATES + state;
-        self.seen[begin as usize] = self.walk;
+        self.seen[begin as usize] = self.search_id;
         let (mut layer, mut next, mut length) = (vec![begin], Vec::new(), 0);
         while !layer.is_empty() && length < limit {
             // Edges out of auxiliary nodes have length zero, so add their targets to the current layer first.
             let mut at = 0;
             while at < layer.len() {
-                let place = layer[at];
+                let vertex = layer[at];
                 at += 1;
-                if graph.is_transaction(place / W::STATES) {
+                if graph.is_transaction(vertex / W::STATES) {
                     continue;
                 }
-                for edge in graph.leaving(place / W::STATES) {
+                for edge in graph.outgoing(vertex / W::STATES) {
                     meter.step()?;
-                    let (to, state) = (graph.edge(edge).0, place % W::STATES);
+                    let (to, state) = (graph.edge(edge).0, vertex % W::STATES);
                     if to == start {
-                        if ends(state) {
-                            return Ok(Some(self.walked::<W>(graph, begin, place, edge)));
+                        if is_accepting(state) {
+                            return Ok(Some(self.reconstruct_walk::<W>(graph, begin, vertex, edge)));
                         }
-                    } else if self.enter(to * W::STATES + state, place, edge) {
+                    } else if self.visit(to * W::STATES + state, vertex, edge) {
                         layer.push(to * W::STATES + state);
                     }
                 }
             }
-            for place in layer.iter().copied().filter(|place| graph.is_transaction(*place / W::STATES)) {
-                for edge in graph.leaving(place / W::STATES) {
+            for vertex in layer.iter().copied().filter(|vertex| graph.is_transaction(*vertex / W::STATES)) {
+                for edge in graph.outgoing(vertex / W::STATES) {
                     meter.step()?;
                     let Some(left) = work.checked_sub(1) else { return Ok(None) };
                     *work = left;
                     let (to, label) = graph.edge(edge);
-                    let Some(state) = walk.step(place % W::STATES, label) else { continue };
+                    let Some(state) = automaton.step(vertex % W::STATES, label) else { continue };
                     if to == start {
-                        if ends(state) && length + 1 < limit {
-                            return Ok(Some(self.walked::<W>(graph, begin, place, edge)));
+                        if is_accepting(state) && length + 1 < limit {
+                            return Ok(Some(self.reconstruct_walk::<W>(graph, begin, vertex, edge)));
                         }
-                    } else if self.enter(to * W::STATES + state, place, edge) {
+                    } else if self.visit(to * W::STATES + state, vertex, edge) {
                         next.push(to * W::STATES + state);
                     }
                 }
@@ -486,30 +528,30 @@ impl Room {
     }
 
     /// Records how a vertex was reached. Returns false if it was already visited.
-    fn enter(&mut self, place: u32, from: u32, edge: u32) -> bool {
-        let is_new = self.seen[place as usize] != self.walk;
+    fn visit(&mut self, vertex: u32, from: u32, edge: u32) -> bool {
+        let is_new = self.seen[vertex as usize] != self.search_id;
         if is_new {
-            self.seen[place as usize] = self.walk;
-            self.from[place as usize] = (from, edge);
+            self.seen[vertex as usize] = self.search_id;
+            self.predecessors[vertex as usize] = (from, edge);
         }
         is_new
     }
 
     /// Reconstructs the walk from `begin` to `vertex` plus the final `edge`, omitting auxiliary nodes.
-    fn walked<W: Walk>(&self, graph: &Graph, begin: u32, place: u32, edge: u32) -> Vec<Step> {
-        let mut edges = vec![(place, edge)];
-        let mut place = place;
-        while place != begin {
-            let (from, edge) = self.from[place as usize];
+    fn reconstruct_walk<W: EdgeAutomaton>(&self, graph: &Graph, begin: u32, vertex: u32, edge: u32) -> Vec<Step> {
+        let mut edges = vec![(vertex, edge)];
+        let mut vertex = vertex;
+        while vertex != begin {
+            let (from, edge) = self.predecessors[vertex as usize];
             edges.push((from, edge));
-            place = from;
+            vertex = from;
         }
         let mut steps: Vec<Step> = Vec::new();
-        for (place, edge) in edges.into_iter().rev() {
+        for (vertex, edge) in edges.into_iter().rev() {
             let (to, label) = graph.edge(edge);
             match steps.last_mut() {
                 Some(step) if label == Label::Pass => step.to = to,
-                _ => steps.push(Step { from: place / W::STATES, to, label }),
+                _ => steps.push(Step { from: vertex / W::STATES, to, label }),
             }
         }
         steps

@@ -6,17 +6,17 @@ use crate::Value;
 use crate::history::{History, OperationId};
 
 use super::cycles::{Cycle, Step, classify};
-use super::direct_anomalies::Trouble;
-use super::finding::{Dependency, Edge, Finding, Why};
+use super::direct_anomalies::DirectAnomaly;
+use super::finding::{Dependency, Edge, Evidence, Finding};
 use super::graph::Label;
 use super::level::{Anomaly, Shape};
-use super::lists::{BEYOND, Lists};
+use super::lists::{Lists, UNTRUSTED};
 use super::registers::{self, Version};
-use super::transactions::{Call, Holds, Mop, NONE, Transactions};
-use super::versions::Versions;
+use super::transactions::{Call, KeyType, Mop, NONE, Transactions};
+use super::versions::VersionOrder;
 
 /// Names a transaction by its line number, or by its index if it was not read from a file.
-pub(crate) fn name(history: &History, id: OperationId) -> String {
+pub(crate) fn transaction_name(history: &History, id: OperationId) -> String {
     match history.operation(id).line {
         0 => format!("transaction {id}"),
         line => format!("line {line}"),
@@ -27,7 +27,7 @@ pub(crate) fn name(history: &History, id: OperationId) -> String {
 const ELEMENTS_MAX: usize = 8;
 
 /// Formats a value briefly. A long list is cut to its tail, which has the latest elements.
-pub(crate) fn short(value: &Value) -> String {
+pub(crate) fn abbreviate(value: &Value) -> String {
     match value {
         Value::List(items) if items.len() > ELEMENTS_MAX => {
             let last: Vec<String> = items[items.len() - ELEMENTS_MAX..].iter().map(ToString::to_string).collect();
@@ -40,18 +40,18 @@ pub(crate) fn short(value: &Value) -> String {
 
 /// The data needed to explain a cycle.
 pub(crate) struct Explainer<'a> {
-    pub(crate) read: &'a Transactions<'a>,
+    pub(crate) parsed: &'a Transactions<'a>,
     pub(crate) lists: &'a Lists,
-    pub(crate) versions: &'a Versions,
+    pub(crate) versions: &'a VersionOrder,
 }
 
 impl Explainer<'_> {
     pub(crate) fn cycle(&self, cycle: &Cycle) -> Finding {
-        let steps = self.shortcut(cycle);
+        let steps = self.shorten_cycle(cycle);
         let edges: Vec<Edge> = steps.iter().map(|step| self.edge(step)).collect();
-        let operations: Vec<OperationId> = steps.iter().map(|step| self.read.id(step.from)).collect();
-        let names: Vec<String> = operations.iter().map(|id| name(self.read.history, *id)).collect();
-        let words = format!(
+        let operations: Vec<OperationId> = steps.iter().map(|step| self.parsed.id(step.from)).collect();
+        let names: Vec<String> = operations.iter().map(|id| transaction_name(self.parsed.history, *id)).collect();
+        let description = format!(
             "{}: {} form a cycle: each must precede the next, and the last must precede the first",
             cycle.anomaly.meaning(),
             names.join(", "),
@@ -64,31 +64,31 @@ impl Explainer<'_> {
             edges,
             is_shortest: cycle.is_shortest,
             times: 1,
-            words,
+            words: description,
         }
     }
 
     /// Shortens a cycle without changing its anomaly. The graph links only adjacent versions, but a reader also depends
     /// on the writers of all earlier elements, and misses all later ones.
-    fn shortcut(&self, cycle: &Cycle) -> Vec<Step> {
+    fn shorten_cycle(&self, cycle: &Cycle) -> Vec<Step> {
         // A longer cycle is too slow to shorten and too long to read.
         const STEPS_MAX: usize = 128;
         let mut steps = cycle.steps.clone();
         while steps.len() <= STEPS_MAX {
-            let Some(shorter) = self.shorter(&steps, cycle.anomaly) else { break };
+            let Some(shorter) = self.find_shortcut(&steps, cycle.anomaly) else { break };
             steps = shorter;
         }
         steps
     }
 
-    fn shorter(&self, steps: &[Step], anomaly: Anomaly) -> Option<Vec<Step>> {
+    fn find_shortcut(&self, steps: &[Step], anomaly: Anomaly) -> Option<Vec<Step>> {
         let count = steps.len();
         for jump in (2..count).rev() {
             for start in 0..count {
                 let (from, to) = (steps[start].from, steps[(start + jump - 1) % count].to);
                 for label in [Label::Ww, Label::Wr, Label::Rw] {
                     let step = Step { from, to, label };
-                    if !self.shows(&step) {
+                    if !self.has_evidence(&step) {
                         continue;
                     }
                     let rest = (start + jump..start + count).map(|at| steps[at % count]);
@@ -103,88 +103,93 @@ impl Explainer<'_> {
     }
 
     /// Returns whether there is evidence for the dependency `step`.
-    fn shows(&self, step: &Step) -> bool {
+    fn has_evidence(&self, step: &Step) -> bool {
         match step.label {
-            Label::Ww => self.overwritten(step).is_some(),
-            Label::Wr => self.read.txn(step.to).is_ok() && self.seen(step).is_some(),
-            Label::Rw => self.read.txn(step.from).is_ok() && self.missed(step).is_some(),
+            Label::Ww => self.ww_evidence(step).is_some(),
+            Label::Wr => self.parsed.txn(step.to).is_ok() && self.wr_evidence(step).is_some(),
+            Label::Rw => self.parsed.txn(step.from).is_ok() && self.rw_evidence(step).is_some(),
             Label::Process | Label::Realtime | Label::Pass => false,
         }
     }
 
     fn edge(&self, step: &Step) -> Edge {
-        let (from, to) = (self.read.id(step.from), self.read.id(step.to));
-        let (dependency, why) = match step.label {
-            Label::Ww => (Dependency::Ww, self.overwritten(step)),
-            Label::Wr => (Dependency::Wr, self.seen(step)),
-            Label::Rw => (Dependency::Rw, self.missed(step)),
-            Label::Process => (Dependency::Process, Some(Why::SameClient)),
-            Label::Realtime | Label::Pass => (Dependency::Realtime, Some(Why::RealTime)),
+        let (from, to) = (self.parsed.id(step.from), self.parsed.id(step.to));
+        let (dependency, evidence) = match step.label {
+            Label::Ww => (Dependency::Ww, self.ww_evidence(step)),
+            Label::Wr => (Dependency::Wr, self.wr_evidence(step)),
+            Label::Rw => (Dependency::Rw, self.rw_evidence(step)),
+            Label::Process => (Dependency::Process, Some(Evidence::SameClient)),
+            Label::Realtime | Label::Pass => (Dependency::Realtime, Some(Evidence::RealTime)),
         };
-        let why = why.expect("every edge in the graph has evidence");
-        let words = sentence(self.read.history, from, to, dependency, &why);
-        Edge { from, to, dependency, why, words }
+        let evidence = evidence.expect("every edge in the graph has evidence");
+        let description = describe_edge(self.parsed.history, from, to, dependency, &evidence);
+        Edge { from, to, dependency, why: evidence, words: description }
     }
 
-    fn pairs<'b>(&'b self, step: &Step) -> impl Iterator<Item = (Mop<'b>, Mop<'b>)> {
-        let (ones, others) = (self.read.mops_of(step.from), self.read.mops_of(step.to));
-        ones.iter()
-            .flat_map(move |one| others.iter().map(move |other| (*one, *other)))
+    fn same_key_pairs<'b>(&'b self, step: &Step) -> impl Iterator<Item = (Mop<'b>, Mop<'b>)> {
+        let (from_mops, to_mops) = (self.parsed.mops_of(step.from), self.parsed.mops_of(step.to));
+        from_mops
+            .iter()
+            .flat_map(move |one| to_mops.iter().map(move |other| (*one, *other)))
             .filter(|(one, other)| one.key == other.key)
     }
 
-    fn overwritten(&self, step: &Step) -> Option<Why> {
-        let appended = self.pairs(step).filter(|(one, other)| one.call == Call::Append && other.call == Call::Append);
-        let place = |mop: &Mop<'_>| self.lists.place[mop.write as usize];
+    fn ww_evidence(&self, step: &Step) -> Option<Evidence> {
+        let appended =
+            self.same_key_pairs(step).filter(|(one, other)| one.call == Call::Append && other.call == Call::Append);
+        let position = |mop: &Mop<'_>| self.lists.position[mop.write as usize];
         // Prefer the closest pair of appends, which is the most informative.
         let best = appended
-            .filter(|(one, other)| place(one) != NONE && place(one) < place(other))
-            .min_by_key(|(one, other)| place(other) - place(one));
-        let Some((one, other)) = best else { return self.versions.why(self.read, step) };
+            .filter(|(one, other)| position(one) != NONE && position(one) < position(other))
+            .min_by_key(|(one, other)| position(other) - position(one));
+        let Some((one, other)) = best else { return self.versions.evidence(self.parsed, step) };
         let longest = self.lists.longest[one.key as usize];
-        Some(Why::Appended {
+        Some(Evidence::Appended {
             key: self.key(one),
             first: one.value.clone(),
             then: other.value.clone(),
-            read: self.read.id(self.read.mops[longest as usize].txn),
+            read: self.parsed.id(self.parsed.mops[longest as usize].txn),
         })
     }
 
-    fn seen(&self, step: &Step) -> Option<Why> {
-        let reads = self.pairs(step).filter(|(one, other)| one.write != NONE && other.call == Call::Read);
-        let shows = |one: &Mop<'_>, other: &Mop<'_>| match one.call {
+    fn wr_evidence(&self, step: &Step) -> Option<Evidence> {
+        let reads = self.same_key_pairs(step).filter(|(one, other)| one.write != NONE && other.call == Call::Read);
+        let distance_from_end = |one: &Mop<'_>, other: &Mop<'_>| match one.call {
             Call::Append => other.list().iter().rev().position(|element| element == one.value),
             Call::Write | Call::Read => (one.value == other.value).then_some(0),
         };
         // Prefer the latest element that the reader observed.
-        let best = reads.filter_map(|(one, other)| Some((shows(&one, &other)?, one))).min_by_key(|(depth, _)| *depth);
-        best.map(|(_, one)| Why::Saw { key: self.key(one), value: one.value.clone() })
+        let best = reads
+            .filter_map(|(one, other)| Some((distance_from_end(&one, &other)?, one)))
+            .min_by_key(|(depth, _)| *depth);
+        best.map(|(_, one)| Evidence::Saw { key: self.key(one), value: one.value.clone() })
     }
 
-    fn missed(&self, step: &Step) -> Option<Why> {
-        let first = self.read.txn(step.from).first;
-        for (at, one) in self.read.mops_of(step.from).iter().enumerate() {
+    fn rw_evidence(&self, step: &Step) -> Option<Evidence> {
+        let first = self.parsed.txn(step.from).first;
+        for (at, one) in self.parsed.mops_of(step.from).iter().enumerate() {
             if one.call != Call::Read {
                 continue;
             }
             let at = first + at as u32;
-            let writes = self.read.mops_of(step.to).iter().filter(|other| other.key == one.key && other.write != NONE);
-            let found = match self.read.holds[one.key as usize] {
-                Holds::List => self.missed_append(*one, at, writes.copied()),
-                Holds::Register | Holds::Unknown => self.missed_write(step, *one, at, writes.copied()),
+            let writes =
+                self.parsed.mops_of(step.to).iter().filter(|other| other.key == one.key && other.write != NONE);
+            let found = match self.parsed.key_types[one.key as usize] {
+                KeyType::List => self.missed_append(*one, at, writes.copied()),
+                KeyType::Register | KeyType::Unknown => self.missed_write(step, *one, at, writes.copied()),
             };
             if found.is_some() {
                 return found;
             }
         }
-        self.versions.why(self.read, step)
+        self.versions.evidence(self.parsed, step)
     }
 
-    fn missed_append<'b>(&self, one: Mop<'_>, at: u32, writes: impl Iterator<Item = Mop<'b>>) -> Option<Why> {
-        let state = self.lists.state[at as usize];
-        let place = |mop: &Mop<'_>| self.lists.place[mop.write as usize];
-        let next = writes.filter(|other| state < BEYOND && place(other) >= state).min_by_key(place)?;
-        Some(Why::Missed { key: self.key(one), value: next.value.clone() })
+    fn missed_append<'b>(&self, one: Mop<'_>, at: u32, writes: impl Iterator<Item = Mop<'b>>) -> Option<Evidence> {
+        let state = self.lists.prefix_len[at as usize];
+        let position = |mop: &Mop<'_>| self.lists.position[mop.write as usize];
+        let next = writes.filter(|other| state < UNTRUSTED && position(other) >= state).min_by_key(position)?;
+        Some(Evidence::Missed { key: self.key(one), value: next.value.clone() })
     }
 
     fn missed_write<'b>(
@@ -193,61 +198,67 @@ impl Explainer<'_> {
         one: Mop<'_>,
         at: u32,
         mut writes: impl Iterator<Item = Mop<'b>>,
-    ) -> Option<Why> {
+    ) -> Option<Evidence> {
         let write = writes.next()?;
-        match registers::version(self.read, at) {
-            Version::Initial => Some(Why::SawInitial { key: self.key(one), written: write.value.clone() }),
-            Version::Written(_) if self.read.txn(step.to).is_ok() => {
-                let mut before = write.before;
+        match registers::version(self.parsed, at) {
+            Version::Initial => Some(Evidence::SawInitial { key: self.key(one), written: write.value.clone() }),
+            Version::Written(_) if self.parsed.txn(step.to).is_ok() => {
+                let mut before = write.previous;
                 while before != NONE {
-                    let earlier = self.read.mops[before as usize];
+                    let earlier = self.parsed.mops[before as usize];
                     debug_assert!(earlier.txn == step.to);
                     if earlier.call == Call::Read && earlier.value == one.value {
                         let (value, written) = (one.value.clone(), write.value.clone());
-                        return Some(Why::SawReplaced { key: self.key(one), value, written });
+                        return Some(Evidence::SawReplaced { key: self.key(one), value, written });
                     }
-                    before = earlier.before;
+                    before = earlier.previous;
                 }
                 None
             }
-            Version::Foreign | Version::Written(_) => None,
+            Version::NeverWritten | Version::Written(_) => None,
         }
     }
 
     fn key(&self, mop: Mop<'_>) -> Value {
-        self.read.keys[mop.key as usize].clone()
+        self.parsed.keys[mop.key as usize].clone()
     }
 }
 
 /// Describes an edge in one sentence.
-fn sentence(history: &History, from: OperationId, to: OperationId, dependency: Dependency, why: &Why) -> String {
-    let (one, other) = (name(history, from), name(history, to));
+fn describe_edge(
+    history: &History,
+    from: OperationId,
+    to: OperationId,
+    dependency: Dependency,
+    evidence: &Evidence,
+) -> String {
+    let (one, other) = (transaction_name(history, from), transaction_name(history, to));
     let clock = history.clock();
-    match why {
-        Why::Appended { key, first, then, read } => format!(
+    match evidence {
+        Evidence::Appended { key, first, then, read } => format!(
             "{one} appended {first} to {key} and {other} appended {then} later, as the read on {} shows",
-            name(history, *read)
+            transaction_name(history, *read)
         ),
-        Why::Saw { key, value } => format!("{one} wrote {value} to {key}, and {other} read it"),
-        Why::Missed { key, value } => format!("{one} read {key} without {value}, which {other} appended"),
-        Why::SawInitial { key, written } => {
+        Evidence::Saw { key, value } => format!("{one} wrote {value} to {key}, and {other} read it"),
+        Evidence::Missed { key, value } => format!("{one} read {key} without {value}, which {other} appended"),
+        Evidence::SawInitial { key, written } => {
             format!("{one} read the initial value of {key}, and {other} wrote {written} to it")
         }
-        Why::SawReplaced { key, value, written } => {
+        Evidence::SawReplaced { key, value, written } => {
             format!("{one} read {key} = {value}, and {other} read the same value and overwrote it with {written}")
         }
-        Why::Assumed { key, before, after, earlier, later } => format!(
+        Evidence::Assumed { key, before, after, earlier, later } => format!(
             "{one} {} {key} = {before}, and {other} wrote the later version {after}: {} observed {before} before {} \
              observed {after}",
             if dependency == Dependency::Ww { "wrote" } else { "read" },
-            name(history, *earlier),
-            name(history, *later),
+            transaction_name(history, *earlier),
+            transaction_name(history, *later),
         ),
-        Why::SameClient => {
+        Evidence::SameClient => {
             let client = history.client_name(history.operation(from).client);
             format!("client {client} ran {one} before {other}")
         }
-        Why::RealTime => format!(
+        Evidence::RealTime => format!(
             "{one} completed at {}, before {other} began at {}",
             clock.show(history.operation(from).end()),
             clock.show(history.operation(to).invoke)
@@ -256,12 +267,12 @@ fn sentence(history: &History, from: OperationId, to: OperationId, dependency: D
 }
 
 /// Converts a non-cyclic anomaly into a finding.
-pub(crate) fn trouble(history: &History, found: &Trouble) -> Finding {
-    let names: Vec<String> = found.operations.iter().map(|id| name(history, *id)).collect();
+pub(crate) fn direct_finding(history: &History, found: &DirectAnomaly) -> Finding {
+    let names: Vec<String> = found.operations.iter().map(|id| transaction_name(history, *id)).collect();
     let at = |number: usize| names.get(number).map_or("?", String::as_str);
-    let value = |number: usize| found.values.get(number).map_or_else(String::new, short);
+    let value = |number: usize| found.values.get(number).map_or_else(String::new, abbreviate);
     let key = &found.key;
-    let words = match found.shape {
+    let description = match found.shape {
         Shape::NeverWritten => format!("{} read {} in {key}, but that value was never written", at(0), value(0)),
         Shape::DuplicateElements => {
             format!("{} read {} in {key} more than once, but it was appended at most once", at(0), value(0))
@@ -317,7 +328,7 @@ pub(crate) fn trouble(history: &History, found: &Trouble) -> Finding {
         values: found.values.clone(),
         edges: Vec::new(),
         is_shortest: true,
-        times: found.times,
-        words,
+        times: found.count,
+        words: description,
     }
 }

@@ -7,7 +7,7 @@ use super::level::Anomaly;
 
 /// The evidence that one transaction (`from`) precedes another (`to`). It can be verified from the operations it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum Evidence {
     /// Lists: transaction `read` observed `first`, which `from` appended. In that read `then`, which `to` appended, is
     /// later or still absent.
     Appended {
@@ -108,7 +108,7 @@ pub struct Edge {
     /// The kind of dependency.
     pub dependency: Dependency,
     /// The evidence for the dependency.
-    pub why: Why,
+    pub why: Evidence,
     /// A one-sentence description, with line numbers.
     pub words: String,
 }

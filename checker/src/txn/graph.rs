@@ -11,7 +11,7 @@
 
 use crate::history::NEVER;
 
-use super::budget::{Ended, Meter};
+use super::budget::{BudgetExhausted, Meter};
 use super::transactions::Transactions;
 
 /// The kind of an edge.
@@ -55,19 +55,19 @@ impl Edges {
         Edges { list: Vec::new(), nodes: transactions as u32 }
     }
 
-    fn pass(&mut self) -> u32 {
+    fn add_auxiliary_node(&mut self) -> u32 {
         self.nodes += 1;
         self.nodes - 1
     }
 
     /// Adds an edge, unless it is a self-loop.
-    pub(crate) fn link(&mut self, from: u32, to: u32, label: Label, meter: &mut Meter) -> Result<(), Ended> {
+    pub(crate) fn link(&mut self, from: u32, to: u32, label: Label, meter: &mut Meter) -> Result<(), BudgetExhausted> {
         if from == to {
             return Ok(());
         }
         meter.step()?;
         if self.list.len() == self.list.capacity() {
-            meter.take::<Edge>(self.list.len().max(1024))?;
+            meter.reserve::<Edge>(self.list.len().max(1024))?;
             self.list.reserve_exact(self.list.len().max(1024));
         }
         self.list.push(Edge { from, to, label });
@@ -81,7 +81,7 @@ impl Edges {
         targets: &[u32],
         label: Label,
         meter: &mut Meter,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), BudgetExhausted> {
         if sources.len().saturating_mul(targets.len()) <= PAIRS_PER_NODE * (sources.len() + targets.len()) {
             for from in sources {
                 for to in targets {
@@ -92,51 +92,55 @@ impl Edges {
         }
         // A source that is also a target must not reach itself. Line up the targets and run a chain of auxiliary nodes
         // along them in each direction. Such a source enters both chains next to its own position.
-        let mut places: Vec<(u32, usize)> =
-            targets.iter().enumerate().map(|(place, target)| (*target, place)).collect();
-        places.sort_unstable();
-        let (ups, downs) = (self.nodes, self.nodes + targets.len() as u32);
+        let mut positions: Vec<(u32, usize)> =
+            targets.iter().enumerate().map(|(position, target)| (*target, position)).collect();
+        positions.sort_unstable();
+        let (forward_chain, backward_chain) = (self.nodes, self.nodes + targets.len() as u32);
         self.nodes += 2 * targets.len() as u32;
-        for (place, target) in targets.iter().enumerate() {
-            let (up, down) = (ups + place as u32, downs + place as u32);
+        for (position, target) in targets.iter().enumerate() {
+            let (up, down) = (forward_chain + position as u32, backward_chain + position as u32);
             self.link(up, *target, Label::Pass, meter)?;
             self.link(down, *target, Label::Pass, meter)?;
-            if place > 0 {
+            if position > 0 {
                 self.link(up - 1, up, Label::Pass, meter)?;
                 self.link(down, down - 1, Label::Pass, meter)?;
             }
         }
         for source in sources {
-            let at = places.binary_search_by_key(source, |(target, _)| *target).ok().map(|at| places[at].1);
+            let at = positions.binary_search_by_key(source, |(target, _)| *target).ok().map(|at| positions[at].1);
             let (after, before) = match at {
-                Some(place) => (place + 1, place.checked_sub(1)),
+                Some(position) => (position + 1, position.checked_sub(1)),
                 None => (0, None),
             };
             if after < targets.len() {
-                self.link(*source, ups + after as u32, label, meter)?;
+                self.link(*source, forward_chain + after as u32, label, meter)?;
             }
             if let Some(before) = before {
-                self.link(*source, downs + before as u32, label, meter)?;
+                self.link(*source, backward_chain + before as u32, label, meter)?;
             }
         }
         Ok(())
     }
 
     /// Adds process-order edges. A transaction with an unknown outcome never completes, so it precedes nothing.
-    pub(crate) fn link_processes(&mut self, read: &Transactions<'_>, meter: &mut Meter) -> Result<(), Ended> {
-        let count = read.txns.len();
-        meter.take::<u32>(count)?;
-        let mut order: Vec<u32> = (0..count as u32).filter(|txn| !read.txn(*txn).is_failed()).collect();
-        order.sort_unstable_by_key(|txn| (read.txn(*txn).client, read.txn(*txn).invoke, *txn));
+    pub(crate) fn link_processes(
+        &mut self,
+        parsed: &Transactions<'_>,
+        meter: &mut Meter,
+    ) -> Result<(), BudgetExhausted> {
+        let count = parsed.txns.len();
+        meter.reserve::<u32>(count)?;
+        let mut order: Vec<u32> = (0..count as u32).filter(|txn| !parsed.txn(*txn).is_failed()).collect();
+        order.sort_unstable_by_key(|txn| (parsed.txn(*txn).client, parsed.txn(*txn).invoke, *txn));
         let mut chain: Option<u32> = None;
         for (at, txn) in order.iter().enumerate() {
-            let is_next = at > 0 && read.txn(order[at - 1]).client == read.txn(*txn).client;
-            chain = chain.filter(|_| is_next);
+            let is_same_client = at > 0 && parsed.txn(order[at - 1]).client == parsed.txn(*txn).client;
+            chain = chain.filter(|_| is_same_client);
             if let Some(chain) = chain {
                 self.link(chain, *txn, Label::Pass, meter)?;
             }
-            if read.txn(*txn).is_ok() {
-                let end = self.pass();
+            if parsed.txn(*txn).is_ok() {
+                let end = self.add_auxiliary_node();
                 self.link(*txn, end, Label::Process, meter)?;
                 if let Some(chain) = chain {
                     self.link(chain, end, Label::Pass, meter)?;
@@ -144,18 +148,22 @@ impl Edges {
                 chain = Some(end);
             }
         }
-        meter.give::<u32>(count);
+        meter.release::<u32>(count);
         Ok(())
     }
 
     /// Adds real-time edges: each transaction precedes those that began after it completed.
-    pub(crate) fn link_times(&mut self, read: &Transactions<'_>, meter: &mut Meter) -> Result<(), Ended> {
-        let count = read.txns.len();
-        meter.take::<(i64, u32)>(2 * count)?;
-        let all = || (0..count as u32).filter(|txn| !read.txn(*txn).is_failed());
+    pub(crate) fn link_realtime(
+        &mut self,
+        parsed: &Transactions<'_>,
+        meter: &mut Meter,
+    ) -> Result<(), BudgetExhausted> {
+        let count = parsed.txns.len();
+        meter.reserve::<(i64, u32)>(2 * count)?;
+        let all = || (0..count as u32).filter(|txn| !parsed.txn(*txn).is_failed());
         let mut ends: Vec<(i64, u32)> =
-            all().map(|txn| (read.txn(txn).end, txn)).filter(|(end, _)| *end < NEVER).collect();
-        let mut begins: Vec<(i64, u32)> = all().map(|txn| (read.txn(txn).invoke, txn)).collect();
+            all().map(|txn| (parsed.txn(txn).end, txn)).filter(|(end, _)| *end < NEVER).collect();
+        let mut begins: Vec<(i64, u32)> = all().map(|txn| (parsed.txn(txn).invoke, txn)).collect();
         ends.sort_unstable();
         begins.sort_unstable();
         let first = self.nodes;
@@ -164,10 +172,10 @@ impl Edges {
         for (begin, txn) in begins {
             // Intervals are closed: a transaction that completes at the instant another begins may overlap it.
             while ended < ends.len() && ends[ended].0 < begin {
-                let pass = first + ended as u32;
-                self.link(ends[ended].1, pass, Label::Realtime, meter)?;
+                let auxiliary = first + ended as u32;
+                self.link(ends[ended].1, auxiliary, Label::Realtime, meter)?;
                 if ended > 0 {
-                    self.link(pass - 1, pass, Label::Pass, meter)?;
+                    self.link(auxiliary - 1, auxiliary, Label::Pass, meter)?;
                 }
                 ended += 1;
             }
@@ -175,7 +183,7 @@ impl Edges {
                 self.link(first + ended as u32 - 1, txn, Label::Pass, meter)?;
             }
         }
-        meter.give::<(i64, u32)>(2 * count);
+        meter.release::<(i64, u32)>(2 * count);
         Ok(())
     }
 }
@@ -191,10 +199,10 @@ pub(crate) struct Graph {
 }
 
 impl Graph {
-    pub(crate) fn new(transactions: u32, edges: &Edges, meter: &mut Meter) -> Result<Self, Ended> {
+    pub(crate) fn new(transactions: u32, edges: &Edges, meter: &mut Meter) -> Result<Self, BudgetExhausted> {
         let (nodes, count) = (edges.nodes as usize, edges.list.len());
-        meter.take::<u32>(2 * (nodes + 1))?;
-        meter.take::<(u32, Label)>(count)?;
+        meter.reserve::<u32>(2 * (nodes + 1))?;
+        meter.reserve::<(u32, Label)>(count)?;
         let mut starts = vec![0u32; nodes + 1];
         for edge in &edges.list {
             starts[edge.from as usize + 1] += 1;
@@ -209,7 +217,7 @@ impl Graph {
             (targets[*at as usize], labels[*at as usize]) = (edge.to, edge.label);
             *at += 1;
         }
-        meter.give::<u32>(nodes + 1);
+        meter.release::<u32>(nodes + 1);
         Ok(Graph { starts, targets, labels, transactions })
     }
 
@@ -219,7 +227,7 @@ impl Graph {
 
     /// Returns the indices of a node's outgoing edges.
     #[inline]
-    pub(crate) fn leaving(&self, node: u32) -> std::ops::Range<u32> {
+    pub(crate) fn outgoing(&self, node: u32) -> std::ops::Range<u32> {
         self.starts[node as usize]..self.starts[node as usize + 1]
     }
 

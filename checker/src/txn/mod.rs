@@ -36,24 +36,26 @@ mod transactions;
 mod verify;
 mod versions;
 
+#[doc(hidden)]
+pub use crate::compat::txn_aliases::*;
 use crate::format::read::ReadError;
 use crate::history::{History, Kind};
 
-pub use finding::{Dependency, Edge, Finding, Why};
+pub use finding::{Dependency, Edge, Evidence, Finding};
 pub use level::{Anomaly, FORBIDDEN, Isolation, Level, Order, Row, Shape};
-pub(crate) use render::Shown;
-pub use render::TxnAsked;
+pub use render::TxnQuery;
+pub(crate) use render::TxnReportView;
 pub use report::{TxnOptions, TxnReport};
 pub use transactions::RegisterOrder;
 pub use verify::{FindingRefusal, verify};
 
-use budget::{Ended, Meter};
-use direct_anomalies::Troubles;
+use budget::{BudgetExhausted, Meter};
+use direct_anomalies::DirectAnomalies;
 use explain::Explainer;
 use graph::Edges;
 use lists::Lists;
-use transactions::{Holds, Transactions, Unread};
-use versions::Versions;
+use transactions::{KeyType, LoadError, Transactions};
+use versions::VersionOrder;
 
 /// Returns whether the history contains transactions, and must therefore be checked as a whole.
 pub fn is_transactional(history: &History) -> bool {
@@ -77,51 +79,51 @@ pub fn check_transactions(history: &History, options: &TxnOptions) -> Result<Txn
         answers: 0,
         circles: (0, 0),
     };
-    let read = match Transactions::read(history, &options.init, &mut meter) {
-        Ok(read) => read,
-        Err(Unread::Malformed(error)) => return Err(error),
-        Err(Unread::Ended(Ended(budget))) => {
+    let parsed = match Transactions::parse(history, &options.init, &mut meter) {
+        Ok(parsed) => parsed,
+        Err(LoadError::Malformed(error)) => return Err(error),
+        Err(LoadError::Exhausted(BudgetExhausted(budget))) => {
             report.ended = Some(budget);
             return Ok(report);
         }
     };
-    for txn in &read.txns {
+    for txn in &parsed.txns {
         let outcome = if txn.is_ok() { 0 } else { 2 - usize::from(txn.is_failed()) };
         report.outcomes[outcome] += 1;
     }
-    report.lists = read.holds.iter().filter(|holds| **holds == Holds::List).count();
-    report.registers = read.keys.len() - report.lists;
+    report.lists = parsed.key_types.iter().filter(|holds| **holds == KeyType::List).count();
+    report.registers = parsed.keys.len() - report.lists;
     report.answers =
-        read.mops.iter().filter(|mop| mop.write == transactions::NONE && read.txn(mop.txn).is_ok()).count();
-    let mut troubles = Troubles::default();
-    if let Err(Ended(budget)) = judge(&read, options, &mut troubles, &mut report, &mut meter) {
+        parsed.mops.iter().filter(|mop| mop.write == transactions::NONE && parsed.txn(mop.txn).is_ok()).count();
+    let mut anomalies = DirectAnomalies::default();
+    if let Err(BudgetExhausted(budget)) = find_anomalies(&parsed, options, &mut anomalies, &mut report, &mut meter) {
         report.ended = Some(budget);
     }
-    report.findings.extend(troubles.list.iter().map(|found| explain::trouble(history, found)));
+    report.findings.extend(anomalies.list.iter().map(|found| explain::direct_finding(history, found)));
     report.findings.sort_by_key(|finding| finding.anomaly);
     Ok(report)
 }
 
-fn judge(
-    read: &Transactions<'_>,
+fn find_anomalies(
+    parsed: &Transactions<'_>,
     options: &TxnOptions,
-    troubles: &mut Troubles,
+    anomalies: &mut DirectAnomalies,
     report: &mut TxnReport,
     meter: &mut Meter,
-) -> Result<(), Ended> {
-    let mut edges = Edges::new(read.txns.len());
-    let lists = Lists::infer(read, &mut edges, troubles, meter)?;
-    registers::infer(read, &mut edges, troubles, meter)?;
-    let versions = Versions::infer(read, options.registers, &mut edges, troubles, meter)?;
-    single::judge(read, &lists, troubles, meter)?;
+) -> Result<(), BudgetExhausted> {
+    let mut edges = Edges::new(parsed.txns.len());
+    let lists = Lists::infer(parsed, &mut edges, anomalies, meter)?;
+    registers::infer(parsed, &mut edges, anomalies, meter)?;
+    let versions = VersionOrder::infer(parsed, options.registers, &mut edges, anomalies, meter)?;
+    single::check_internal_and_lost_updates(parsed, &lists, anomalies, meter)?;
     if options.order >= Order::Process {
-        edges.link_processes(read, meter)?;
+        edges.link_processes(parsed, meter)?;
     }
     if options.order == Order::Realtime {
-        edges.link_times(read, meter)?;
+        edges.link_realtime(parsed, meter)?;
     }
-    let found = cycles::find(read, edges, options.order, meter);
-    let explainer = Explainer { read, lists: &lists, versions: &versions };
+    let found = cycles::find(parsed, edges, options.order, meter);
+    let explainer = Explainer { parsed, lists: &lists, versions: &versions };
     report.findings.extend(found.cycles.iter().map(|cycle| explainer.cycle(cycle)));
     report.circles = (found.components, found.members);
     found.ended.map_or(Ok(()), Err)

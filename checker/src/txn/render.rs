@@ -17,75 +17,75 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use crate::Value;
-use crate::format::print::{counted, show_took};
+use crate::format::print::{format_duration, pluralize};
 use crate::format::read::Format;
-use crate::format::write::{put_operation, put_text, put_value};
+use crate::format::write::{push_json_operation, push_json_value, push_quoted};
 use crate::history::{History, OperationId, Outcome};
 use crate::report::Verdict;
 
-use super::explain::{name, short};
+use super::explain::{abbreviate, transaction_name};
 use super::finding::Finding;
 use super::level::Level;
 use super::report::TxnReport;
-use super::transactions::{Call, parts};
+use super::transactions::{Call, parse_mop};
 
 /// The check requested for a transactional history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TxnAsked {
+pub enum TxnQuery {
     /// Check one level.
     Level(Level),
     /// Find the strongest levels that hold. The verdict is the one for strict serializability.
     Strongest,
 }
 
-impl TxnAsked {
+impl TxnQuery {
     /// Returns the level that the verdict refers to.
     pub fn level(self) -> Level {
         match self {
-            TxnAsked::Level(level) => level,
-            TxnAsked::Strongest => Level::STRICT_SERIALIZABLE,
+            TxnQuery::Level(level) => level,
+            TxnQuery::Strongest => Level::STRICT_SERIALIZABLE,
         }
     }
 }
 
 /// Maximum number of findings shown in full.
-const SHOWN_MAX: usize = 6;
+const MAX_FINDINGS_SHOWN: usize = 6;
 /// Maximum number of micro-operations shown per transaction.
-const MOPS_MAX: usize = 8;
+const MAX_MOPS_SHOWN: usize = 8;
 /// Maximum number of operations shown per finding.
-const OPERATIONS_MAX: usize = 24;
+const MAX_OPERATIONS_SHOWN: usize = 24;
 
 /// A report and the context needed to render it.
-pub(crate) struct Shown<'a> {
+pub(crate) struct TxnReportView<'a> {
     pub(crate) name: &'a str,
     pub(crate) format: Format,
     /// Parser notes on guessed or skipped input.
     pub(crate) notes: &'a [String],
     pub(crate) history: &'a History,
     pub(crate) report: &'a TxnReport,
-    pub(crate) asked: TxnAsked,
+    pub(crate) query: TxnQuery,
     pub(crate) verified: usize,
     pub(crate) took: Duration,
 }
 
 /// Formats a micro-operation in the usual notation. A long list is cut to its tail, which has the latest elements.
-fn micro_operation(mop: &Value) -> String {
-    let Ok((call, key, value)) = parts(mop) else { return mop.to_string() };
-    let called = match call {
+fn format_mop(mop: &Value) -> String {
+    let Ok((call, key, value)) = parse_mop(mop) else { return mop.to_string() };
+    let function = match call {
         Call::Append => "append",
         Call::Write => "w",
         Call::Read => "r",
     };
-    format!("[{called} {key} {}]", short(value))
+    format!("[{function} {key} {}]", abbreviate(value))
 }
 
-fn names(levels: &[Level]) -> String {
+fn level_names(levels: &[Level]) -> String {
     levels.iter().map(|level| level.name()).collect::<Vec<String>>().join(" and ")
 }
 
-impl Shown<'_> {
+impl TxnReportView<'_> {
     pub(crate) fn verdict(&self) -> Verdict {
-        self.report.verdict(self.asked.level())
+        self.report.verdict(self.query.level())
     }
 
     /// Returns the counts of transactions, keys and clients for the header line.
@@ -93,10 +93,10 @@ impl Shown<'_> {
         let [ok, failed, unknown] = self.report.outcomes;
         format!(
             "{} ({ok} ok, {failed} failed, {unknown} unknown), {}, {}, {}",
-            counted(ok + failed + unknown, "transaction"),
-            counted(self.report.lists, "list"),
-            counted(self.report.registers, "register"),
-            counted(self.history.clients().len(), "client"),
+            pluralize(ok + failed + unknown, "transaction"),
+            pluralize(self.report.lists, "list"),
+            pluralize(self.report.registers, "register"),
+            pluralize(self.history.clients().len(), "client"),
         )
     }
 
@@ -105,11 +105,11 @@ impl Shown<'_> {
         for note in self.notes {
             let _ = writeln!(text, "  {note}");
         }
-        let level = self.asked.level();
-        for finding in self.report.against(level).take(SHOWN_MAX) {
-            self.show(finding, level, &mut text);
+        let level = self.query.level();
+        for finding in self.report.against(level).take(MAX_FINDINGS_SHOWN) {
+            self.write_finding(finding, level, &mut text);
         }
-        let more = self.report.against(level).count().saturating_sub(SHOWN_MAX);
+        let more = self.report.against(level).count().saturating_sub(MAX_FINDINGS_SHOWN);
         if more > 0 {
             let _ = writeln!(
                 text,
@@ -125,8 +125,8 @@ impl Shown<'_> {
         if let Some(budget) = self.report.ended {
             let _ = writeln!(text, "UNKNOWN  the budget ran out ({budget}) before all dependencies were examined");
         }
-        if self.asked == TxnAsked::Strongest {
-            self.show_ladder(&mut text);
+        if self.query == TxnQuery::Strongest {
+            self.write_level_table(&mut text);
         }
         if self.report.registers > 0 && self.verdict() == Verdict::Ok {
             text.push_str(
@@ -135,91 +135,91 @@ impl Shown<'_> {
         }
         text.push_str("  predicate anomalies are not checked: no micro-operation has a predicate\n");
         if self.verified > 0 {
-            let _ = writeln!(text, "  {} verified", counted(self.verified, "finding"));
+            let _ = writeln!(text, "  {} verified", pluralize(self.verified, "finding"));
         }
         let word = match self.verdict() {
             Verdict::Ok => "OK",
             Verdict::Violation => "FAIL",
             Verdict::Unknown => "UNKNOWN",
         };
-        let _ = writeln!(text, "{word}  {}: {}, {}", self.name, self.conclusion(), show_took(self.took));
+        let _ = writeln!(text, "{word}  {}: {}, {}", self.name, self.conclusion(), format_duration(self.took));
         text
     }
 
-    fn show_ladder(&self, text: &mut String) {
+    fn write_level_table(&self, text: &mut String) {
         text.push_str("levels\n");
         for level in Level::all() {
-            let against: Vec<String> = self.report.against(level).map(|finding| finding.anomaly.name()).collect();
+            let violations: Vec<String> = self.report.against(level).map(|finding| finding.anomaly.name()).collect();
             let line =
-                format!("  {:<36} {:<9}  {}", level.name(), self.report.verdict(level).name(), against.join(", "));
+                format!("  {:<36} {:<9}  {}", level.name(), self.report.verdict(level).name(), violations.join(", "));
             let _ = writeln!(text, "{}", line.trim_end());
         }
     }
 
-    fn show(&self, finding: &Finding, level: Level, text: &mut String) {
+    fn write_finding(&self, finding: &Finding, level: Level, text: &mut String) {
         let times = if finding.times > 1 { format!(", {} times", finding.times) } else { String::new() };
         let _ = writeln!(text, "FAIL  {}  (forbidden by {}{times})", finding.anomaly.name(), level.name());
         let _ = writeln!(text, "  {}", finding.words);
         if finding.edges.is_empty() {
-            for id in finding.operations.iter().take(OPERATIONS_MAX) {
-                let _ = writeln!(text, "    {}", self.transaction(*id));
+            for id in finding.operations.iter().take(MAX_OPERATIONS_SHOWN) {
+                let _ = writeln!(text, "    {}", self.format_transaction(*id));
             }
             return;
         }
-        for (at, edge) in finding.edges.iter().take(OPERATIONS_MAX).enumerate() {
-            let _ = writeln!(text, "    T{}  {}", at + 1, self.transaction(edge.from));
+        for (at, edge) in finding.edges.iter().take(MAX_OPERATIONS_SHOWN).enumerate() {
+            let _ = writeln!(text, "    T{}  {}", at + 1, self.format_transaction(edge.from));
             let _ = writeln!(text, "     │  {}  {}\n     ▼", edge.dependency.name(), edge.words);
         }
-        if finding.edges.len() > OPERATIONS_MAX {
-            let _ = writeln!(text, "     … and {} more\n     ▼", finding.edges.len() - OPERATIONS_MAX);
+        if finding.edges.len() > MAX_OPERATIONS_SHOWN {
+            let _ = writeln!(text, "     … and {} more\n     ▼", finding.edges.len() - MAX_OPERATIONS_SHOWN);
         }
         let _ = writeln!(text, "    T1{}", if finding.is_shortest { "" } else { "  (a shorter cycle may exist)" });
     }
 
     /// Formats a transaction on one line.
-    fn transaction(&self, id: OperationId) -> String {
+    fn format_transaction(&self, id: OperationId) -> String {
         let operation = self.history.operation(id);
         let client = self.history.client_name(operation.client);
         let mops = if let Value::List(mops) = &operation.value { &mops[..] } else { &[] };
-        let mut shown: Vec<String> = mops.iter().take(MOPS_MAX).map(micro_operation).collect();
-        if mops.len() > MOPS_MAX {
-            shown.push(format!("… {} more", mops.len() - MOPS_MAX));
+        let mut shown: Vec<String> = mops.iter().take(MAX_MOPS_SHOWN).map(format_mop).collect();
+        if mops.len() > MAX_MOPS_SHOWN {
+            shown.push(format!("… {} more", mops.len() - MAX_MOPS_SHOWN));
         }
         let outcome = match operation.outcome {
             Outcome::Ok => "",
             Outcome::Fail => "  failed",
             Outcome::Unknown => "  unknown",
         };
-        format!("{client}  {}  {}{outcome}", name(self.history, id), shown.join(" "))
+        format!("{client}  {}  {}{outcome}", transaction_name(self.history, id), shown.join(" "))
     }
 
     /// Returns a short summary of the verdict.
     fn conclusion(&self) -> String {
-        let level = self.asked.level().name();
+        let level = self.query.level().name();
         let strongest = self.report.strongest();
         let holds = match strongest.as_slice() {
             [] => "no level holds".to_string(),
             [one] => format!("strongest level that holds: {}", one.name()),
-            several => format!("strongest levels that hold: {}", names(several)),
+            levels => format!("strongest levels that hold: {}", level_names(levels)),
         };
-        let mut words = match (self.asked, self.verdict()) {
-            (TxnAsked::Strongest, _) => holds,
+        let mut summary = match (self.query, self.verdict()) {
+            (TxnQuery::Strongest, _) => holds,
             (_, Verdict::Ok) => level,
             (_, Verdict::Violation) if self.report.ended.is_some() => format!("not {level}"),
             (_, Verdict::Violation) => format!("not {level}; {holds}"),
             (_, Verdict::Unknown) => format!("could not decide whether it is {level}"),
         };
         if self.report.answers == 0 && self.verdict() == Verdict::Ok {
-            words.push_str("; no answer was observed");
+            summary.push_str("; no answer was observed");
         }
-        words
+        summary
     }
 
     pub(crate) fn json(&self) -> String {
-        let (report, level, verdict) = (self.report, self.asked.level(), self.verdict());
+        let (report, level, verdict) = (self.report, self.query.level(), self.verdict());
         let [ok, failed, unknown] = report.outcomes;
         let mut json = String::from("{\"schema\":\"quorate.check/1\",\"file\":");
-        put_text(self.name, &mut json);
+        push_quoted(self.name, &mut json);
         let _ = write!(
             json,
             ",\"format\":\"{}\",\"verdict\":\"{}\",\"exit\":{},\"operations\":{},\"clients\":{},\"clock\":\"{}\",\"us\":{},\"verified\":{}",
@@ -233,7 +233,7 @@ impl Shown<'_> {
             self.verified,
         );
         json.push_str(",\"notes\":[");
-        put_all(self.notes, &mut json, |note, json| put_text(note, json));
+        put_list(self.notes, &mut json, |note, json| push_quoted(note, json));
         json.push(']');
         let _ = write!(
             json,
@@ -246,26 +246,26 @@ impl Shown<'_> {
             report.circles.1,
         );
         match report.ended {
-            Some(budget) => put_text(budget, &mut json),
+            Some(budget) => push_quoted(budget, &mut json),
             None => json.push_str("null"),
         }
         json.push_str(",\"strongest\":[");
-        put_all(&report.strongest(), &mut json, |level, json| put_text(&level.name(), json));
+        put_list(&report.strongest(), &mut json, |level, json| push_quoted(&level.name(), json));
         json.push_str("],\"levels\":[");
         let levels: Vec<Level> = Level::all().collect();
-        put_all(&levels, &mut json, |level, json| {
+        put_list(&levels, &mut json, |level, json| {
             let _ = write!(json, "{{\"level\":\"{}\",\"verdict\":\"{}\"", level.name(), report.verdict(*level).name());
             json.push_str(",\"against\":[");
-            let against: Vec<&Finding> = report.against(*level).collect();
-            put_all(&against, json, |finding, json| put_text(&finding.anomaly.name(), json));
+            let violations: Vec<&Finding> = report.against(*level).collect();
+            put_list(&violations, json, |finding, json| push_quoted(&finding.anomaly.name(), json));
             json.push_str("]}");
         });
         json.push_str("],\"violations\":[");
-        let against: Vec<&Finding> = report.against(level).collect();
-        put_all(&against, &mut json, |finding, json| self.put_finding(finding, json));
+        let violations: Vec<&Finding> = report.against(level).collect();
+        put_list(&violations, &mut json, |finding, json| self.put_finding(finding, json));
         json.push_str("],\"allowed\":[");
         let allowed: Vec<&Finding> = report.findings.iter().filter(|found| !level.forbids(found.anomaly)).collect();
-        put_all(&allowed, &mut json, |finding, json| self.put_finding(finding, json));
+        put_list(&allowed, &mut json, |finding, json| self.put_finding(finding, json));
         json.push_str("]}");
         json
     }
@@ -273,27 +273,27 @@ impl Shown<'_> {
     fn put_finding(&self, finding: &Finding, json: &mut String) {
         let _ = write!(json, "{{\"anomaly\":\"{}\",\"times\":{},\"key\":", finding.anomaly.name(), finding.times);
         match &finding.key {
-            Some(key) => put_value(key, json),
+            Some(key) => push_json_value(key, json),
             None => json.push_str("null"),
         }
         json.push_str(",\"values\":[");
-        put_all(&finding.values, json, put_value);
+        put_list(&finding.values, json, push_json_value);
         let _ = write!(json, "],\"shortest\":{},\"words\":", finding.is_shortest);
-        put_text(&finding.words, json);
+        push_quoted(&finding.words, json);
         json.push_str(",\"operations\":[");
-        put_all(&finding.operations, json, |id, json| put_operation(self.history, *id, json));
+        put_list(&finding.operations, json, |id, json| push_json_operation(self.history, *id, json));
         json.push_str("],\"edges\":[");
-        put_all(&finding.edges, json, |edge, json| {
+        put_list(&finding.edges, json, |edge, json| {
             let (from, to) = (edge.from, edge.to);
             let _ = write!(json, "{{\"from\":{from},\"to\":{to},\"type\":\"{}\",\"words\":", edge.dependency.name());
-            put_text(&edge.words, json);
+            push_quoted(&edge.words, json);
             json.push('}');
         });
         json.push_str("]}");
     }
 }
 
-fn put_all<T>(all: &[T], json: &mut String, put: impl Fn(&T, &mut String)) {
+fn put_list<T>(all: &[T], json: &mut String, put: impl Fn(&T, &mut String)) {
     for (at, one) in all.iter().enumerate() {
         if at > 0 {
             json.push(',');

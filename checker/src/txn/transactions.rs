@@ -6,18 +6,18 @@
 
 use crate::Value;
 use crate::format::read::ReadError;
-pub(crate) use crate::history::Micro as Call;
+pub(crate) use crate::history::MicroOpKind as Call;
 use crate::history::value::FastMap;
-use crate::history::{ClientId, History, Kind, OperationId, Outcome, Time, micro};
+use crate::history::{ClientId, History, Kind, OperationId, Outcome, Time, parse_micro_op};
 
-use super::budget::{Ended, Meter};
+use super::budget::{BudgetExhausted, Meter};
 
 /// Sentinel for a missing index.
 pub(crate) const NONE: u32 = u32::MAX;
 
 /// The data type of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Holds {
+pub(crate) enum KeyType {
     /// The key is never written, so its type is not known.
     Unknown,
     List,
@@ -71,7 +71,7 @@ pub(crate) struct Mop<'a> {
     /// The index of its write, or `NONE` for a read.
     pub(crate) write: u32,
     /// The previous micro-operation on the same key in the same transaction, or `NONE`.
-    pub(crate) before: u32,
+    pub(crate) previous: u32,
     pub(crate) value: &'a Value,
 }
 
@@ -100,121 +100,121 @@ pub(crate) struct Transactions<'a> {
     pub(crate) txns: Vec<Txn>,
     pub(crate) mops: Vec<Mop<'a>>,
     pub(crate) keys: Vec<&'a Value>,
-    pub(crate) holds: Vec<Holds>,
+    pub(crate) key_types: Vec<KeyType>,
     pub(crate) writes: Vec<Write>,
     by_value: FastMap<(u32, &'a Value), u32>,
 }
 
 /// The reason a history could not be loaded: it is malformed, or it exceeds the budget.
 #[derive(Debug)]
-pub(crate) enum Unread {
+pub(crate) enum LoadError {
     Malformed(ReadError),
-    Ended(Ended),
+    Exhausted(BudgetExhausted),
 }
 
-impl From<Ended> for Unread {
-    fn from(ended: Ended) -> Self {
-        Unread::Ended(ended)
+impl From<BudgetExhausted> for LoadError {
+    fn from(exhausted: BudgetExhausted) -> Self {
+        LoadError::Exhausted(exhausted)
     }
 }
 
 /// A hash table entry for one written value, with its control byte. Used only for memory accounting.
-type Slot<'a> = ((u32, &'a Value), u32, u8);
+type WriteTableEntry<'a> = ((u32, &'a Value), u32, u8);
 
 /// The memory cost of one key: its value, type and last micro-operation, and about two hash table entries.
-type Key = (u64, Holds, u32, [(u64, u32, u8); 2]);
+type KeyFootprint = (u64, KeyType, u32, [(u64, u32, u8); 2]);
 
 impl<'a> Transactions<'a> {
-    pub(crate) fn read(history: &'a History, init: &'a Value, meter: &mut Meter) -> Result<Self, Unread> {
-        let mut read = Transactions {
+    pub(crate) fn parse(history: &'a History, init: &'a Value, meter: &mut Meter) -> Result<Self, LoadError> {
+        let mut parsed = Transactions {
             history,
             init,
             txns: Vec::new(),
             mops: Vec::new(),
             keys: Vec::new(),
-            holds: Vec::new(),
+            key_types: Vec::new(),
             writes: Vec::new(),
             by_value: FastMap::default(),
         };
-        read.make_room(meter)?;
-        let mut numbers: FastMap<&'a Value, u32> = FastMap::default();
+        parsed.reserve_capacity(meter)?;
+        let mut key_ids: FastMap<&'a Value, u32> = FastMap::default();
         // The last micro-operation on each key. Entries from earlier transactions are ignored.
         let mut last: Vec<u32> = Vec::new();
         for (id, operation) in history.operations().iter().enumerate() {
             meter.step()?;
             let line = u64::from(operation.line);
-            let wrong = |reason: String| Unread::Malformed(ReadError::at(line, reason));
+            let malformed = |reason: String| LoadError::Malformed(ReadError::at(line, reason));
             if operation.kind != Kind::Txn {
-                return Err(wrong(
+                return Err(malformed(
                     "a transactional history contains an operation that is not a transaction".to_string(),
                 ));
             }
             let Value::List(mops) = &operation.value else {
-                return Err(wrong("the value of a transaction must be a list of micro-operations".to_string()));
+                return Err(malformed("the value of a transaction must be a list of micro-operations".to_string()));
             };
-            let keys = read.keys.len();
-            let (first, txn) = (read.mops.len() as u32, read.txns.len() as u32);
+            let keys = parsed.keys.len();
+            let (first, txn) = (parsed.mops.len() as u32, parsed.txns.len() as u32);
             for mop in mops.iter() {
-                let (call, key, value) = parts(mop).map_err(&wrong)?;
-                let key = *numbers.entry(key).or_insert_with(|| {
-                    read.keys.push(key);
-                    read.holds.push(Holds::Unknown);
+                let (call, key, value) = parse_mop(mop).map_err(&malformed)?;
+                let key = *key_ids.entry(key).or_insert_with(|| {
+                    parsed.keys.push(key);
+                    parsed.key_types.push(KeyType::Unknown);
                     last.push(NONE);
-                    read.keys.len() as u32 - 1
+                    parsed.keys.len() as u32 - 1
                 });
                 let before = Some(last[key as usize]).filter(|at| *at != NONE && *at >= first).unwrap_or(NONE);
-                let at = read.mops.len() as u32;
+                let at = parsed.mops.len() as u32;
                 last[key as usize] = at;
-                let mut mop = Mop { call, key, txn, write: NONE, before, value };
+                let mut mop = Mop { call, key, txn, write: NONE, previous: before, value };
                 if call != Call::Read {
-                    mop.write = read.write(&mop, at).map_err(&wrong)?;
+                    mop.write = parsed.add_write(&mop, at).map_err(&malformed)?;
                 }
-                read.mops.push(mop);
+                parsed.mops.push(mop);
             }
-            if read.keys.len() > keys {
-                meter.take::<Key>(read.keys.len() - keys)?;
+            if parsed.keys.len() > keys {
+                meter.reserve::<KeyFootprint>(parsed.keys.len() - keys)?;
             }
-            let (outcome, after) = (operation.outcome, read.mops.len() as u32);
+            let (outcome, after) = (operation.outcome, parsed.mops.len() as u32);
             let (client, invoke, end) = (operation.client, operation.invoke, operation.end());
-            read.txns.push(Txn { id: id as OperationId, client, outcome, invoke, end, first, after });
+            parsed.txns.push(Txn { id: id as OperationId, client, outcome, invoke, end, first, after });
         }
-        read.settle().map_err(Unread::Malformed)?;
-        Ok(read)
+        parsed.resolve_key_types().map_err(LoadError::Malformed)?;
+        Ok(parsed)
     }
 
     /// Reserves all capacity up front, to avoid reallocation.
-    fn make_room(&mut self, meter: &mut Meter) -> Result<(), Ended> {
+    fn reserve_capacity(&mut self, meter: &mut Meter) -> Result<(), BudgetExhausted> {
         let (mut mops, mut writes) = (0, 0);
         for operation in self.history.operations() {
             meter.step()?;
             let all = operation.value.items().unwrap_or_default();
             mops += all.len();
-            writes += all.iter().filter(|mop| micro(mop).is_some_and(|(call, ..)| call != Call::Read)).count();
+            writes += all.iter().filter(|mop| parse_micro_op(mop).is_some_and(|(call, ..)| call != Call::Read)).count();
         }
-        meter.take::<Txn>(self.history.len())?;
+        meter.reserve::<Txn>(self.history.len())?;
         self.txns.reserve_exact(self.history.len());
-        meter.take::<Mop<'_>>(mops)?;
+        meter.reserve::<Mop<'_>>(mops)?;
         self.mops.reserve_exact(mops);
-        meter.take::<Write>(writes)?;
+        meter.reserve::<Write>(writes)?;
         self.writes.reserve_exact(writes);
         // A hash table's capacity is a power of two, and it is at most 7/8 full.
-        meter.take::<Slot<'_>>((writes * 8 / 7 + 1).next_power_of_two())?;
+        meter.reserve::<WriteTableEntry<'_>>((writes * 8 / 7 + 1).next_power_of_two())?;
         self.by_value.reserve(writes);
         Ok(())
     }
 
     /// Registers a write, records the type of its key, and returns the write's index.
-    fn write(&mut self, mop: &Mop<'a>, at: u32) -> Result<u32, String> {
+    fn add_write(&mut self, mop: &Mop<'a>, at: u32) -> Result<u32, String> {
         let key = self.keys[mop.key as usize];
-        let holds = if mop.call == Call::Append { Holds::List } else { Holds::Register };
-        let known = &mut self.holds[mop.key as usize];
-        if *known == Holds::Unknown {
-            *known = holds;
+        let key_type = if mop.call == Call::Append { KeyType::List } else { KeyType::Register };
+        let known = &mut self.key_types[mop.key as usize];
+        if *known == KeyType::Unknown {
+            *known = key_type;
         }
-        if *known != holds {
+        if *known != key_type {
             return Err(format!("key {key} is both appended to and written; it must be either a list or a register"));
         }
-        if holds == Holds::Register && mop.value == self.init {
+        if key_type == KeyType::Register && mop.value == self.init {
             return Err(format!(
                 "{} is written to key {key}, but it is also the initial value, so a read could not identify its write",
                 mop.value
@@ -224,25 +224,25 @@ impl<'a> Transactions<'a> {
         if let Some(other) = self.by_value.insert((mop.key, mop.value), number) {
             let other = self.line_of_mop(self.writes[other as usize].mop);
             let first = if other > 0 { format!(" (first on line {other})") } else { String::new() };
-            let instead = if holds == Holds::Register {
+            let suggestion = if key_type == KeyType::Register {
                 "; use --model multi-register to search for a valid order instead"
             } else {
                 ""
             };
             return Err(format!(
-                "{} is written to key {key} twice{first}, so a read could not identify its write{instead}",
+                "{} is written to key {key} twice{first}, so a read could not identify its write{suggestion}",
                 mop.value
             ));
         }
         // The transaction's previous write to this key is no longer its final one.
-        let mut before = mop.before;
+        let mut before = mop.previous;
         while before != NONE {
             let earlier = self.mops[before as usize];
             if earlier.write != NONE {
                 self.writes[earlier.write as usize].is_final = false;
                 break;
             }
-            before = earlier.before;
+            before = earlier.previous;
         }
         self.writes.push(Write { mop: at, is_final: true });
         Ok(number)
@@ -250,23 +250,23 @@ impl<'a> Transactions<'a> {
 
     /// Infers the type of never-written keys from their reads or from the other keys, and checks that reads of lists
     /// return lists.
-    fn settle(&mut self) -> Result<(), ReadError> {
-        let lists = self.holds.contains(&Holds::List);
+    fn resolve_key_types(&mut self) -> Result<(), ReadError> {
+        let lists = self.key_types.contains(&KeyType::List);
         for mop in self.mops.iter().filter(|mop| mop.call == Call::Read && matches!(mop.value, Value::List(_))) {
-            let holds = &mut self.holds[mop.key as usize];
-            if *holds == Holds::Unknown && self.txns[mop.txn as usize].is_ok() {
-                *holds = Holds::List;
+            let key_type = &mut self.key_types[mop.key as usize];
+            if *key_type == KeyType::Unknown && self.txns[mop.txn as usize].is_ok() {
+                *key_type = KeyType::List;
             }
         }
-        for holds in &mut self.holds {
-            if *holds == Holds::Unknown {
-                *holds = if lists { Holds::List } else { Holds::Register };
+        for key_type in &mut self.key_types {
+            if *key_type == KeyType::Unknown {
+                *key_type = if lists { KeyType::List } else { KeyType::Register };
             }
         }
         for mop in self.mops.iter().filter(|mop| mop.call == Call::Read) {
             let is_list = matches!(mop.value, Value::List(_) | Value::Absent | Value::Any);
             let txn = &self.txns[mop.txn as usize];
-            if !is_list && txn.is_ok() && self.holds[mop.key as usize] == Holds::List {
+            if !is_list && txn.is_ok() && self.key_types[mop.key as usize] == KeyType::List {
                 let (key, value) = (self.keys[mop.key as usize], mop.value);
                 let line = u64::from(self.history.operation(txn.id).line);
                 return Err(ReadError::at(
@@ -286,7 +286,7 @@ impl<'a> Transactions<'a> {
     }
 
     /// Returns the index of the write of `value` to `key`.
-    pub(crate) fn find(&self, key: u32, value: &'a Value) -> Option<u32> {
+    pub(crate) fn find_write(&self, key: u32, value: &'a Value) -> Option<u32> {
         self.by_value.get(&(key, value)).copied()
     }
 
@@ -320,8 +320,8 @@ impl<'a> Transactions<'a> {
 }
 
 /// Splits a micro-operation into its function, key and value.
-pub(crate) fn parts(mop: &Value) -> Result<(Call, &Value, &Value), String> {
-    micro(mop).ok_or_else(|| {
+pub(crate) fn parse_mop(mop: &Value) -> Result<(Call, &Value, &Value), String> {
+    parse_micro_op(mop).ok_or_else(|| {
         format!("{mop} is not a micro-operation; expected [append key value], [w key value] or [r key value]")
     })
 }

@@ -12,102 +12,104 @@ use crate::Value;
 use crate::history::OperationId;
 use crate::history::value::FastMap;
 
-use super::budget::{Ended, Meter};
-use super::components::{self, Walk};
-use super::direct_anomalies::{Trouble, Troubles};
+use super::budget::{BudgetExhausted, Meter};
+use super::components::{self, EdgeAutomaton};
+use super::direct_anomalies::{DirectAnomalies, DirectAnomaly};
 use super::graph::{Edges, Graph, Label};
 use super::level::Shape;
-use super::lists::Touches;
+use super::lists::KeyIndex;
 use super::registers::{Version, version};
-use super::transactions::{Call, Holds, NONE, RegisterOrder, Transactions};
-use super::{cycles::Step, finding::Why};
+use super::transactions::{Call, KeyType, NONE, RegisterOrder, Transactions};
+use super::{cycles::Step, finding::Evidence};
 
 /// The id of a key's initial version.
 const INITIAL: u32 = NONE - 1;
 
 /// One transaction's access to one key.
 #[derive(Clone, Copy)]
-struct Touch {
+struct KeyAccess {
     txn: u32,
-    enters: u32,
+    entry_version: u32,
     /// The version it leaves on the key, or `NONE` if it never completed.
-    leaves: u32,
+    exit_version: u32,
 }
 
 /// The version order inferred from the assumption. Maps (key, earlier version, later version) to the two transactions
 /// that observed them.
 #[derive(Default)]
-pub(crate) struct Versions {
-    between: FastMap<(u32, u32, u32), (u32, u32)>,
+pub(crate) struct VersionOrder {
+    observed_by: FastMap<(u32, u32, u32), (u32, u32)>,
 }
 
-impl Versions {
+impl VersionOrder {
     pub(crate) fn infer(
-        read: &Transactions<'_>,
+        parsed: &Transactions<'_>,
         order: RegisterOrder,
         edges: &mut Edges,
-        troubles: &mut Troubles,
+        anomalies: &mut DirectAnomalies,
         meter: &mut Meter,
-    ) -> Result<Self, Ended> {
-        let mut versions = Versions::default();
+    ) -> Result<Self, BudgetExhausted> {
+        let mut versions = VersionOrder::default();
         if order == RegisterOrder::Free {
             return Ok(versions);
         }
-        let touches = Touches::new(read, meter)?;
-        for key in 0..read.keys.len() as u32 {
-            if read.holds[key as usize] == Holds::Register {
-                let (reads, writes) = (touches.reads(key), touches.writes(key));
-                let of_key = touching(read, reads, writes);
+        let index = KeyIndex::new(parsed, meter)?;
+        for key in 0..parsed.keys.len() as u32 {
+            if parsed.key_types[key as usize] == KeyType::Register {
+                let (reads, writes) = (index.reads(key), index.writes(key));
+                let accesses = key_accesses(parsed, reads, writes);
                 let pairs = match order {
-                    RegisterOrder::Linearizable => by_time(read, &of_key, meter)?,
-                    RegisterOrder::Sequential | RegisterOrder::Free => by_client(read, of_key.clone()),
+                    RegisterOrder::Linearizable => pairs_by_realtime(parsed, &accesses, meter)?,
+                    RegisterOrder::Sequential | RegisterOrder::Free => pairs_by_process(parsed, accesses.clone()),
                 };
-                versions.key(read, key, reads, &of_key, pairs, edges, troubles, meter)?;
+                versions.infer_key(parsed, key, reads, &accesses, pairs, edges, anomalies, meter)?;
             }
         }
-        touches.give(meter);
+        index.release(meter);
         Ok(versions)
     }
 
     #[allow(clippy::too_many_arguments)]
-    fn key(
+    fn infer_key(
         &mut self,
-        read: &Transactions<'_>,
+        parsed: &Transactions<'_>,
         key: u32,
         reads: &[u32],
-        of_key: &[Touch],
+        accesses: &[KeyAccess],
         pairs: Vec<(u32, u32, u32, u32)>,
         edges: &mut Edges,
-        troubles: &mut Troubles,
+        anomalies: &mut DirectAnomalies,
         meter: &mut Meter,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), BudgetExhausted> {
         let mut known: FastMap<(u32, u32), (u32, u32)> = FastMap::default();
         for (before, after, earlier, later) in pairs {
             known.entry((before, after)).or_insert((earlier, later));
         }
         let mut all = known.clone();
-        for touch in of_key.iter().filter(|touch| touch.leaves != NONE && touch.leaves != touch.enters) {
-            all.entry((touch.enters, touch.leaves)).or_insert((touch.txn, touch.txn));
+        for access in
+            accesses.iter().filter(|access| access.exit_version != NONE && access.exit_version != access.entry_version)
+        {
+            all.entry((access.entry_version, access.exit_version)).or_insert((access.txn, access.txn));
         }
-        if let Some(circle) = circle(&all, meter)? {
-            troubles.list.push(cyclic(read, key, &circle, &all));
+        if let Some(circle) = version_cycle(&all, meter)? {
+            anomalies.list.push(cyclic_versions_anomaly(parsed, key, &circle, &all));
             return Ok(());
         }
         let mut readers: Vec<(u32, u32)> = Vec::new();
         for at in reads {
-            match version(read, *at) {
-                Version::Initial => readers.push((INITIAL, read.mops[*at as usize].txn)),
-                Version::Written(write) => readers.push((write, read.mops[*at as usize].txn)),
-                Version::Foreign => {}
+            match version(parsed, *at) {
+                Version::Initial => readers.push((INITIAL, parsed.mops[*at as usize].txn)),
+                Version::Written(write) => readers.push((write, parsed.mops[*at as usize].txn)),
+                Version::NeverWritten => {}
             }
         }
         readers.sort_unstable();
         readers.dedup();
         let mut order: Vec<(u32, u32)> = known.keys().copied().filter(|(_, after)| *after != INITIAL).collect();
         order.sort_unstable();
-        for of_one in order.chunk_by(|one, other| one.0 == other.0) {
-            let before = of_one[0].0;
-            let mut targets: Vec<u32> = of_one.iter().map(|(_, after)| read.writer(*after)).collect();
+        for same_version in order.chunk_by(|one, other| one.0 == other.0) {
+            let before = same_version[0].0;
+            let mut targets: Vec<u32> = same_version.iter().map(|(_, after)| parsed.writer(*after)).collect();
             targets.sort_unstable();
             targets.dedup();
             let first = readers.partition_point(|(version, _)| *version < before);
@@ -115,32 +117,32 @@ impl Versions {
             let sources: Vec<u32> = readers[first..after].iter().map(|(_, txn)| *txn).collect();
             edges.link_all(&sources, &targets, Label::Rw, meter)?;
             if before != INITIAL {
-                edges.link_all(&[read.writer(before)], &targets, Label::Ww, meter)?;
+                edges.link_all(&[parsed.writer(before)], &targets, Label::Ww, meter)?;
             }
         }
-        meter.take::<((u32, u32, u32), (u32, u32), u64)>(known.len())?;
-        self.between.extend(known.into_iter().map(|((before, after), pair)| ((key, before, after), pair)));
+        meter.reserve::<((u32, u32, u32), (u32, u32), u64)>(known.len())?;
+        self.observed_by.extend(known.into_iter().map(|((before, after), pair)| ((key, before, after), pair)));
         Ok(())
     }
 
     /// Returns the evidence for an edge that follows from the assumed order.
-    pub(crate) fn why(&self, read: &Transactions<'_>, step: &Step) -> Option<Why> {
-        for one in read.mops_of(step.from) {
+    pub(crate) fn evidence(&self, parsed: &Transactions<'_>, step: &Step) -> Option<Evidence> {
+        for one in parsed.mops_of(step.from) {
             let before = match (step.label, one.call) {
                 (Label::Ww, Call::Write) => one.write,
                 (Label::Rw, Call::Read) => {
-                    read.find(one.key, one.value).or_else(|| read.is_initial(one.value).then_some(INITIAL))?
+                    parsed.find_write(one.key, one.value).or_else(|| parsed.is_initial(one.value).then_some(INITIAL))?
                 }
                 _ => continue,
             };
-            for other in read.mops_of(step.to).iter().filter(|other| other.key == one.key && other.write != NONE) {
-                if let Some((earlier, later)) = self.between.get(&(one.key, before, other.write)) {
-                    return Some(Why::Assumed {
-                        key: read.keys[one.key as usize].clone(),
+            for other in parsed.mops_of(step.to).iter().filter(|other| other.key == one.key && other.write != NONE) {
+                if let Some((earlier, later)) = self.observed_by.get(&(one.key, before, other.write)) {
+                    return Some(Evidence::Assumed {
+                        key: parsed.keys[one.key as usize].clone(),
                         before: one.value.clone(),
                         after: other.value.clone(),
-                        earlier: read.id(*earlier),
-                        later: read.id(*later),
+                        earlier: parsed.id(*earlier),
+                        later: parsed.id(*later),
                     });
                 }
             }
@@ -150,82 +152,86 @@ impl Versions {
 }
 
 /// Returns each transaction's entry and exit version on a key.
-fn touching(read: &Transactions<'_>, reads: &[u32], writes: &[u32]) -> Vec<Touch> {
+fn key_accesses(parsed: &Transactions<'_>, reads: &[u32], writes: &[u32]) -> Vec<KeyAccess> {
     let mut mops: Vec<u32> = reads.to_vec();
-    let kept = writes.iter().filter(|write| !read.txn(read.writer(**write)).is_failed());
-    mops.extend(kept.map(|write| read.writes[*write as usize].mop));
+    let not_failed = writes.iter().filter(|write| !parsed.txn(parsed.writer(**write)).is_failed());
+    mops.extend(not_failed.map(|write| parsed.writes[*write as usize].mop));
     mops.sort_unstable();
-    let mut touches = Vec::new();
-    for of_txn in mops.chunk_by(|one, other| read.mops[*one as usize].txn == read.mops[*other as usize].txn) {
-        let last_write = of_txn.iter().rev().map(|mop| read.mops[*mop as usize].write).find(|write| *write != NONE);
-        let first = read.mops[of_txn[0] as usize];
-        let enters = match (first.call, version_of_read(read, of_txn[0])) {
+    let mut accesses = Vec::new();
+    for txn_mops in mops.chunk_by(|one, other| parsed.mops[*one as usize].txn == parsed.mops[*other as usize].txn) {
+        let last_write = txn_mops.iter().rev().map(|mop| parsed.mops[*mop as usize].write).find(|write| *write != NONE);
+        let first = parsed.mops[txn_mops[0] as usize];
+        let entry_version = match (first.call, version_of_read(parsed, txn_mops[0])) {
             (Call::Read, Some(version)) => version,
             (Call::Read, None) => continue,
             (Call::Append | Call::Write, _) => last_write.expect("the first micro-operation is a write"),
         };
-        let leaves = if read.txn(first.txn).is_ok() { last_write.unwrap_or(enters) } else { NONE };
-        touches.push(Touch { txn: first.txn, enters, leaves });
+        let exit_version = if parsed.txn(first.txn).is_ok() { last_write.unwrap_or(entry_version) } else { NONE };
+        accesses.push(KeyAccess { txn: first.txn, entry_version, exit_version });
     }
-    touches
+    accesses
 }
 
-fn version_of_read(read: &Transactions<'_>, mop: u32) -> Option<u32> {
-    match version(read, mop) {
+fn version_of_read(parsed: &Transactions<'_>, mop: u32) -> Option<u32> {
+    match version(parsed, mop) {
         Version::Initial => Some(INITIAL),
         // Aborted and intermediate versions are not part of the order.
         Version::Written(write) => {
-            (read.writes[write as usize].is_final && !read.txn(read.writer(write)).is_failed()).then_some(write)
+            (parsed.writes[write as usize].is_final && !parsed.txn(parsed.writer(write)).is_failed()).then_some(write)
         }
-        Version::Foreign => None,
+        Version::NeverWritten => None,
     }
 }
 
 /// Returns the version pairs implied by process order, each with the two transactions that observed them.
-fn by_client(read: &Transactions<'_>, mut touches: Vec<Touch>) -> Vec<(u32, u32, u32, u32)> {
-    touches.sort_by_key(|touch| (read.txn(touch.txn).client, read.txn(touch.txn).invoke, touch.txn));
+fn pairs_by_process(parsed: &Transactions<'_>, mut accesses: Vec<KeyAccess>) -> Vec<(u32, u32, u32, u32)> {
+    accesses.sort_by_key(|access| (parsed.txn(access.txn).client, parsed.txn(access.txn).invoke, access.txn));
     let mut pairs = Vec::new();
-    let mut last: Option<Touch> = None;
-    for touch in touches {
-        last = last.filter(|last| read.txn(last.txn).client == read.txn(touch.txn).client);
-        if let Some(last) = last.filter(|last| last.leaves != touch.enters) {
-            pairs.push((last.leaves, touch.enters, last.txn, touch.txn));
+    let mut last: Option<KeyAccess> = None;
+    for access in accesses {
+        last = last.filter(|last| parsed.txn(last.txn).client == parsed.txn(access.txn).client);
+        if let Some(last) = last.filter(|last| last.exit_version != access.entry_version) {
+            pairs.push((last.exit_version, access.entry_version, last.txn, access.txn));
         }
-        if touch.leaves != NONE {
-            last = Some(touch);
+        if access.exit_version != NONE {
+            last = Some(access);
         }
     }
     pairs
 }
 
 /// Like `pairs_by_process`, but for real-time order.
-fn by_time(read: &Transactions<'_>, touches: &[Touch], meter: &mut Meter) -> Result<Vec<(u32, u32, u32, u32)>, Ended> {
+fn pairs_by_realtime(
+    parsed: &Transactions<'_>,
+    accesses: &[KeyAccess],
+    meter: &mut Meter,
+) -> Result<Vec<(u32, u32, u32, u32)>, BudgetExhausted> {
     let mut events: Vec<(i64, bool, usize)> = Vec::new();
-    for (at, touch) in touches.iter().enumerate() {
-        events.push((read.txn(touch.txn).invoke, false, at));
-        if touch.leaves != NONE {
-            events.push((read.txn(touch.txn).end, true, at));
+    for (at, access) in accesses.iter().enumerate() {
+        events.push((parsed.txn(access.txn).invoke, false, at));
+        if access.exit_version != NONE {
+            events.push((parsed.txn(access.txn).end, true, at));
         }
     }
     // Intervals are closed, so at equal times invocations sort before completions.
     events.sort_unstable();
     let mut frontier: Vec<usize> = Vec::new();
-    let mut at_begin: Vec<Vec<usize>> = vec![Vec::new(); touches.len()];
+    let mut at_begin: Vec<Vec<usize>> = vec![Vec::new(); accesses.len()];
     let mut pairs = Vec::new();
     for (_, is_end, at) in events {
         if is_end {
             // This transaction supersedes those that completed before it began.
-            let behind = std::mem::take(&mut at_begin[at]);
-            frontier.retain(|other| !behind.contains(other));
+            let superseded = std::mem::take(&mut at_begin[at]);
+            frontier.retain(|other| !superseded.contains(other));
             frontier.push(at);
             continue;
         }
         for other in &frontier {
             meter.step()?;
-            let other = touches[*other];
-            if other.leaves != touches[at].enters {
-                meter.take::<[u32; 4]>(1)?;
-                pairs.push((other.leaves, touches[at].enters, other.txn, touches[at].txn));
+            let other = accesses[*other];
+            if other.exit_version != accesses[at].entry_version {
+                meter.reserve::<[u32; 4]>(1)?;
+                pairs.push((other.exit_version, accesses[at].entry_version, other.txn, accesses[at].txn));
             }
         }
         at_begin[at].clone_from(&frontier);
@@ -234,9 +240,9 @@ fn by_time(read: &Transactions<'_>, touches: &[Touch], meter: &mut Meter) -> Res
 }
 
 /// Accepts every edge.
-struct Every;
+struct AnyEdge;
 
-impl Walk for Every {
+impl EdgeAutomaton for AnyEdge {
     const STATES: u32 = 1;
 
     fn step(&self, _: u32, _: Label) -> Option<u32> {
@@ -245,7 +251,10 @@ impl Walk for Every {
 }
 
 /// Returns a cycle in the version order, if there is one.
-fn circle(all: &FastMap<(u32, u32), (u32, u32)>, meter: &mut Meter) -> Result<Option<Vec<u32>>, Ended> {
+fn version_cycle(
+    all: &FastMap<(u32, u32), (u32, u32)>,
+    meter: &mut Meter,
+) -> Result<Option<Vec<u32>>, BudgetExhausted> {
     let mut numbers: Vec<u32> = all.keys().flat_map(|(before, after)| [*before, *after]).collect();
     numbers.sort_unstable();
     numbers.dedup();
@@ -265,18 +274,18 @@ fn circle(all: &FastMap<(u32, u32), (u32, u32)>, meter: &mut Meter) -> Result<Op
     }
     let graph = Graph::new(numbers.len() as u32, &edges, meter)?;
     let mut smallest: Option<Vec<u32>> = None;
-    components::each(&graph, &Every, meter, |group| {
-        if smallest.as_ref().is_none_or(|other| group.len() < other.len()) {
-            smallest = Some(group.to_vec());
+    components::for_each_component(&graph, &AnyEdge, meter, |component| {
+        if smallest.as_ref().is_none_or(|other| component.len() < other.len()) {
+            smallest = Some(component.to_vec());
         }
         true
     })?;
-    let Some(group) = smallest else { return Ok(None) };
+    let Some(component) = smallest else { return Ok(None) };
     // Every member has a successor in the component, so following successors must close a cycle.
-    let mut path = vec![group[0]];
+    let mut path = vec![component[0]];
     loop {
         let last = path[path.len() - 1];
-        let next = graph.leaving(last).map(|edge| graph.edge(edge).0).find(|next| group.contains(next));
+        let next = graph.outgoing(last).map(|edge| graph.edge(edge).0).find(|next| component.contains(next));
         let next = next.expect("every vertex of a nontrivial component has a successor in it");
         if let Some(at) = path.iter().position(|other| *other == next) {
             return Ok(Some(path[at..].iter().map(|version| numbers[*version as usize]).collect()));
@@ -285,16 +294,21 @@ fn circle(all: &FastMap<(u32, u32), (u32, u32)>, meter: &mut Meter) -> Result<Op
     }
 }
 
-fn cyclic(read: &Transactions<'_>, key: u32, circle: &[u32], all: &FastMap<(u32, u32), (u32, u32)>) -> Trouble {
-    let value = |version: u32| if version == INITIAL { read.init.clone() } else { read.written(version).clone() };
+fn cyclic_versions_anomaly(
+    parsed: &Transactions<'_>,
+    key: u32,
+    version_cycle: &[u32],
+    all: &FastMap<(u32, u32), (u32, u32)>,
+) -> DirectAnomaly {
+    let value = |version: u32| if version == INITIAL { parsed.init.clone() } else { parsed.written(version).clone() };
     let mut operations: Vec<OperationId> = Vec::new();
-    for (at, before) in circle.iter().enumerate() {
-        let after = circle[(at + 1) % circle.len()];
+    for (at, before) in version_cycle.iter().enumerate() {
+        let after = version_cycle[(at + 1) % version_cycle.len()];
         // The initial version always comes first, so that edge needs no evidence.
         if let Some((earlier, later)) = all.get(&(*before, after)) {
-            operations.extend([read.id(*earlier), read.id(*later)]);
+            operations.extend([parsed.id(*earlier), parsed.id(*later)]);
         }
     }
-    let values: Vec<Value> = circle.iter().map(|version| value(*version)).collect();
-    Trouble { shape: Shape::CyclicVersions, operations, key: read.keys[key as usize].clone(), values, times: 1 }
+    let values: Vec<Value> = version_cycle.iter().map(|version| value(*version)).collect();
+    DirectAnomaly { shape: Shape::CyclicVersions, operations, key: parsed.keys[key as usize].clone(), values, count: 1 }
 }

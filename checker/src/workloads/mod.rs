@@ -18,35 +18,35 @@ mod unique_ids;
 pub(crate) mod versions;
 
 use crate::history::{History, OperationId};
-use crate::linearizable::direct::Broken;
+use crate::linearizable::direct::Counterexample;
 use crate::model::ModelKind;
 use crate::model::rules::{Rules, interval};
 
 /// The result of a workload checker.
 #[derive(Debug, Default)]
-pub(crate) struct Named {
+pub(crate) struct WorkloadResult {
     /// The violation, if one was found.
-    pub(crate) broken: Option<Broken>,
+    pub(crate) violation: Option<Counterexample>,
     /// The reason the result is unknown, if it is.
     pub(crate) unknown: Option<&'static str>,
     /// Notes shown with the verdict: counts, and what was not checked.
-    pub(crate) told: Vec<String>,
+    pub(crate) notes: Vec<String>,
 }
 
 /// Checks one key, or returns `None` if `model` has no workload checker. `strict` means that linearizability was
 /// explicitly requested.
-pub(crate) fn judge(
+pub(crate) fn check_workload(
     history: &History,
     ids: &[OperationId],
     rules: &Rules,
     model: ModelKind,
     strict: bool,
-) -> Option<Named> {
+) -> Option<WorkloadResult> {
     let key = Key { history, ids, rules };
     Some(match model {
-        ModelKind::SetFull | ModelKind::Broadcast => set_full::judge(&key, strict),
-        ModelKind::UniqueIds => unique_ids::judge(&key),
-        ModelKind::Kafka => log::judge(&key),
+        ModelKind::SetFull | ModelKind::Broadcast => set_full::check_set_full(&key, strict),
+        ModelKind::UniqueIds => unique_ids::check_unique_ids(&key),
+        ModelKind::Kafka => log::check_log(&key),
         ModelKind::Auto
         | ModelKind::Register
         | ModelKind::Kv

@@ -10,11 +10,11 @@
 //! Lost elements and duplicates within a read are violations. Stale elements are violations only if linearizability was
 //! requested. If no element is stable, the history demonstrates nothing and the verdict is unknown.
 
-use super::{Key, Named};
-use crate::format::print::counted;
+use super::{Key, WorkloadResult};
+use crate::format::print::pluralize;
 use crate::history::value::FastMap;
 use crate::history::{Kind, NEVER, OperationId, Outcome, Time};
-use crate::linearizable::direct::Broken;
+use crate::linearizable::direct::Counterexample;
 use crate::report::Anomaly;
 use crate::{Value, explain};
 
@@ -22,11 +22,11 @@ struct Element<'a> {
     value: &'a Value,
     /// An add that took effect or may have. `None` for an element of the initial set.
     add: Option<OperationId>,
-    known: Time,
+    known_at: Time,
     /// The rank, in invocation order, of the last read that contains the element.
-    present: Option<usize>,
+    last_present: Option<usize>,
     /// The rank of the last read that omits the element. All later reads contain it.
-    absent: Option<usize>,
+    last_absent: Option<usize>,
 }
 
 struct Reads<'a> {
@@ -35,136 +35,147 @@ struct Reads<'a> {
 }
 
 /// Checks one key.
-pub(super) fn judge(key: &Key<'_>, strict: bool) -> Named {
-    match Reads::of(key) {
+pub(super) fn check_set_full(key: &Key<'_>, strict: bool) -> WorkloadResult {
+    match Reads::collect(key) {
         Ok(reads) => reads.verdict(key, strict),
-        Err(broken) => Named { broken: Some(broken), ..Named::default() },
+        Err(violation) => WorkloadResult { violation: Some(violation), ..WorkloadResult::default() },
     }
 }
 
-fn shown(value: &Value) -> &[Value] {
+fn elements_of(value: &Value) -> &[Value] {
     value.items().unwrap_or_default()
 }
 
 impl<'a> Reads<'a> {
-    fn of(key: &Key<'a>) -> Result<Self, Broken> {
+    fn collect(key: &Key<'a>) -> Result<Self, Counterexample> {
         let mut numbers: FastMap<&Value, usize> = FastMap::default();
         let mut elements: Vec<Element<'a>> = Vec::new();
-        let mut put = |value: &'a Value, add: Option<OperationId>, known: Time| {
+        let mut register = |value: &'a Value, add: Option<OperationId>, known: Time| {
             let number = *numbers.entry(value).or_insert(elements.len());
             if number == elements.len() {
-                elements.push(Element { value, add, known, present: None, absent: None });
-            } else if known < elements[number].known {
-                (elements[number].add, elements[number].known) = (add, known);
+                elements.push(Element { value, add, known_at: known, last_present: None, last_absent: None });
+            } else if known < elements[number].known_at {
+                (elements[number].add, elements[number].known_at) = (add, known);
             }
         };
-        for value in shown(&key.rules.init) {
-            put(value, None, Time::MIN);
+        for value in elements_of(&key.rules.init) {
+            register(value, None, Time::MIN);
         }
         let mut ids = Vec::new();
         for id in key.ids {
             let operation = key.history.operation(*id);
             match (operation.kind, operation.outcome) {
-                (Kind::Add, Outcome::Ok | Outcome::Unknown) => put(&operation.value, Some(*id), key.end(*id)),
+                (Kind::Add, Outcome::Ok | Outcome::Unknown) => register(&operation.value, Some(*id), key.end(*id)),
                 (Kind::Read, Outcome::Ok) if operation.value != Value::Any => ids.push(*id),
                 _ => {}
             }
         }
         ids.sort_by_key(|id| (key.start(*id), *id));
         for element in &mut elements {
-            element.absent = ids.len().checked_sub(1);
+            element.last_absent = ids.len().checked_sub(1);
         }
         // Scan the reads backward: while each contains an element, the last one that omits it must be earlier.
         let mut seen_in = vec![usize::MAX; elements.len()];
         for (rank, id) in ids.iter().enumerate().rev() {
             let operation = key.history.operation(*id);
-            for item in shown(&operation.value) {
-                let Some(number) = numbers.get(item).copied() else { return Err(never_put(key, *id, item)) };
+            for item in elements_of(&operation.value) {
+                let Some(number) = numbers.get(item).copied() else { return Err(unexpected_element(key, *id, item)) };
                 if std::mem::replace(&mut seen_in[number], rank) == rank {
-                    return Err(twice(key, *id, item));
+                    return Err(duplicate_element(key, *id, item));
                 }
                 let element = &mut elements[number];
-                element.present = element.present.or(Some(rank));
-                element.known = element.known.min(operation.ret);
-                if element.absent == Some(rank) {
-                    element.absent = rank.checked_sub(1);
+                element.last_present = element.last_present.or(Some(rank));
+                element.known_at = element.known_at.min(operation.ret);
+                if element.last_absent == Some(rank) {
+                    element.last_absent = rank.checked_sub(1);
                 }
             }
         }
         Ok(Reads { ids, elements })
     }
 
-    fn verdict(self, key: &Key<'_>, strict: bool) -> Named {
+    fn verdict(self, key: &Key<'_>, strict: bool) -> WorkloadResult {
         let missed = |element: &&Element<'_>| {
-            element.known != NEVER && element.absent.is_some_and(|rank| key.start(self.ids[rank]) > element.known)
+            element.known_at != NEVER
+                && element.last_absent.is_some_and(|rank| key.start(self.ids[rank]) > element.known_at)
         };
-        let is_stable = |element: &&Element<'_>| element.present.is_some() && element.present > element.absent;
+        let is_stable =
+            |element: &&Element<'_>| element.last_present.is_some() && element.last_present > element.last_absent;
         let lost: Vec<_> = self.elements.iter().filter(missed).filter(|element| !is_stable(element)).collect();
         let stale: Vec<_> = self.elements.iter().filter(missed).filter(is_stable).collect();
         let stable = self.elements.iter().filter(is_stable).count();
-        let sure = self.elements.iter().filter(|element| element.known != NEVER).count();
-        let mut named = Named::default();
-        named.told.push(format!(
+        let known_count = self.elements.iter().filter(|element| element.known_at != NEVER).count();
+        let mut result = WorkloadResult::default();
+        result.notes.push(format!(
             "{}: {stable} stable, {} lost, {} never read; {} stale (missing from a read that began after it was \
              known)",
-            counted(sure, "known element"),
+            pluralize(known_count, "known element"),
             lost.len(),
-            sure - stable - lost.len(),
+            known_count - stable - lost.len(),
             stale.len(),
         ));
         if let Some(longest) = stale.iter().max_by_key(|element| self.stale_for(key, element)) {
             let time = key.history.clock().show(self.stale_for(key, longest));
-            named.told.push(format!("longest stale time: {time}, for element {}", longest.value));
+            result.notes.push(format!("longest stale time: {time}, for element {}", longest.value));
         }
-        let (wrong, anomaly) = if lost.is_empty() { (&stale, Anomaly::Stale) } else { (&lost, Anomaly::Lost) };
-        let first = wrong.iter().min_by_key(|element| element.known).filter(|_| !lost.is_empty() || strict);
-        named.broken = first.map(|element| self.missing(key, element, anomaly, wrong.len()));
-        named.unknown = (stable == 0 && named.broken.is_none()).then_some("no element is known to be stable");
-        named
+        let (offending, anomaly) = if lost.is_empty() { (&stale, Anomaly::Stale) } else { (&lost, Anomaly::Lost) };
+        let first = offending.iter().min_by_key(|element| element.known_at).filter(|_| !lost.is_empty() || strict);
+        result.violation = first.map(|element| self.missing_element(key, element, anomaly, offending.len()));
+        result.unknown = (stable == 0 && result.violation.is_none()).then_some("no element is known to be stable");
+        result
     }
 
     fn stale_for(&self, key: &Key<'_>, element: &Element<'_>) -> Time {
-        element.absent.map_or(0, |rank| key.start(self.ids[rank]) - element.known)
+        element.last_absent.map_or(0, |rank| key.start(self.ids[rank]) - element.known_at)
     }
 
     /// Builds the violation for a lost or stale element, from the read that omits it, its add, and any read that
     /// contained it.
-    fn missing(&self, key: &Key<'_>, element: &Element<'_>, anomaly: Anomaly, count: usize) -> Broken {
-        let lacking = self.ids[element.absent.expect("a lost or stale element has a read that omits it")];
-        let showing = element.present.map(|rank| self.ids[rank]);
+    fn missing_element(&self, key: &Key<'_>, element: &Element<'_>, anomaly: Anomaly, count: usize) -> Counterexample {
+        let omitting_read = self.ids[element.last_absent.expect("a lost or stale element has a read that omits it")];
+        let containing_read = element.last_present.map(|rank| self.ids[rank]);
         // An acknowledged add is the best evidence of when the element became known.
-        let is_sure = |id: &OperationId| key.history.operation(*id).outcome == Outcome::Ok;
-        let showing = showing.filter(|_| anomaly == Anomaly::Stale || !element.add.as_ref().is_some_and(is_sure));
-        let known_by = self.first_to_show(key, element).filter(|_| !element.add.as_ref().is_some_and(is_sure));
-        let mut operations = vec![lacking];
+        let is_acknowledged = |id: &OperationId| key.history.operation(*id).outcome == Outcome::Ok;
+        let containing_read =
+            containing_read.filter(|_| anomaly == Anomaly::Stale || !element.add.as_ref().is_some_and(is_acknowledged));
+        let known_by =
+            self.first_read_containing(key, element).filter(|_| !element.add.as_ref().is_some_and(is_acknowledged));
+        let mut operations = vec![omitting_read];
         operations.extend(element.add);
-        for id in known_by.into_iter().chain(showing) {
+        for id in known_by.into_iter().chain(containing_read) {
             if !operations.contains(&id) {
                 operations.push(id);
             }
         }
-        let words = explain::lost(key.history, lacking, element.add, element.value, anomaly, count);
-        Broken { anomaly, operations, about: vec![element.value.clone()], words }
+        let description =
+            explain::lost_or_stale(key.history, omitting_read, element.add, element.value, anomaly, count);
+        Counterexample { anomaly, operations, elements: vec![element.value.clone()], explanation: description }
     }
 
-    fn first_to_show(&self, key: &Key<'_>, element: &Element<'_>) -> Option<OperationId> {
-        let shows = |id: &OperationId| shown(&key.history.operation(*id).value).contains(element.value);
-        self.ids.iter().copied().filter(|id| key.end(*id) == element.known).find(shows)
+    fn first_read_containing(&self, key: &Key<'_>, element: &Element<'_>) -> Option<OperationId> {
+        let contains_element =
+            |id: &OperationId| elements_of(&key.history.operation(*id).value).contains(element.value);
+        self.ids.iter().copied().filter(|id| key.end(*id) == element.known_at).find(contains_element)
     }
 }
 
-fn twice(key: &Key<'_>, read: OperationId, value: &Value) -> Broken {
-    let words = explain::shown_twice(key.history, read, value);
-    Broken { anomaly: Anomaly::ShownTwice, operations: vec![read], about: vec![value.clone()], words }
+fn duplicate_element(key: &Key<'_>, read: OperationId, value: &Value) -> Counterexample {
+    let description = explain::duplicate_element(key.history, read, value);
+    Counterexample {
+        anomaly: Anomaly::ShownTwice,
+        operations: vec![read],
+        elements: vec![value.clone()],
+        explanation: description,
+    }
 }
 
-fn never_put(key: &Key<'_>, read: OperationId, value: &Value) -> Broken {
+fn unexpected_element(key: &Key<'_>, read: OperationId, value: &Value) -> Counterexample {
     let failed = key.ids.iter().copied().find(|id| {
         let operation = key.history.operation(*id);
         operation.kind == Kind::Add && operation.outcome == Outcome::Fail && operation.value == *value
     });
     let anomaly = if failed.is_some() { Anomaly::AbortedRead } else { Anomaly::NeverWritten };
-    let words = explain::never_put(key.history, read, value, failed);
+    let description = explain::never_inserted(key.history, read, value, failed);
     let operations = [read].into_iter().chain(failed).collect();
-    Broken { anomaly, operations, about: vec![value.clone()], words }
+    Counterexample { anomaly, operations, elements: vec![value.clone()], explanation: description }
 }

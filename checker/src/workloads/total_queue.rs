@@ -13,26 +13,27 @@ use crate::report::{Anomaly, Conflict};
 
 /// The outcome of checking one queue.
 #[derive(Debug)]
-pub(crate) enum Total {
+pub(crate) enum TotalQueueOutcome {
     /// Every element is accounted for.
-    Whole,
+    Complete,
     /// An element was lost, or was dequeued without having been enqueued. Holds the conflict and its explanation.
-    Broken(Conflict, String),
+    Violation(Conflict, String),
     /// No verdict, for the given reason.
     Unknown(&'static str),
 }
 
 /// Checks one key.
-pub(crate) fn judge(history: &History, ids: &[OperationId], rules: &Rules) -> Total {
-    if let Some((conflict, words)) = unexpected(history, ids, rules) {
-        return Total::Broken(conflict, words);
+pub(crate) fn check(history: &History, ids: &[OperationId], rules: &Rules) -> TotalQueueOutcome {
+    if let Some((conflict, explanation)) = find_unexpected_element(history, ids, rules) {
+        return TotalQueueOutcome::Violation(conflict, explanation);
     }
     let operations = || ids.iter().map(|id| (*id, history.operation(*id)));
     let ok = || operations().filter(|(_, operation)| operation.outcome == Outcome::Ok);
-    let unknown = |kind: Kind| {
+    let count_unknown = |kind: Kind| {
         operations().filter(|(_, operation)| operation.kind == kind && operation.outcome == Outcome::Unknown).count()
     };
-    let drained = ok().filter(|(_, operation)| operation.kind == Kind::Drain).map(|(_, drain)| drain.invoke).max();
+    let last_drain_start =
+        ok().filter(|(_, operation)| operation.kind == Kind::Drain).map(|(_, drain)| drain.invoke).max();
     let mut taken: FastMap<&Value, usize> = FastMap::default();
     for (_, operation) in ok() {
         match operation.kind {
@@ -50,56 +51,61 @@ pub(crate) fn judge(history: &History, ids: &[OperationId], rules: &Rules) -> To
     }
     // Only enqueues acknowledged before the last drain began must be accounted for, or all of them if there was no
     // drain.
-    let before = drained.unwrap_or(Time::MAX);
-    let at_first = rules.init.items().unwrap_or_default().iter().map(|item| (None, item));
-    let puts = ok().filter(|(_, operation)| operation.kind == Kind::Enqueue && operation.ret < before);
-    let mut left = Vec::new();
-    for (id, item) in at_first.chain(puts.map(|(id, operation)| (Some(id), &operation.value))) {
+    let cutoff = last_drain_start.unwrap_or(Time::MAX);
+    let initial_items = rules.init.items().unwrap_or_default().iter().map(|item| (None, item));
+    let enqueues = ok().filter(|(_, operation)| operation.kind == Kind::Enqueue && operation.ret < cutoff);
+    let mut remaining = Vec::new();
+    for (id, item) in initial_items.chain(enqueues.map(|(id, operation)| (Some(id), &operation.value))) {
         match taken.get_mut(item).filter(|count| **count > 0) {
             Some(count) => *count -= 1,
-            None => left.push((id, item)),
+            None => remaining.push((id, item)),
         }
     }
-    let Some((id, item)) = left.first() else { return Total::Whole };
-    if drained.is_none() {
-        return Total::Unknown("there is no drain, so the remaining elements are unknown");
+    let Some((id, item)) = remaining.first() else { return TotalQueueOutcome::Complete };
+    if last_drain_start.is_none() {
+        return TotalQueueOutcome::Unknown("there is no drain, so the remaining elements are unknown");
     }
-    if unknown(Kind::Drain) > 0 {
-        return Total::Unknown("a drain has an unknown outcome, so the elements it removed are unknown");
+    if count_unknown(Kind::Drain) > 0 {
+        return TotalQueueOutcome::Unknown("a drain has an unknown outcome, so the elements it removed are unknown");
     }
-    if left.len() <= unknown(Kind::Dequeue) {
-        return Total::Whole;
+    if remaining.len() <= count_unknown(Kind::Dequeue) {
+        return TotalQueueOutcome::Complete;
     }
-    let how = id.map_or("it was in the initial value".to_string(), |id| describe(history, id));
-    let more = if left.len() > 1 { format!(" (and {} more)", left.len() - 1) } else { String::new() };
+    let origin = id.map_or("it was in the initial value".to_string(), |id| describe(history, id));
+    let more = if remaining.len() > 1 { format!(" (and {} more)", remaining.len() - 1) } else { String::new() };
     let operations = id.iter().copied().collect();
-    let words = format!("{item} was enqueued but never dequeued{more}: {how}");
-    Total::Broken(Conflict { anomaly: Anomaly::Lost, operations }, words)
+    let explanation = format!("{item} was enqueued but never dequeued{more}: {origin}");
+    TotalQueueOutcome::Violation(Conflict { anomaly: Anomaly::Lost, operations }, explanation)
 }
 
 /// Finds a result that contains an element which no operation can have enqueued. Returns the conflict and its
 /// explanation.
-pub(crate) fn unexpected(history: &History, ids: &[OperationId], rules: &Rules) -> Option<(Conflict, String)> {
-    let mut there: FastSet<&Value> = rules.init.items().unwrap_or_default().iter().collect();
+pub(crate) fn find_unexpected_element(
+    history: &History,
+    ids: &[OperationId],
+    rules: &Rules,
+) -> Option<(Conflict, String)> {
+    let mut possible_items: FastSet<&Value> = rules.init.items().unwrap_or_default().iter().collect();
     let operations = || ids.iter().map(|id| (*id, history.operation(*id)));
-    let puts = || operations().filter(|(_, operation)| operation.kind == Kind::Enqueue);
-    there.extend(puts().filter(|(_, put)| put.outcome != Outcome::Fail).map(|(_, put)| &put.value));
+    let enqueues = || operations().filter(|(_, operation)| operation.kind == Kind::Enqueue);
+    possible_items
+        .extend(enqueues().filter(|(_, enqueue)| enqueue.outcome != Outcome::Fail).map(|(_, enqueue)| &enqueue.value));
     for (id, operation) in operations().filter(|(_, operation)| operation.outcome == Outcome::Ok) {
-        let shown = match operation.kind {
+        let returned_items = match operation.kind {
             Kind::Drain | Kind::Read => operation.value.items().unwrap_or_default(),
             Kind::Dequeue if operation.value.is_absent() || operation.value == Value::Any => &[],
             Kind::Dequeue => std::slice::from_ref(&operation.value),
             _ => &[],
         };
-        let Some(item) = shown.iter().find(|item| !there.contains(item)) else { continue };
-        let failed = puts().find(|(_, put)| put.value == *item).map(|(id, _)| id);
-        let why = match failed {
+        let Some(item) = returned_items.iter().find(|item| !possible_items.contains(item)) else { continue };
+        let failed = enqueues().find(|(_, enqueue)| enqueue.value == *item).map(|(id, _)| id);
+        let reason = match failed {
             Some(failed) => format!("the only enqueue of {item} failed ({})", describe(history, failed)),
             None => format!("{item} was never enqueued"),
         };
         let anomaly = if failed.is_some() { Anomaly::AbortedRead } else { Anomaly::NeverWritten };
         let operations = [Some(id), failed].into_iter().flatten().collect();
-        return Some((Conflict { anomaly, operations }, format!("{}, but {why}", describe(history, id))));
+        return Some((Conflict { anomaly, operations }, format!("{}, but {reason}", describe(history, id))));
     }
     None
 }

@@ -1,29 +1,34 @@
 //! The `unique-ids` checker: tests that no id was generated twice.
 
-use super::{Key, Named};
+use super::{Key, WorkloadResult};
 use crate::explain;
-use crate::format::print::counted;
+use crate::format::print::pluralize;
 use crate::history::value::FastMap;
 use crate::history::{Kind, Outcome};
-use crate::linearizable::direct::Broken;
+use crate::linearizable::direct::Counterexample;
 use crate::report::Anomaly;
 
 /// Checks one key.
-pub(super) fn judge(key: &Key<'_>) -> Named {
-    let mut given = FastMap::default();
-    let mut named = Named::default();
+pub(super) fn check_unique_ids(key: &Key<'_>) -> WorkloadResult {
+    let mut generated = FastMap::default();
+    let mut result = WorkloadResult::default();
     for id in key.ids {
         let operation = key.history.operation(*id);
         if operation.kind != Kind::Generate || operation.outcome != Outcome::Ok {
             continue;
         }
-        if let Some(first) = given.insert(&operation.value, *id) {
-            let words = explain::given_twice(key.history, first, *id);
+        if let Some(first) = generated.insert(&operation.value, *id) {
+            let description = explain::duplicate_id(key.history, first, *id);
             let about = vec![operation.value.clone()];
-            named.broken = Some(Broken { anomaly: Anomaly::GivenTwice, operations: vec![first, *id], about, words });
-            return named;
+            result.violation = Some(Counterexample {
+                anomaly: Anomaly::GivenTwice,
+                operations: vec![first, *id],
+                elements: about,
+                explanation: description,
+            });
+            return result;
         }
     }
-    named.told.push(format!("{} generated, all unique", counted(given.len(), "id")));
-    named
+    result.notes.push(format!("{} generated, all unique", pluralize(generated.len(), "id")));
+    result
 }

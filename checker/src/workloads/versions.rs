@@ -6,16 +6,16 @@
 
 use crate::explain;
 use crate::history::{History, Kind, OperationId, Outcome, Time};
-use crate::linearizable::direct::Broken;
+use crate::linearizable::direct::Counterexample;
 use crate::model::rules::interval;
 use crate::report::Anomaly;
 
 /// Returns a violation if the version decreases between two operations on one key.
-pub(crate) fn judge(history: &History, ids: &[OperationId]) -> Option<Broken> {
+pub(crate) fn check_monotonic_versions(history: &History, ids: &[OperationId]) -> Option<Counterexample> {
     let versioned = |id: &OperationId| {
         let operation = history.operation(*id);
-        let counts = operation.outcome == Outcome::Ok && !operation.level.is_eventual();
-        let version = operation.version().filter(|_| counts)?.as_integer()?;
+        let is_checked = operation.outcome == Outcome::Ok && !operation.level.is_eventual();
+        let version = operation.version().filter(|_| is_checked)?.as_integer()?;
         Some((*id, version, interval(history, *id)))
     };
     let mut by_start: Vec<(OperationId, i128, (Time, Time))> = ids.iter().filter_map(versioned).collect();
@@ -32,9 +32,14 @@ pub(crate) fn judge(history: &History, ids: &[OperationId]) -> Option<Broken> {
         if let Some((known, earlier)) = greatest
             && (version < known || writes && version == known)
         {
-            let words = explain::version_back(history, earlier, id);
+            let description = explain::version_regression(history, earlier, id);
             let operations = vec![id, earlier];
-            return Some(Broken { anomaly: Anomaly::VersionBack, operations, about: Vec::new(), words });
+            return Some(Counterexample {
+                anomaly: Anomaly::VersionBack,
+                operations,
+                elements: Vec::new(),
+                explanation: description,
+            });
         }
     }
     None

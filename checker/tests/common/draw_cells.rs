@@ -7,10 +7,10 @@ use quorate_checker::{History, Kind, Operation, Outcome, Value};
 use super::Random;
 
 /// A generated operation whose result is not filled in yet.
-struct Drawn {
+struct Planned {
     operation: Operation,
     point: i64,
-    happens: bool,
+    takes_effect: bool,
 }
 
 fn list(mut items: Vec<Value>, sorted: bool) -> Value {
@@ -21,7 +21,7 @@ fn list(mut items: Vec<Value>, sorted: bool) -> Value {
     Value::List(items.into())
 }
 
-fn kind_of(random: &mut Random, object: Object) -> Kind {
+fn random_kind(random: &mut Random, object: Object) -> Kind {
     let one = |random: &mut Random, kinds: &[Kind]| kinds[random.below(kinds.len() as u64) as usize];
     match object {
         Object::Register => one(random, &[Kind::Read, Kind::Read, Kind::Write, Kind::Write, Kind::Cas]),
@@ -36,7 +36,7 @@ fn kind_of(random: &mut Random, object: Object) -> Kind {
     }
 }
 
-fn value_of(random: &mut Random, object: Object, kind: Kind, fresh: &mut i64) -> Value {
+fn random_value(random: &mut Random, object: Object, kind: Kind, fresh: &mut i64) -> Value {
     *fresh += 1;
     let unique = random.chance(80);
     match (object, kind) {
@@ -50,14 +50,14 @@ fn value_of(random: &mut Random, object: Object, kind: Kind, fresh: &mut i64) ->
 }
 
 /// Returns what a read of one key would return after `writes`.
-fn shown(object: Object, writes: &[&Operation]) -> Value {
+fn read_result(object: Object, writes: &[&Operation]) -> Value {
     let mut items: Vec<Value> = Vec::new();
     let mut text: Option<String> = None;
-    let mut held = Value::Absent;
+    let mut register = Value::Absent;
     for write in writes {
         let piece = write.value.as_bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
         match write.kind {
-            Kind::Write | Kind::Cas => (held, text) = (write.value.clone(), piece),
+            Kind::Write | Kind::Cas => (register, text) = (write.value.clone(), piece),
             Kind::Append => text = Some(text.unwrap_or_default() + &piece.unwrap_or_default()),
             Kind::Add | Kind::Enqueue => items.push(write.value.clone()),
             Kind::Remove => items.retain(|item| *item != write.value),
@@ -65,7 +65,7 @@ fn shown(object: Object, writes: &[&Operation]) -> Value {
         }
     }
     match object {
-        Object::Register => held,
+        Object::Register => register,
         Object::Text => text.map_or(Value::Absent, |text| Value::text(&text)),
         Object::Counter => Value::Int(items.iter().map(|item| if let Value::Int(one) = item { *one } else { 0 }).sum()),
         _ => list(items, true),
@@ -73,70 +73,70 @@ fn shown(object: Object, writes: &[&Operation]) -> Value {
 }
 
 /// Generates a history with one key for each of `objects`.
-pub(crate) fn draw(random: &mut Random, objects: &[Object], operations_max: u64) -> History {
+pub(crate) fn generate_for_types(random: &mut Random, objects: &[Object], operations_max: u64) -> History {
     let mut history = History::new();
     for key in 0..objects.len() {
         history.key(&format!("k{key}"));
     }
     let clients_max = 1 + random.below(3) as usize;
-    let (unknowns, lies) = ([0, 15, 30][random.below(3) as usize], [0, 15, 40][random.below(3) as usize]);
+    let (unknowns, wrong_percent) = ([0, 15, 30][random.below(3) as usize], [0, 15, 40][random.below(3) as usize]);
     let mut now = vec![0i64; clients_max];
     let mut names = vec![0; clients_max];
     let mut fresh = 10;
-    let mut drawn: Vec<Drawn> = Vec::new();
+    let mut planned: Vec<Planned> = Vec::new();
     for _ in 0..1 + random.below(operations_max) {
         let (at, key) = (random.below(clients_max as u64) as usize, random.below(objects.len() as u64) as usize);
         let client = history.client(&format!("c{at}.{}", names[at]));
         let start = now[at] + random.below(3) as i64;
         let end = start + random.below(4) as i64;
         now[at] = end + random.below(2) as i64;
-        let kind = kind_of(random, objects[key]);
-        let value = value_of(random, objects[key], kind, &mut fresh);
+        let kind = random_kind(random, objects[key]);
+        let value = random_value(random, objects[key], kind, &mut fresh);
         let mut operation = Operation::new(client, history.key(&format!("k{key}")), kind, value, start, end);
-        let mut happens = true;
+        let mut takes_effect = true;
         if random.chance(unknowns) && kind != Kind::Read {
             operation = operation.unknown();
-            happens = random.chance(50);
+            takes_effect = random.chance(50);
             names[at] += i32::from(random.chance(80));
         } else if random.chance(4) && !matches!(kind, Kind::Read | Kind::Cas) {
             operation = operation.failed();
-            happens = false;
+            takes_effect = false;
         }
         let point = start + random.below((end - start + 1) as u64) as i64;
-        drawn.push(Drawn { operation, point, happens });
+        planned.push(Planned { operation, point, takes_effect });
     }
-    answer(random, objects, &mut drawn, lies);
-    let mut all: Vec<(i64, Operation)> = drawn.into_iter().map(|one| (one.point, one.operation)).collect();
+    fill_results(random, objects, &mut planned, wrong_percent);
+    let mut all: Vec<(i64, Operation)> = planned.into_iter().map(|one| (one.point, one.operation)).collect();
     all.sort_by_key(|(point, operation)| if operation.outcome == Outcome::Unknown { *point } else { operation.ret });
     let last = all.iter().map(|(_, operation)| operation.invoke).max().unwrap_or(0);
-    let marks = random.chance(15);
+    let mark_final = random.chance(15);
     for (_, mut operation) in all {
-        operation.is_final = marks && operation.kind == Kind::Read && operation.invoke + 2 >= last;
+        operation.is_final = mark_final && operation.kind == Kind::Read && operation.invoke + 2 >= last;
         history.push(operation);
     }
     history
 }
 
 /// Fills in every result. About `wrong_percent` percent of them are corrupted.
-fn answer(random: &mut Random, objects: &[Object], drawn: &mut [Drawn], lies: u64) {
-    let mut order: Vec<usize> = (0..drawn.len()).collect();
-    order.sort_by_key(|at| (drawn[*at].point, *at));
+fn fill_results(random: &mut Random, objects: &[Object], planned: &mut [Planned], wrong_percent: u64) {
+    let mut order: Vec<usize> = (0..planned.len()).collect();
+    order.sort_by_key(|at| (planned[*at].point, *at));
     let all = order.clone();
-    let mut happened: Vec<usize> = Vec::new();
-    let mut inside: Vec<Vec<Value>> = vec![Vec::new(); objects.len()];
+    let mut applied: Vec<usize> = Vec::new();
+    let mut queues: Vec<Vec<Value>> = vec![Vec::new(); objects.len()];
     let mut locks: Vec<(Option<u32>, i64)> = vec![(None, 0); objects.len()];
     for at in order {
-        let key = drawn[at].operation.key.0 as usize;
-        let lie = random.chance(lies);
+        let key = planned[at].operation.key.0 as usize;
+        let is_wrong = random.chance(wrong_percent);
         // A corrupted read reflects a random subset of the writes, including future ones.
         let from: Vec<usize> =
-            if lie { all.iter().copied().filter(|_| random.chance(60)).collect() } else { happened.clone() };
+            if is_wrong { all.iter().copied().filter(|_| random.chance(60)).collect() } else { applied.clone() };
         let writes: Vec<&Operation> =
-            from.iter().map(|at| &drawn[*at].operation).filter(|write| write.key.0 as usize == key).collect();
-        let view = shown(objects[key], &writes);
-        let some = random.next();
-        let ok = drawn[at].operation.outcome == Outcome::Ok;
-        let operation = &mut drawn[at].operation;
+            from.iter().map(|at| &planned[*at].operation).filter(|write| write.key.0 as usize == key).collect();
+        let view = read_result(objects[key], &writes);
+        let entropy = random.next();
+        let ok = planned[at].operation.outcome == Outcome::Ok;
+        let operation = &mut planned[at].operation;
         match operation.kind {
             Kind::Read => operation.value = view,
             Kind::Cas => {
@@ -144,39 +144,47 @@ fn answer(random: &mut Random, objects: &[Object], drawn: &mut [Drawn], lies: u6
                 let swap = Operation::cas(client, key, view, value, invoke, ret);
                 *operation = if ok { swap } else { swap.unknown() };
             }
-            Kind::Enqueue if drawn[at].happens => inside[key].push(operation.value.clone()),
-            Kind::Dequeue if drawn[at].happens => {
-                let place = match objects[key] {
+            Kind::Enqueue if planned[at].takes_effect => queues[key].push(operation.value.clone()),
+            Kind::Dequeue if planned[at].takes_effect => {
+                let index = match objects[key] {
                     Object::Queue => 0,
-                    _ => some as usize % inside[key].len().max(1),
+                    _ => entropy as usize % queues[key].len().max(1),
                 };
-                let there = if inside[key].is_empty() { Value::Absent } else { inside[key].remove(place) };
-                let told = if lie { Value::Int(11 + (some % 5) as i64) } else { there };
-                operation.value = if ok { told } else { Value::Absent };
+                let removed = if queues[key].is_empty() { Value::Absent } else { queues[key].remove(index) };
+                let result = if is_wrong { Value::Int(11 + (entropy % 5) as i64) } else { removed };
+                operation.value = if ok { result } else { Value::Absent };
             }
-            Kind::Drain if drawn[at].happens => {
-                let mut there = std::mem::take(&mut inside[key]);
-                if lie && !there.is_empty() {
-                    there.remove(some as usize % there.len());
+            Kind::Drain if planned[at].takes_effect => {
+                let mut removed = std::mem::take(&mut queues[key]);
+                if is_wrong && !removed.is_empty() {
+                    removed.remove(entropy as usize % removed.len());
                 }
-                operation.value = if ok { list(there, false) } else { Value::Absent };
+                operation.value = if ok { list(removed, false) } else { Value::Absent };
             }
-            Kind::Acquire | Kind::Release if drawn[at].happens => lock(operation, &mut locks[key], ok, lie, some),
+            Kind::Acquire | Kind::Release if planned[at].takes_effect => {
+                apply_lock(operation, &mut locks[key], ok, is_wrong, entropy)
+            }
             _ => {}
         }
-        if drawn[at].happens && drawn[at].operation.kind != Kind::Read {
-            happened.push(at);
+        if planned[at].takes_effect && planned[at].operation.kind != Kind::Read {
+            applied.push(at);
         }
     }
 }
 
 /// Applies an acquire or release, or marks it as failed.
-fn lock(operation: &mut Operation, (holder, token): &mut (Option<u32>, i64), ok: bool, lie: bool, some: u64) {
+fn apply_lock(
+    operation: &mut Operation,
+    (holder, token): &mut (Option<u32>, i64),
+    ok: bool,
+    is_wrong: bool,
+    entropy: u64,
+) {
     let is_possible = match operation.kind {
         Kind::Acquire => holder.is_none(),
         _ => *holder == Some(operation.client.0),
     };
-    if !is_possible && !lie {
+    if !is_possible && !is_wrong {
         if ok {
             *operation = operation.clone().failed();
         }
@@ -184,7 +192,7 @@ fn lock(operation: &mut Operation, (holder, token): &mut (Option<u32>, i64), ok:
     }
     if operation.kind == Kind::Acquire {
         *holder = Some(operation.client.0);
-        *token += if lie { (some % 2) as i64 } else { 1 };
+        *token += if is_wrong { (entropy % 2) as i64 } else { 1 };
         if ok {
             operation.value = Value::Int(*token);
         }

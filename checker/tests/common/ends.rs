@@ -9,12 +9,12 @@ use quorate_checker::{Kind, Operation, Outcome, Value};
 use super::cells::{items, number};
 
 /// Returns whether one key's final state is valid, or `None` if the history does not decide it.
-pub(crate) fn end(object: Object, key: u32, calls: &[Operation]) -> Option<bool> {
+pub(crate) fn is_final_state_valid(object: Object, key: u32, calls: &[Operation]) -> Option<bool> {
     let calls: Vec<&Operation> = calls.iter().filter(|call| call.key.0 == key).collect();
     let put =
         if matches!(object, Object::GrowOnlySet | Object::Set | Object::Counter) { Kind::Add } else { Kind::Enqueue };
     let puts: Vec<&Operation> = calls.iter().copied().filter(|call| call.kind == put).collect();
-    let subset = |amounts: &[i128], base: i128, wanted: i128| {
+    let has_subset_sum = |amounts: &[i128], base: i128, wanted: i128| {
         (0u32..1 << amounts.len()).any(|some| {
             let chosen = amounts.iter().enumerate().filter(|(at, _)| some >> at & 1 == 1);
             base + chosen.map(|(_, amount)| amount).sum::<i128>() == wanted
@@ -22,17 +22,17 @@ pub(crate) fn end(object: Object, key: u32, calls: &[Operation]) -> Option<bool>
     };
     let ok = |kind: Kind| calls.iter().copied().filter(move |call| call.kind == kind && call.outcome == Outcome::Ok);
     let amounts: Vec<i128> = puts.iter().map(|put| number(&put.value)).collect();
-    let nobody_put = |shown: &Value| match object {
-        Object::Counter => !subset(&amounts, 0, number(shown)),
-        _ => items(shown).iter().any(|item| !puts.iter().any(|put| put.value == *item)),
+    let is_thin_air = |observed: &Value| match object {
+        Object::Counter => !has_subset_sum(&amounts, 0, number(observed)),
+        _ => items(observed).iter().any(|item| !puts.iter().any(|put| put.value == *item)),
     };
-    if ok(Kind::Read).chain(ok(Kind::Drain)).any(|call| nobody_put(&call.value))
+    if ok(Kind::Read).chain(ok(Kind::Drain)).any(|call| is_thin_air(&call.value))
         || ok(Kind::Dequeue).any(|call| !call.value.is_absent() && !puts.iter().any(|put| put.value == call.value))
     {
         return Some(false);
     }
     if put == Kind::Enqueue {
-        return total(&calls);
+        return is_total_queue_valid(&calls);
     }
     let is_final = |read: &Operation| {
         let marked = ok(Kind::Read).any(|read| read.is_final);
@@ -51,29 +51,29 @@ pub(crate) fn end(object: Object, key: u32, calls: &[Operation]) -> Option<bool>
             calls.iter().filter(|call| call.kind != Kind::Read && call.invoke <= read.ret).collect();
         let over = |call: &Operation| call.outcome == Outcome::Ok && call.ret < read.invoke;
         if object == Object::Counter {
-            let (sure, maybe): (Vec<&Operation>, Vec<&Operation>) =
+            let (certain, maybe): (Vec<&Operation>, Vec<&Operation>) =
                 begun.iter().copied().copied().partition(|add| over(add));
             let maybe: Vec<i128> = maybe.iter().map(|add| number(&add.value)).collect();
-            return subset(&maybe, sure.iter().map(|add| number(&add.value)).sum(), number(&read.value));
+            return has_subset_sum(&maybe, certain.iter().map(|add| number(&add.value)).sum(), number(&read.value));
         }
         let all: BTreeSet<&Value> = begun.iter().map(|call| &call.value).collect();
         let undone = |call: &Operation, by: Kind| {
             begun.iter().any(|other| other.kind == by && other.value == call.value && other.end() >= call.invoke)
         };
-        let surely = |item: &Value, kind: Kind, by: Kind| {
+        let definitely = |item: &Value, kind: Kind, by: Kind| {
             begun.iter().any(|call| call.kind == kind && call.value == *item && over(call) && !undone(call, by))
         };
-        let shown = items(&read.value);
+        let observed = items(&read.value);
         all.into_iter().all(|item| {
-            let is_shown = shown.contains(item);
-            let contradicted = if is_shown { (Kind::Remove, Kind::Add) } else { (Kind::Add, Kind::Remove) };
-            !surely(item, contradicted.0, contradicted.1)
+            let is_observed = observed.contains(item);
+            let contradicted = if is_observed { (Kind::Remove, Kind::Add) } else { (Kind::Add, Kind::Remove) };
+            !definitely(item, contradicted.0, contradicted.1)
         })
     }))
 }
 
 /// Returns whether every element enqueued before the last drain was delivered.
-fn total(calls: &[&Operation]) -> Option<bool> {
+fn is_total_queue_valid(calls: &[&Operation]) -> Option<bool> {
     let ok = |kind: Kind| calls.iter().copied().filter(move |call| call.kind == kind && call.outcome == Outcome::Ok);
     let unknown =
         |kind: Kind| calls.iter().filter(|call| call.kind == kind && call.outcome == Outcome::Unknown).count();

@@ -42,11 +42,11 @@ pub(crate) struct Shape {
     pub(crate) deletes: bool,
     pub(crate) versions: bool,
     /// Percentage of results that are random instead of correct.
-    pub(crate) lies: u64,
+    pub(crate) wrong_results: u64,
     pub(crate) unknowns: u64,
 }
 
-pub(crate) fn draw_shape(random: &mut Random) -> Shape {
+pub(crate) fn generate_shape(random: &mut Random) -> Shape {
     Shape {
         operations: 1 + random.below(8),
         clients: 1 + random.below(4),
@@ -54,24 +54,24 @@ pub(crate) fn draw_shape(random: &mut Random) -> Shape {
         cas: random.chance(50),
         deletes: random.chance(30),
         versions: random.chance(20),
-        lies: [0, 10, 30][random.below(3) as usize],
+        wrong_results: [0, 10, 30][random.below(3) as usize],
         unknowns: [0, 15, 40][random.below(3) as usize],
     }
 }
 
-struct Drawn {
+struct Planned {
     operation: Operation,
     point: i64,
-    happens: bool,
+    takes_effect: bool,
 }
 
 /// Generates a single-key history: a correct register execution with some results corrupted.
-pub(crate) fn draw_history(random: &mut Random, shape: Shape) -> History {
+pub(crate) fn generate_history(random: &mut Random, shape: Shape) -> History {
     let mut history = History::new();
     let key = history.key("k");
     let clients: Vec<_> = (0..shape.clients).map(|client| history.client(&format!("c{client}"))).collect();
     let mut now = vec![0i64; shape.clients as usize];
-    let mut drawn: Vec<Drawn> = Vec::new();
+    let mut planned: Vec<Planned> = Vec::new();
     let mut fresh = 100;
     for _ in 0..shape.operations {
         let client = random.below(shape.clients) as usize;
@@ -96,63 +96,63 @@ pub(crate) fn draw_history(random: &mut Random, shape: Shape) -> History {
             }
             _ => Operation::new(clients[client], key, Kind::Read, Value::Absent, start, end),
         };
-        let mut happens = true;
+        let mut takes_effect = true;
         if random.chance(shape.unknowns) {
             operation = operation.unknown();
-            happens = random.chance(50);
+            takes_effect = random.chance(50);
             // Delay the client's next operation until long after an unknown outcome.
             now[client] = end + 1000;
         } else if operation.kind == Kind::Write && random.chance(10) {
             operation = operation.failed();
-            happens = false;
+            takes_effect = false;
         }
-        let point = start + random.below((end - start + 1 + if happens { 2 } else { 0 }).max(1) as u64) as i64;
-        drawn.push(Drawn { operation, point: if happens { point.min(end) } else { point }, happens });
+        let point = start + random.below((end - start + 1 + if takes_effect { 2 } else { 0 }).max(1) as u64) as i64;
+        planned.push(Planned { operation, point: if takes_effect { point.min(end) } else { point }, takes_effect });
     }
-    run(random, shape, &mut drawn);
-    drawn.sort_by_key(|drawn| if drawn.operation.ret == NEVER { drawn.point } else { drawn.operation.ret });
-    for drawn in drawn {
-        history.push(drawn.operation);
+    execute(random, shape, &mut planned);
+    planned.sort_by_key(|planned| if planned.operation.ret == NEVER { planned.point } else { planned.operation.ret });
+    for planned in planned {
+        history.push(planned.operation);
     }
     history
 }
 
-fn run(random: &mut Random, shape: Shape, drawn: &mut [Drawn]) {
-    let mut order: Vec<usize> = (0..drawn.len()).collect();
-    order.sort_by_key(|at| (drawn[*at].point, *at));
-    let mut held = Value::Absent;
+fn execute(random: &mut Random, shape: Shape, planned: &mut [Planned]) {
+    let mut order: Vec<usize> = (0..planned.len()).collect();
+    order.sort_by_key(|at| (planned[*at].point, *at));
+    let mut current = Value::Absent;
     let mut version = 0;
     for (step, at) in order.iter().enumerate() {
         // Usually expect the current value, so that compare-and-sets often succeed.
-        if drawn[*at].operation.kind == Kind::Cas && random.chance(70) {
-            let Operation { client, key, value, invoke, ret, outcome, .. } = drawn[*at].operation.clone();
-            drawn[*at].operation = Operation::cas(client, key, held.clone(), value, invoke, ret);
+        if planned[*at].operation.kind == Kind::Cas && random.chance(70) {
+            let Operation { client, key, value, invoke, ret, outcome, .. } = planned[*at].operation.clone();
+            planned[*at].operation = Operation::cas(client, key, current.clone(), value, invoke, ret);
             if outcome == Outcome::Unknown {
-                drawn[*at].operation = drawn[*at].operation.clone().unknown();
+                planned[*at].operation = planned[*at].operation.clone().unknown();
             }
         }
-        let lie = random.chance(shape.lies);
-        let known: Vec<Value> = order[..=step].iter().map(|at| drawn[*at].operation.value.clone()).collect();
+        let is_wrong = random.chance(shape.wrong_results);
+        let known: Vec<Value> = order[..=step].iter().map(|at| planned[*at].operation.value.clone()).collect();
         let any = known[random.below(known.len() as u64) as usize].clone();
-        let Drawn { operation, happens, .. } = &mut drawn[*at];
+        let Planned { operation, takes_effect, .. } = &mut planned[*at];
         let unknown = operation.outcome == Outcome::Unknown;
         match operation.kind {
             Kind::Read if !unknown => {
-                operation.value = if lie { any } else { held.clone() };
-                if shape.versions && !(lie && random.chance(50)) {
+                operation.value = if is_wrong { any } else { current.clone() };
+                if shape.versions && !(is_wrong && random.chance(50)) {
                     *operation = operation.clone().with_version(Value::Int(version));
                 }
             }
-            Kind::Write if *happens => {
-                held = operation.value.clone();
+            Kind::Write if *takes_effect => {
+                current = operation.value.clone();
                 version = step as i64 + 1;
                 if shape.versions && !unknown {
                     *operation = operation.clone().with_version(Value::Int(version));
                 }
             }
-            Kind::Cas if *happens => {
-                if (*operation.expected() == held) != lie {
-                    held = operation.value.clone();
+            Kind::Cas if *takes_effect => {
+                if (*operation.expected() == current) != is_wrong {
+                    current = operation.value.clone();
                     version = step as i64 + 1;
                     if shape.versions && !unknown {
                         *operation = operation.clone().with_version(Value::Int(version));
@@ -160,7 +160,7 @@ fn run(random: &mut Random, shape: Shape, drawn: &mut [Drawn]) {
                 } else if !unknown {
                     *operation = operation.clone().failed();
                     if random.chance(50) {
-                        *operation = operation.clone().having_seen(held.clone());
+                        *operation = operation.clone().having_seen(current.clone());
                     }
                 }
             }
@@ -182,51 +182,51 @@ pub(crate) fn is_linearizable(history: &History, failed_cas: FailedCas, by_versi
             }
         })
         .collect();
-    place(history, &ids, 0, &Value::Absent, None, by_version)
+    linearize(history, &ids, 0, &Value::Absent, None, by_version)
 }
 
-fn place(
+fn linearize(
     history: &History,
     ids: &[OperationId],
     done: u32,
-    held: &Value,
+    current: &Value,
     writer: Option<OperationId>,
     by_version: bool,
 ) -> bool {
-    let left = || (0..ids.len()).filter(|at| done >> at & 1 == 0);
+    let remaining = || (0..ids.len()).filter(|at| done >> at & 1 == 0);
     let is_open = |at: usize| history.operation(ids[at]).outcome == Outcome::Unknown;
-    if left().all(is_open) {
+    if remaining().all(is_open) {
         return true;
     }
-    for at in left() {
+    for at in remaining() {
         let operation = history.operation(ids[at]);
-        if left().any(|other| !is_open(other) && history.operation(ids[other]).ret < operation.invoke) {
+        if remaining().any(|other| !is_open(other) && history.operation(ids[other]).ret < operation.invoke) {
             continue;
         }
         let from_right_write = !by_version
             || operation.version().is_none_or(|version| {
-                let named = ids.iter().find(|id| {
+                let version_writer = ids.iter().find(|id| {
                     let other = history.operation(**id);
                     other.kind != Kind::Read && other.outcome != Outcome::Fail && other.version() == Some(version)
                 });
                 let unversioned = writer.is_none_or(|writer| history.operation(writer).version().is_none());
-                named.map_or(unversioned, |named| writer == Some(*named))
+                version_writer.map_or(unversioned, |version_writer| writer == Some(*version_writer))
             });
         let next = match (operation.kind, operation.outcome) {
-            (Kind::Read, _) if operation.value == *held && from_right_write => Some((held, writer)),
+            (Kind::Read, _) if operation.value == *current && from_right_write => Some((current, writer)),
             (Kind::Read, _) => None,
             (Kind::Cas, Outcome::Fail) => {
                 let agrees = match operation.seen() {
-                    Some(seen) if seen != operation.expected() => seen == held && from_right_write,
-                    _ => operation.expected() != held && from_right_write,
+                    Some(seen) if seen != operation.expected() => seen == current && from_right_write,
+                    _ => operation.expected() != current && from_right_write,
                 };
-                agrees.then_some((held, writer))
+                agrees.then_some((current, writer))
             }
-            (Kind::Cas, _) => (operation.expected() == held).then_some((&operation.value, Some(ids[at]))),
+            (Kind::Cas, _) => (operation.expected() == current).then_some((&operation.value, Some(ids[at]))),
             _ => Some((&operation.value, Some(ids[at]))),
         };
-        if let Some((held, writer)) = next
-            && place(history, ids, done | 1 << at, held, writer, by_version)
+        if let Some((current, writer)) = next
+            && linearize(history, ids, done | 1 << at, current, writer, by_version)
         {
             return true;
         }

@@ -20,7 +20,7 @@ fn text(items: &[i64]) -> Value {
 }
 
 /// Returns what a read would return.
-fn shown(model: ModelKind, object: &Object) -> Value {
+fn read_result(model: ModelKind, object: &Object) -> Value {
     let items = object.0.clone().unwrap_or_default();
     match model {
         ModelKind::Kv => object.0.as_ref().map_or(Value::Absent, |items| text(items)),
@@ -39,7 +39,7 @@ fn shown(model: ModelKind, object: &Object) -> Value {
 fn apply(model: ModelKind, object: &Object, call: &Operation, number: i64) -> Option<Object> {
     let mut items = object.0.clone().unwrap_or_default();
     match (call.kind, call.outcome) {
-        (Kind::Read, _) => return (shown(model, object) == call.value).then(|| object.clone()),
+        (Kind::Read, _) => return (read_result(model, object) == call.value).then(|| object.clone()),
         (Kind::Write, _) => items = vec![number],
         (Kind::Append | Kind::Enqueue, _) => items.push(number),
         (Kind::Add, _) => items.push(number),
@@ -51,10 +51,10 @@ fn apply(model: ModelKind, object: &Object, call: &Operation, number: i64) -> Op
             }
         }
         (Kind::Cas, outcome) => {
-            let fits = shown(model, object) == *call.expected();
+            let matches_expected = read_result(model, object) == *call.expected();
             return match outcome {
-                Outcome::Fail => (!fits).then(|| object.clone()),
-                Outcome::Ok | Outcome::Unknown => fits.then(|| Object(Some(vec![number]))),
+                Outcome::Fail => (!matches_expected).then(|| object.clone()),
+                Outcome::Ok | Outcome::Unknown => matches_expected.then(|| Object(Some(vec![number]))),
             };
         }
         (Kind::Acquire | Kind::Release | Kind::Drain | Kind::Txn | Kind::Send | Kind::Poll | Kind::Generate, _) => {
@@ -65,25 +65,25 @@ fn apply(model: ModelKind, object: &Object, call: &Operation, number: i64) -> Op
 }
 
 pub(crate) fn is_linearizable(model: ModelKind, calls: &[(Operation, i64)], done: u32, object: &Object) -> bool {
-    let left = || (0..calls.len()).filter(|at| done >> at & 1 == 0);
-    if left().all(|at| calls[at].0.outcome == Outcome::Unknown) {
+    let remaining = || (0..calls.len()).filter(|at| done >> at & 1 == 0);
+    if remaining().all(|at| calls[at].0.outcome == Outcome::Unknown) {
         return true;
     }
-    left().any(|at| {
+    remaining().any(|at| {
         let start = calls[at].0.invoke;
-        let too_early = left().any(|other| calls[other].0.end() < start);
+        let too_early = remaining().any(|other| calls[other].0.end() < start);
         !too_early
             && apply(model, object, &calls[at].0, calls[at].1)
                 .is_some_and(|next| is_linearizable(model, calls, done | 1 << at, &next))
     })
 }
 
-pub(crate) fn draw(random: &mut Random, model: ModelKind) -> (History, Vec<(Operation, i64)>) {
+pub(crate) fn generate_for_model(random: &mut Random, model: ModelKind) -> (History, Vec<(Operation, i64)>) {
     let mut history = History::new();
     let key = history.key("k");
-    let mut drawn: Vec<(i64, Operation, i64)> = Vec::new();
+    let mut planned: Vec<(i64, Operation, i64)> = Vec::new();
     let mut now = [0i64; 4];
-    let lies = [0, 20][random.below(2) as usize];
+    let wrong_percent = [0, 20][random.below(2) as usize];
     for _ in 0..1 + random.below(7) {
         let number = 1 + random.below(3) as i64;
         let at = random.below(4) as usize;
@@ -106,26 +106,26 @@ pub(crate) fn draw(random: &mut Random, model: ModelKind) -> (History, Vec<(Oper
             operation = operation.unknown();
             now[at] += 1_000;
         }
-        drawn.push((start + random.below((end - start + 1) as u64) as i64, operation, number));
+        planned.push((start + random.below((end - start + 1) as u64) as i64, operation, number));
     }
-    drawn.sort_by_key(|(point, ..)| *point);
+    planned.sort_by_key(|(point, ..)| *point);
     let mut object = Object::default();
-    for (_, operation, number) in &mut drawn {
+    for (_, operation, number) in &mut planned {
         if operation.kind == Kind::Cas {
             // Usually expect the current value.
-            let there = shown(model, &object);
-            let expected = if random.chance(70) { there.clone() } else { text(&[*number]) };
+            let current = read_result(model, &object);
+            let expected = if random.chance(70) { current.clone() } else { text(&[*number]) };
             let Operation { client, key, value, invoke, ret, outcome, .. } = operation.clone();
             let swap = Operation::cas(client, key, expected.clone(), value, invoke, ret);
             *operation = match outcome {
                 Outcome::Unknown => swap.unknown(),
-                _ if expected == there => swap,
+                _ if expected == current => swap,
                 _ => swap.failed(),
             };
         }
         if operation.kind == Kind::Read || operation.kind == Kind::Dequeue && operation.outcome == Outcome::Ok {
             operation.value = match operation.kind {
-                Kind::Read => shown(model, &object),
+                Kind::Read => read_result(model, &object),
                 _ => object.0.as_ref().and_then(|items| items.first()).map_or(Value::Absent, |item| Value::Int(*item)),
             };
         }
@@ -133,13 +133,13 @@ pub(crate) fn draw(random: &mut Random, model: ModelKind) -> (History, Vec<(Oper
             // An unknown-outcome swap whose expected value does not match has no effect.
             object = apply(model, &object, operation, *number).unwrap_or(object);
         }
-        if operation.kind == Kind::Read && random.chance(lies) {
-            operation.value = shown(model, &Object(Some(vec![*number])));
+        if operation.kind == Kind::Read && random.chance(wrong_percent) {
+            operation.value = read_result(model, &Object(Some(vec![*number])));
         }
     }
-    drawn.retain(|(_, operation, _)| operation.kind != Kind::Read || operation.outcome == Outcome::Ok);
-    drawn.sort_by_key(|(point, operation, _)| if operation.ret == NEVER { *point } else { operation.ret });
-    let calls: Vec<(Operation, i64)> = drawn.into_iter().map(|(_, operation, number)| (operation, number)).collect();
+    planned.retain(|(_, operation, _)| operation.kind != Kind::Read || operation.outcome == Outcome::Ok);
+    planned.sort_by_key(|(point, operation, _)| if operation.ret == NEVER { *point } else { operation.ret });
+    let calls: Vec<(Operation, i64)> = planned.into_iter().map(|(_, operation, number)| (operation, number)).collect();
     for (operation, _) in &calls {
         history.push(operation.clone());
     }

@@ -121,67 +121,76 @@ pub(crate) fn history(txs: &[Tx]) -> History {
 
 /// How the simulated database executes transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Runs {
+pub(crate) enum ExecutionMode {
     /// Atomically, at one instant while the transaction is open.
-    Serially,
+    Serial,
     /// From a snapshot taken when it begins. Of two writers of a key, the first to commit wins.
     Snapshot,
     /// Like `Snapshot`, but the snapshot may be stale.
-    OldSnapshot,
+    StaleSnapshot,
     /// Reads see the latest committed state, and writes are applied at commit.
-    Committed,
+    ReadCommitted,
     /// Writes are applied and visible immediately, and a failure does not roll them back.
-    Uncommitted,
+    ReadUncommitted,
 }
 
-pub(crate) const ALL_RUNS: [Runs; 5] =
-    [Runs::Serially, Runs::Snapshot, Runs::OldSnapshot, Runs::Committed, Runs::Uncommitted];
+pub(crate) const ALL_MODES: [ExecutionMode; 5] = [
+    ExecutionMode::Serial,
+    ExecutionMode::Snapshot,
+    ExecutionMode::StaleSnapshot,
+    ExecutionMode::ReadCommitted,
+    ExecutionMode::ReadUncommitted,
+];
 
 /// The parameters of a generated workload.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Load {
+pub(crate) struct Workload {
     pub(crate) txns: usize,
     pub(crate) clients: u8,
     pub(crate) keys: u8,
     pub(crate) mops_max: u64,
     pub(crate) lists: bool,
     /// Percentage of reads that are corrupted.
-    pub(crate) lies: u64,
+    pub(crate) wrong_percent: u64,
     pub(crate) unknowns: u64,
     pub(crate) failures: u64,
 }
 
 type Store = BTreeMap<u8, Vec<u8>>;
 
-struct Open {
+struct OpenTxn {
     tx: Tx,
     planned: Vec<(u8, Option<u8>)>,
     snapshot: usize,
     written: Vec<(u8, u8)>,
 }
 
-impl Open {
+impl OpenTxn {
     /// Executes the next micro-operation against the state that the transaction sees.
-    fn step(&mut self, seen: &Store, lists: bool, random: &mut Random, lies: u64) {
+    fn step(&mut self, seen: &Store, lists: bool, random: &mut Random, wrong_percent: u64) {
         let (key, write) = self.planned[self.tx.mops.len()];
         if let Some(value) = write {
             self.written.push((key, value));
             self.tx.mops.push(if lists { Mop::Append(key, value) } else { Mop::Write(key, value) });
             return;
         }
-        let mut held = seen.get(&key).cloned().unwrap_or_default();
-        if random.chance(lies) {
+        let mut values = seen.get(&key).cloned().unwrap_or_default();
+        if random.chance(wrong_percent) {
             match random.below(4) {
-                0 => drop(held.pop()),
-                1 if held.len() > 1 => {
-                    let at = random.below(held.len() as u64 - 1) as usize;
-                    held.swap(at, at + 1);
+                0 => drop(values.pop()),
+                1 if values.len() > 1 => {
+                    let at = random.below(values.len() as u64 - 1) as usize;
+                    values.swap(at, at + 1);
                 }
-                2 => held.clear(),
-                _ => held.push(1 + random.below(8) as u8),
+                2 => values.clear(),
+                _ => values.push(1 + random.below(8) as u8),
             }
         }
-        self.tx.mops.push(if lists { Mop::List(key, held) } else { Mop::Get(key, held.last().copied().unwrap_or(0)) });
+        self.tx.mops.push(if lists {
+            Mop::List(key, values)
+        } else {
+            Mop::Get(key, values.last().copied().unwrap_or(0))
+        });
     }
 }
 
@@ -193,31 +202,31 @@ fn apply(store: &mut Store, written: &[(u8, u8)]) {
 }
 
 /// Generates transactions and runs them concurrently, interleaving their micro-operations.
-pub(crate) fn draw(random: &mut Random, load: Load, runs: Runs) -> Vec<Tx> {
+pub(crate) fn generate_txns(random: &mut Random, workload: Workload, mode: ExecutionMode) -> Vec<Tx> {
     let mut next_value: BTreeMap<u8, u8> = BTreeMap::new();
     let (mut stores, mut live): (Vec<Store>, Store) = (vec![Store::new()], Store::new());
     let mut writers: Vec<Vec<u8>> = vec![Vec::new()];
-    let mut open: Vec<Option<Open>> = (0..load.clients).map(|_| None).collect();
+    let mut open: Vec<Option<OpenTxn>> = (0..workload.clients).map(|_| None).collect();
     // After an unknown outcome, the client slot continues under a new name.
-    let mut names: Vec<u8> = (0..load.clients).collect();
-    let mut next_name = load.clients;
+    let mut names: Vec<u8> = (0..workload.clients).collect();
+    let mut next_name = workload.clients;
     let (mut done, mut begun, mut now) = (Vec::new(), 0, 0);
-    let mut last_begin: Vec<i64> = vec![-1; usize::from(load.clients)];
-    while done.len() < load.txns {
+    let mut last_begin: Vec<i64> = vec![-1; usize::from(workload.clients)];
+    while done.len() < workload.txns {
         // Simulate a coarse clock: consecutive events may have the same time.
         now += i64::from(random.chance(80));
-        let slot = random.below(u64::from(load.clients)) as usize;
-        let Some(mut at) = open[slot].take() else {
-            if begun < load.txns {
+        let slot = random.below(u64::from(workload.clients)) as usize;
+        let Some(mut txn) = open[slot].take() else {
+            if begun < workload.txns {
                 begun += 1;
                 // A client's transactions are sequential, so their start times must differ.
                 now += i64::from(now == last_begin[slot]);
                 last_begin[slot] = now;
                 let client = names[slot];
                 let tx = Tx { client, invoke: now, end: NEVER, outcome: Outcome::Ok, mops: Vec::new() };
-                let planned = (0..1 + random.below(load.mops_max))
+                let planned = (0..1 + random.below(workload.mops_max))
                     .map(|_| {
-                        let key = random.below(u64::from(load.keys)) as u8;
+                        let key = random.below(u64::from(workload.keys)) as u8;
                         let write = random.chance(50).then(|| {
                             let next = next_value.entry(key).or_insert(0);
                             *next += 1;
@@ -226,79 +235,79 @@ pub(crate) fn draw(random: &mut Random, load: Load, runs: Runs) -> Vec<Tx> {
                         (key, write)
                     })
                     .collect();
-                let age = if runs == Runs::OldSnapshot { random.below(3) as usize } else { 0 };
+                let age = if mode == ExecutionMode::StaleSnapshot { random.below(3) as usize } else { 0 };
                 let snapshot = (stores.len() - 1).saturating_sub(age);
-                open[slot] = Some(Open { tx, planned, snapshot, written: Vec::new() });
+                open[slot] = Some(OpenTxn { tx, planned, snapshot, written: Vec::new() });
             }
             continue;
         };
         // Under read committed, a transaction locks the keys it writes, and aborts if one is already locked.
-        let next_key = at.planned.get(at.tx.mops.len()).filter(|(_, write)| write.is_some()).map(|(key, _)| *key);
-        let is_locked = |other: &Option<Open>| {
+        let next_key = txn.planned.get(txn.tx.mops.len()).filter(|(_, write)| write.is_some()).map(|(key, _)| *key);
+        let is_locked = |other: &Option<OpenTxn>| {
             let written = other.iter().flat_map(|other| &other.written);
             written.into_iter().any(|(key, _)| Some(*key) == next_key)
         };
-        if runs == Runs::Committed && open.iter().any(is_locked) {
-            while at.tx.mops.len() < at.planned.len() {
-                at.step(&Store::new(), load.lists, random, 0);
+        if mode == ExecutionMode::ReadCommitted && open.iter().any(is_locked) {
+            while txn.tx.mops.len() < txn.planned.len() {
+                txn.step(&Store::new(), workload.lists, random, 0);
             }
-            at.tx.outcome = Outcome::Fail;
-            at.tx.end = now;
-            done.push(at.tx);
+            txn.tx.outcome = Outcome::Fail;
+            txn.tx.end = now;
+            done.push(txn.tx);
             continue;
         }
-        if runs == Runs::Serially && random.chance(50) || at.tx.mops.len() == at.planned.len() {
-            let mut fails = random.chance(load.failures);
-            if runs == Runs::Serially {
+        if mode == ExecutionMode::Serial && random.chance(50) || txn.tx.mops.len() == txn.planned.len() {
+            let mut fails = random.chance(workload.failures);
+            if mode == ExecutionMode::Serial {
                 let mut seen = stores[stores.len() - 1].clone();
-                at.tx.mops.clear();
-                while at.tx.mops.len() < at.planned.len() {
-                    let before = at.written.len();
-                    at.step(&seen, load.lists, random, load.lies);
-                    apply(&mut seen, &at.written[before..]);
+                txn.tx.mops.clear();
+                while txn.tx.mops.len() < txn.planned.len() {
+                    let before = txn.written.len();
+                    txn.step(&seen, workload.lists, random, workload.wrong_percent);
+                    apply(&mut seen, &txn.written[before..]);
                 }
-            } else if matches!(runs, Runs::Snapshot | Runs::OldSnapshot) {
-                let since = writers[at.snapshot + 1..].iter().flatten();
-                let keys: Vec<u8> = at.written.iter().map(|(key, _)| *key).collect();
+            } else if matches!(mode, ExecutionMode::Snapshot | ExecutionMode::StaleSnapshot) {
+                let since = writers[txn.snapshot + 1..].iter().flatten();
+                let keys: Vec<u8> = txn.written.iter().map(|(key, _)| *key).collect();
                 fails |= since.into_iter().any(|key| keys.contains(key));
             }
-            let lost = random.chance(load.unknowns);
-            if !fails && runs != Runs::Uncommitted {
+            let is_unknown = random.chance(workload.unknowns);
+            if !fails && mode != ExecutionMode::ReadUncommitted {
                 let mut store = stores[stores.len() - 1].clone();
-                apply(&mut store, &at.written);
+                apply(&mut store, &txn.written);
                 stores.push(store);
-                writers.push(at.written.iter().map(|(key, _)| *key).collect());
+                writers.push(txn.written.iter().map(|(key, _)| *key).collect());
             }
-            at.tx.outcome = match (lost, fails) {
+            txn.tx.outcome = match (is_unknown, fails) {
                 (true, _) => Outcome::Unknown,
                 (false, true) => Outcome::Fail,
                 (false, false) => Outcome::Ok,
             };
-            if lost {
+            if is_unknown {
                 (names[slot], next_name) = (next_name, next_name + 1);
             } else {
                 now += i64::from(random.chance(50));
-                at.tx.end = now;
+                txn.tx.end = now;
             }
-            done.push(at.tx);
+            done.push(txn.tx);
             continue;
         }
-        if runs != Runs::Serially {
-            let mut seen = match runs {
-                Runs::Snapshot | Runs::OldSnapshot => stores[at.snapshot].clone(),
-                Runs::Committed => stores[stores.len() - 1].clone(),
-                Runs::Uncommitted | Runs::Serially => live.clone(),
+        if mode != ExecutionMode::Serial {
+            let mut seen = match mode {
+                ExecutionMode::Snapshot | ExecutionMode::StaleSnapshot => stores[txn.snapshot].clone(),
+                ExecutionMode::ReadCommitted => stores[stores.len() - 1].clone(),
+                ExecutionMode::ReadUncommitted | ExecutionMode::Serial => live.clone(),
             };
-            if runs != Runs::Uncommitted {
-                apply(&mut seen, &at.written);
+            if mode != ExecutionMode::ReadUncommitted {
+                apply(&mut seen, &txn.written);
             }
-            let before = at.written.len();
-            at.step(&seen, load.lists, random, load.lies);
-            if runs == Runs::Uncommitted {
-                apply(&mut live, &at.written[before..]);
+            let before = txn.written.len();
+            txn.step(&seen, workload.lists, random, workload.wrong_percent);
+            if mode == ExecutionMode::ReadUncommitted {
+                apply(&mut live, &txn.written[before..]);
             }
         }
-        open[slot] = Some(at);
+        open[slot] = Some(txn);
     }
     done
 }

@@ -1,16 +1,16 @@
 //! Parses command-line options for table-driven tests.
 
 use quorate_checker::txn::RegisterOrder;
-use quorate_checker::{Asked, FailedCas, Format, Keys, ModelKind, NilReads, Order, RunOptions};
+use quorate_checker::{FailedCas, Format, Keys, ModelKind, NilReads, Order, RequestedLevel, RunOptions};
 
 /// Parses a string of command-line flags into run options.
-pub(crate) fn options(words: &str) -> RunOptions {
+pub(crate) fn options(args: &str) -> RunOptions {
     let mut options = RunOptions { verify: true, ..RunOptions::default() };
-    let mut words = words.split_whitespace().filter(|word| *word != "-");
-    while let Some(flag) = words.next() {
-        let mut value = || words.next().unwrap_or_else(|| panic!("{flag} needs a value"));
+    let mut args = args.split_whitespace().filter(|word| *word != "-");
+    while let Some(flag) = args.next() {
+        let mut value = || args.next().unwrap_or_else(|| panic!("{flag} needs a value"));
         match flag {
-            "--level" => options.asked = Asked::from_name(value()).expect("a valid level name"),
+            "--level" => options.asked = RequestedLevel::from_name(value()).expect("a valid level name"),
             "--model" => options.options.model = ModelKind::from_name(value()).expect("a valid model name"),
             "--from" => options.reading.format = Some(Format::from_name(value()).expect("a valid format name")),
             "--order" => options.reading.order = Some(if value() == "times" { Order::Times } else { Order::Events }),

@@ -14,26 +14,26 @@ pub(crate) const SECOND: u64 = 1_000_000;
 /// A node running a failure detector.
 pub(crate) trait Member {
     /// The protocol's message type.
-    type Word;
+    type Message;
 
     /// Advances the clock to `now` and handles the received message, if any.
-    fn handle(&mut self, now: u64, heard: Option<(usize, Self::Word)>, said: &mut Said<Self::Word>);
+    fn handle(&mut self, now: u64, received: Option<(usize, Self::Message)>, output: &mut Output<Self::Message>);
 
     /// Returns the time at which the member next needs to run.
     fn next_deadline(&self) -> u64;
 
     /// Returns the encoded size of a message.
-    fn bytes(word: &Self::Word) -> usize;
+    fn bytes(message: &Self::Message) -> usize;
 }
 
 /// The output of one step: messages to send, and state changes detected in other members.
-pub(crate) struct Said<W> {
-    pub(crate) words: Vec<(usize, W)>,
-    pub(crate) found: Vec<(usize, Found)>,
+pub(crate) struct Output<W> {
+    pub(crate) messages: Vec<(usize, W)>,
+    pub(crate) state_changes: Vec<(usize, PeerState)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Found {
+pub(crate) enum PeerState {
     Alive,
     Suspect,
     Down,
@@ -41,9 +41,9 @@ pub(crate) enum Found {
 
 /// The faults of the network and the machines.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Weather {
+pub(crate) struct Conditions {
     /// The percentage of messages that are lost.
-    pub(crate) lost: u64,
+    pub(crate) loss_percent: u64,
     /// The number of slow members. They have the lowest indexes.
     pub(crate) slow: usize,
 }
@@ -51,54 +51,54 @@ pub(crate) struct Weather {
 /// Minimum and maximum message latency, typical of one data center.
 const LATENCY: (u64, u64) = (200, 2_000);
 /// Maximum delay of a slow member. Each receive, send and timer gets its own random delay.
-const LATE_MAX: u64 = 2 * SECOND;
+const SLOW_DELAY_MAX: u64 = 2 * SECOND;
 
 /// A simulated network and its members.
 pub(crate) struct Host<M: Member> {
     pub(crate) now: u64,
     pub(crate) views: Views,
     /// The number of messages sent so far. `bytes` counts their size if it is `Some`.
-    pub(crate) words: u64,
+    pub(crate) messages: u64,
     pub(crate) bytes: Option<u64>,
     members: Vec<M>,
-    weather: Weather,
-    chance: Chance,
-    coming: BinaryHeap<Reverse<(u64, u64, usize)>>,
+    conditions: Conditions,
+    rng: Rng,
+    queue: BinaryHeap<Reverse<(u64, u64, usize)>>,
     /// Event storage, indexed by the slot numbers in `queue`.
-    events: Vec<Option<Event<M::Word>>>,
+    events: Vec<Option<Event<M::Message>>>,
     free: Vec<usize>,
-    ordered: u64,
+    next_sequence: u64,
     /// The next wake-up time of each member.
-    wakes: Vec<u64>,
-    said: Said<M::Word>,
+    wake_times: Vec<u64>,
+    output: Output<M::Message>,
 }
 
 struct Event<W> {
     to: usize,
-    heard: Option<(usize, W)>,
+    received: Option<(usize, W)>,
 }
 
 impl<M: Member> Host<M> {
-    pub(crate) fn new(members: Vec<M>, weather: Weather, seed: u64) -> Self {
-        let wakes = vec![u64::MAX; members.len()];
+    pub(crate) fn new(members: Vec<M>, conditions: Conditions, seed: u64) -> Self {
+        let wake_times = vec![u64::MAX; members.len()];
         let mut host = Self {
             now: 0,
-            views: Views::new(members.len(), weather.slow),
-            words: 0,
+            views: Views::new(members.len(), conditions.slow),
+            messages: 0,
             bytes: None,
             members,
-            weather,
-            chance: Chance(seed),
-            coming: BinaryHeap::new(),
+            conditions,
+            rng: Rng(seed),
+            queue: BinaryHeap::new(),
             events: Vec::new(),
             free: Vec::new(),
-            ordered: 0,
-            wakes,
-            said: Said { words: Vec::new(), found: Vec::new() },
+            next_sequence: 0,
+            wake_times,
+            output: Output { messages: Vec::new(), state_changes: Vec::new() },
         };
         // Stagger the start times.
         for member in 0..host.members.len() {
-            let first = host.chance.below(SECOND);
+            let first = host.rng.below(SECOND);
             host.wake(member, first);
         }
         host
@@ -107,19 +107,19 @@ impl<M: Member> Host<M> {
     /// Advances time by `span`, or until `is_over` returns true.
     pub(crate) fn run(&mut self, span: u64, is_over: impl Fn(&Views) -> bool) {
         let until = self.now + span;
-        while let Some(&Reverse((at, _, number))) = self.coming.peek()
+        while let Some(&Reverse((at, _, number))) = self.queue.peek()
             && at <= until
         {
-            self.coming.pop();
+            self.queue.pop();
             self.now = at;
-            let Event { to, heard } = self.events[number].take().expect("a queued slot holds an event");
+            let Event { to, received } = self.events[number].take().expect("a queued slot holds an event");
             self.free.push(number);
-            if heard.is_none() && self.wakes[to] != at {
+            if received.is_none() && self.wake_times[to] != at {
                 // This wake-up was superseded by an earlier one.
                 continue;
             }
-            if !self.views.is_gone[to] {
-                self.handle(to, heard);
+            if !self.views.is_crashed[to] {
+                self.handle(to, received);
                 if is_over(&self.views) {
                     return;
                 }
@@ -130,57 +130,57 @@ impl<M: Member> Host<M> {
 
     /// Crashes a member permanently.
     pub(crate) fn kill(&mut self, member: usize) {
-        self.views.is_gone[member] = true;
+        self.views.is_crashed[member] = true;
     }
 
     /// Returns a random number below `end`.
-    pub(crate) fn draw(&mut self, end: u64) -> u64 {
-        self.chance.below(end)
+    pub(crate) fn random_below(&mut self, end: u64) -> u64 {
+        self.rng.below(end)
     }
 
-    fn handle(&mut self, member: usize, heard: Option<(usize, M::Word)>) {
-        let woken = heard.is_none();
-        self.members[member].handle(self.now, heard, &mut self.said);
-        let mut words = std::mem::take(&mut self.said.words);
-        for (to, word) in words.drain(..) {
-            self.words += 1;
+    fn handle(&mut self, member: usize, received: Option<(usize, M::Message)>) {
+        let woken = received.is_none();
+        self.members[member].handle(self.now, received, &mut self.output);
+        let mut messages = std::mem::take(&mut self.output.messages);
+        for (to, message) in messages.drain(..) {
+            self.messages += 1;
             if let Some(bytes) = &mut self.bytes {
-                *bytes += M::bytes(&word) as u64;
+                *bytes += M::bytes(&message) as u64;
             }
-            if self.chance.below(100) >= self.weather.lost {
-                let takes = LATENCY.0 + self.chance.below(LATENCY.1 - LATENCY.0);
-                let at = self.now + takes + self.late(member) + self.late(to);
-                self.push(at, Event { to, heard: Some((member, word)) });
+            if self.rng.below(100) >= self.conditions.loss_percent {
+                let latency = LATENCY.0 + self.rng.below(LATENCY.1 - LATENCY.0);
+                let at = self.now + latency + self.slow_delay(member) + self.slow_delay(to);
+                self.push(at, Event { to, received: Some((member, message)) });
             }
         }
-        self.said.words = words;
-        for (of, found) in self.said.found.drain(..) {
-            self.views.note(member, of, found);
+        self.output.messages = messages;
+        for (subject, state) in self.output.state_changes.drain(..) {
+            self.views.record_state(member, subject, state);
         }
         let next = self.members[member].next_deadline();
-        if woken || next < self.wakes[member] {
-            let at = next.max(self.now) + self.late(member);
+        if woken || next < self.wake_times[member] {
+            let at = next.max(self.now) + self.slow_delay(member);
             self.wake(member, at);
         }
     }
 
-    fn late(&mut self, member: usize) -> u64 {
-        if member < self.weather.slow { self.chance.below(LATE_MAX) } else { 0 }
+    fn slow_delay(&mut self, member: usize) -> u64 {
+        if member < self.conditions.slow { self.rng.below(SLOW_DELAY_MAX) } else { 0 }
     }
 
     fn wake(&mut self, member: usize, at: u64) {
-        self.wakes[member] = at;
-        self.push(at, Event { to: member, heard: None });
+        self.wake_times[member] = at;
+        self.push(at, Event { to: member, received: None });
     }
 
-    fn push(&mut self, at: u64, event: Event<M::Word>) {
+    fn push(&mut self, at: u64, event: Event<M::Message>) {
         let number = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
             self.events.len() - 1
         });
         self.events[number] = Some(event);
-        self.ordered += 1;
-        self.coming.push(Reverse((at, self.ordered, number)));
+        self.next_sequence += 1;
+        self.queue.push(Reverse((at, self.next_sequence, number)));
     }
 }
 
@@ -188,15 +188,15 @@ impl<M: Member> Host<M> {
 pub(crate) struct Views {
     members: usize,
     slow: usize,
-    is_gone: Vec<bool>,
+    is_crashed: Vec<bool>,
     /// A matrix of member states, indexed by observer and subject.
-    found: Vec<Found>,
+    states: Vec<PeerState>,
     /// For each member, how many others consider it suspect or down. `down_by` counts only those that consider it down.
     pub(crate) suspected_by: Vec<usize>,
     pub(crate) down_by: Vec<usize>,
     /// False positives: how often a live member that is not slow was declared down, regardless of how many members
     /// believed it.
-    pub(crate) wronged: u64,
+    pub(crate) false_positives: u64,
 }
 
 impl Views {
@@ -204,30 +204,30 @@ impl Views {
         Self {
             members,
             slow,
-            is_gone: vec![false; members],
-            found: vec![Found::Alive; members * members],
+            is_crashed: vec![false; members],
+            states: vec![PeerState::Alive; members * members],
             suspected_by: vec![0; members],
             down_by: vec![0; members],
-            wronged: 0,
+            false_positives: 0,
         }
     }
 
-    fn note(&mut self, by: usize, of: usize, found: Found) {
-        let before = std::mem::replace(&mut self.found[by * self.members + of], found);
+    fn record_state(&mut self, observer: usize, subject: usize, state: PeerState) {
+        let before = std::mem::replace(&mut self.states[observer * self.members + subject], state);
         let change = |count: &mut usize, was: bool, is: bool| *count = *count + usize::from(is) - usize::from(was);
-        change(&mut self.suspected_by[of], before > Found::Alive, found > Found::Alive);
-        let was_down = self.down_by[of] > 0;
-        change(&mut self.down_by[of], before == Found::Down, found == Found::Down);
-        if !was_down && self.down_by[of] > 0 && !self.is_gone[of] && of >= self.slow {
-            self.wronged += 1;
+        change(&mut self.suspected_by[subject], before > PeerState::Alive, state > PeerState::Alive);
+        let was_down = self.down_by[subject] > 0;
+        change(&mut self.down_by[subject], before == PeerState::Down, state == PeerState::Down);
+        if !was_down && self.down_by[subject] > 0 && !self.is_crashed[subject] && subject >= self.slow {
+            self.false_positives += 1;
         }
     }
 }
 
 /// SplitMix64 (Steele, Lea, Flood, OOPSLA 2014): a small, fast and portable RNG.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

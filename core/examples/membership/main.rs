@@ -15,29 +15,29 @@ mod host;
 mod member;
 mod runs;
 
-use host::Weather;
-use member::{Detector, config, settled};
-use runs::{crash, live, percentile, rest};
+use host::Conditions;
+use member::{Detector, bootstrapped, config};
+use runs::{count_false_positives, measure_detection_times, measure_idle_traffic, percentile};
 
 const SEED: u64 = 7;
 /// The largest cluster that is also run without local health awareness. Larger ones take too long to bootstrap twice.
 const COMPARED_MAX: usize = 200;
 
 fn main() {
-    let mut words = std::env::args().skip(1).peekable();
-    let is_long = words.next_if(|word| word == "live").is_some();
-    let numbers: Vec<u64> = words.map(|text| text.parse().expect("the arguments must be numbers")).collect();
+    let mut arguments = std::env::args().skip(1).peekable();
+    let is_long = arguments.next_if(|argument| argument == "live").is_some();
+    let numbers: Vec<u64> = arguments.map(|text| text.parse().expect("the arguments must be numbers")).collect();
     if is_long {
         let [members, lost, hours] = numbers[..] else { panic!("usage: membership live MEMBERS LOST HOURS") };
-        return live_long(members as usize, lost, hours);
+        return run_long_false_positive_test(members as usize, lost, hours);
     }
     let times = numbers.first().copied().unwrap_or(1);
     let sizes = numbers.get(1..).filter(|given| !given.is_empty()).unwrap_or(&[5, 100, 1_000]);
-    let sizes: Vec<_> = sizes.iter().map(|&members| settled(members as usize, &config(true), SEED)).collect();
+    let sizes: Vec<_> = sizes.iter().map(|&members| bootstrapped(members as usize, &config(true), SEED)).collect();
     println!("{:>7} {:>10} {:>8}   idle traffic per member and second", "members", "messages", "bytes");
     for members in &sizes {
-        let (words, bytes) = rest(members.clone(), 60, SEED);
-        println!("{:>7} {words:>10.2} {bytes:>8.0}", members.len());
+        let (arguments, bytes) = measure_idle_traffic(members.clone(), 60, SEED);
+        println!("{:>7} {arguments:>10.2} {bytes:>8.0}", members.len());
     }
     println!(
         "\n{:>7} {:>10} {:>15} {:>15} {:>15}   after a crash: p50 and p99 in s",
@@ -48,38 +48,41 @@ fn main() {
         "\n{:>7} {:>6} {:>6} {:>8} {:>8} {:>8}   false positives, without and with local health awareness",
         "members", "lost", "slow", "hours", "without", "with"
     );
-    sizes.iter().for_each(|members| wrongs(members, times));
+    sizes.iter().for_each(|members| print_false_positives(members, times));
 }
 
 /// Counts false positives in 100 runs, printing the progress after each.
-fn live_long(members: usize, lost: u64, hours: u64) {
-    let settled = settled(members, &config(true), SEED);
-    let (mut lived, mut wronged) = (0, 0);
+fn run_long_false_positive_test(members: usize, lost: u64, hours: u64) {
+    let settled = bootstrapped(members, &config(true), SEED);
+    let (mut hours_done, mut false_positives) = (0, 0);
     for run in 1..=100 {
-        let each = hours * run / 100 - lived;
-        wronged += live(settled.clone(), Weather { lost, slow: 0 }, each, SEED + run);
-        lived += each;
-        println!("{members} members, {lost} % loss: {lived} member-hours, {wronged} false positives");
+        let run_hours = hours * run / 100 - hours_done;
+        false_positives +=
+            count_false_positives(settled.clone(), Conditions { loss_percent: lost, slow: 0 }, run_hours, SEED + run);
+        hours_done += run_hours;
+        println!("{members} members, {lost} % loss: {hours_done} member-hours, {false_positives} false positives");
     }
 }
 
 fn crashes(members: &[Detector], times: u64) {
     let crashes = times * (10_000 / members.len() as u64).clamp(10, 200);
     print!("{:>7} {crashes:>10}", members.len());
-    for sorted in crash(|| members.to_vec(), crashes, SEED) {
+    for sorted in measure_detection_times(|| members.to_vec(), crashes, SEED) {
         print!(" {:>7.2} {:>7.2}", percentile(&sorted, 50), percentile(&sorted, 99));
     }
     println!();
 }
 
-fn wrongs(members: &[Detector], times: u64) {
+fn print_false_positives(members: &[Detector], times: u64) {
     let slow = members.len().div_ceil(100);
-    let without = (members.len() <= COMPARED_MAX).then(|| settled(members.len(), &config(false), SEED));
+    let without = (members.len() <= COMPARED_MAX).then(|| bootstrapped(members.len(), &config(false), SEED));
     for (lost, slow) in [(0, 0), (1, 0), (5, 0), (10, 0), (20, 0), (0, slow)] {
-        let weather = Weather { lost, slow };
+        let conditions = Conditions { loss_percent: lost, slow };
         let hours = 10 * times;
-        let with = live(members.to_vec(), weather, hours, SEED);
-        let without = without.clone().map_or("-".into(), |members| live(members, weather, hours, SEED).to_string());
+        let with = count_false_positives(members.to_vec(), conditions, hours, SEED);
+        let without = without
+            .clone()
+            .map_or("-".into(), |members| count_false_positives(members, conditions, hours, SEED).to_string());
         println!("{:>7} {lost:>4} % {slow:>6} {hours:>8} {without:>8} {with:>8}", members.len());
     }
 }

@@ -1,19 +1,19 @@
 //! Quorate nodes that run only their failure detectors.
 
-use super::host::{Found, Member, Said};
+use super::host::{Member, Output, PeerState};
 use bytes::Bytes;
 use quorate_core::io::effect::{MembershipNotice, Notice};
 use quorate_core::io::message::{Body, Message};
 use quorate_core::io::wire;
 use quorate_core::storage::store::MapTree;
-use quorate_core::types::config::{self, Config, Founding};
+use quorate_core::types::config::{self, BootstrapConfig, Config};
 use quorate_core::types::id::{ClusterId, LogPosition, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::time::{Duration, Instant, Now, WallTime};
-use quorate_core::{Effect, Effects, Input, Node, Standing};
+use quorate_core::{Effect, Effects, IdentityStatus, Input, Node};
 
 const CLUSTER: ClusterId = ClusterId(1);
-const START_OF_WALLS: u64 = 1_700_000_000_000_000;
+const WALL_CLOCK_START_MICROS: u64 = 1_700_000_000_000_000;
 
 #[derive(Clone)]
 pub(crate) struct Detector(Node);
@@ -26,18 +26,19 @@ pub(crate) fn config(has_health: bool) -> Config {
 }
 
 /// Returns a bootstrapped cluster at time zero.
-pub(crate) fn settled(members: usize, config: &Config, seed: u64) -> Vec<Detector> {
+pub(crate) fn bootstrapped(members: usize, config: &Config, seed: u64) -> Vec<Detector> {
     let ids = 1..=members as u32;
-    let named = ids.clone().map(|id| config::Member::new(NodeId(id), "z", format!("r{id}"))).collect();
+    let member_list = ids.clone().map(|id| config::Member::new(NodeId(id), "z", format!("r{id}"))).collect();
     let all = Keyspace::new(Bytes::new(), Mode::Lww, [1, 1, 1]);
-    let founding = Founding::checked(CLUSTER, named, 16, 1, vec![all]).expect("the bootstrap configuration is valid");
-    let found = |id| Node::found(NodeId(id), founding.clone(), config.clone(), seed ^ u64::from(id));
-    let mut nodes: Vec<Node> = ids.map(found).collect();
+    let bootstrap =
+        BootstrapConfig::checked(CLUSTER, member_list, 16, 1, vec![all]).expect("the bootstrap configuration is valid");
+    let new_node = |id| Node::bootstrap(NodeId(id), bootstrap.clone(), config.clone(), seed ^ u64::from(id));
+    let mut nodes: Vec<Node> = ids.map(new_node).collect();
     // Deliver in LIFO order for speed: a node that waits for all peers scans for the first one still missing.
-    let mut waiting: Vec<(usize, Input)> = (0..members).map(|at| (at, Input::Tick)).collect();
-    let mut effects = Effects::of_results();
+    let mut pending: Vec<(usize, Input)> = (0..members).map(|at| (at, Input::Tick)).collect();
+    let mut effects = Effects::without_tracing();
     let mut stored = 0;
-    while let Some((at, input)) = waiting.pop() {
+    while let Some((at, input)) = pending.pop() {
         nodes[at].handle(now(0), input, &mut effects);
         for effect in effects.drain() {
             let next = match effect {
@@ -45,38 +46,38 @@ pub(crate) fn settled(members: usize, config: &Config, seed: u64) -> Vec<Detecto
                 Effect::Store { token, op } => {
                     stored += 1;
                     // The data is never read back.
-                    let outcome = MapTree::default().carry_out(op);
+                    let outcome = MapTree::default().execute(op);
                     (at, Input::Stored { token, outcome, synced: LogPosition(stored) })
                 }
                 Effect::Reply { .. } | Effect::Notice(_) => continue,
             };
-            waiting.push(next);
+            pending.push(next);
         }
     }
-    assert!(nodes.iter().all(|node| node.standing() == Standing::Member), "every node has become a member");
+    assert!(nodes.iter().all(|node| node.standing() == IdentityStatus::Member), "every node has become a member");
     nodes.into_iter().map(Detector).collect()
 }
 
 impl Member for Detector {
-    type Word = Message;
+    type Message = Message;
 
-    fn handle(&mut self, at: u64, heard: Option<(usize, Message)>, said: &mut Said<Message>) {
-        let input = match heard {
+    fn handle(&mut self, at: u64, received: Option<(usize, Message)>, output: &mut Output<Message>) {
+        let input = match received {
             Some((from, message)) => Input::Message { from: id(from), message },
             None => Input::Tick,
         };
-        let mut effects = Effects::of_results();
+        let mut effects = Effects::without_tracing();
         self.0.handle(now(at), input, &mut effects);
         for effect in effects.drain() {
             match effect {
-                Effect::Send { to, message } => said.words.push((index(to), message)),
+                Effect::Send { to, message } => output.messages.push((index(to), message)),
                 Effect::Notice(Notice::Membership(notice)) => {
-                    let found = match notice {
-                        MembershipNotice::Suspected { .. } => Found::Suspect,
-                        MembershipNotice::Down { .. } => Found::Down,
-                        MembershipNotice::Alive { .. } => Found::Alive,
+                    let state = match notice {
+                        MembershipNotice::Suspected { .. } => PeerState::Suspect,
+                        MembershipNotice::Down { .. } => PeerState::Down,
+                        MembershipNotice::Alive { .. } => PeerState::Alive,
                     };
-                    said.found.push((index(notice.node()), found));
+                    output.state_changes.push((index(notice.node()), state));
                 }
                 Effect::Notice(_) => {}
                 Effect::Store { .. } | Effect::Reply { .. } => unreachable!("only the failure detector is active"),
@@ -88,14 +89,14 @@ impl Member for Detector {
         self.0.next_deadline().expect("the detector always has a probe scheduled").as_micros()
     }
 
-    fn bytes(word: &Message) -> usize {
-        assert!(matches!(word.body, Body::Membership(_)), "only the failure detector is active");
-        wire::encode(CLUSTER, 0, word).len()
+    fn bytes(message: &Message) -> usize {
+        assert!(matches!(message.body, Body::Membership(_)), "only the failure detector is active");
+        wire::encode(CLUSTER, 0, message).len()
     }
 }
 
 fn now(at: u64) -> Now {
-    Now { monotonic: Instant::from_micros(at), wall: WallTime::from_micros(START_OF_WALLS + at) }
+    Now { monotonic: Instant::from_micros(at), wall: WallTime::from_micros(WALL_CLOCK_START_MICROS + at) }
 }
 
 fn id(at: usize) -> NodeId {

@@ -31,7 +31,7 @@ pub(crate) fn compare(mut arguments: impl Iterator<Item = String>) {
     println!("{MEMBERS} members; crash detection time in s (p50, p99); false positives per 1,000 member-hours");
     println!("{:<8} messages  bytes  suspected      down by all    lost 1 %    5 %   10 %   20 %  one slow", "");
     line("quorate", || settled.clone(), times);
-    line("foca", || (0..MEMBERS).map(Peer::new).collect(), times);
+    line("foca", || (0..MEMBERS).map(FocaPeer::new).collect(), times);
 }
 
 fn line<M: Member>(name: &str, members: impl Fn() -> Vec<M>, times: u64) {
@@ -51,12 +51,12 @@ fn line<M: Member>(name: &str, members: impl Fn() -> Vec<M>, times: u64) {
 
 /// A foca identity. A member that was declared down rejoins with a higher incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Name {
+struct PeerIdentity {
     number: u16,
     life: u16,
 }
 
-impl Identity for Name {
+impl Identity for PeerIdentity {
     type Addr = u16;
 
     fn renew(&self) -> Option<Self> {
@@ -70,17 +70,17 @@ impl Identity for Name {
     }
 }
 
-struct Peer {
-    foca: Foca<Name, PostcardCodec, StdRng, foca::NoCustomBroadcast>,
-    runtime: AccumulatingRuntime<Name>,
-    timers: Vec<(u64, Timer<Name>)>,
+struct FocaPeer {
+    foca: Foca<PeerIdentity, PostcardCodec, StdRng, foca::NoCustomBroadcast>,
+    runtime: AccumulatingRuntime<PeerIdentity>,
+    timers: Vec<(u64, Timer<PeerIdentity>)>,
     has_begun: bool,
 }
 
-impl Peer {
+impl FocaPeer {
     fn new(number: usize) -> Self {
         let config = Config::new_lan(NonZeroU32::new(MEMBERS as u32).expect("MEMBERS is not zero"));
-        let name = Name { number: number as u16, life: 0 };
+        let name = PeerIdentity { number: number as u16, life: 0 };
         let foca = Foca::new(name, config, StdRng::seed_from_u64(SEED ^ number as u64), PostcardCodec);
         Self { foca, runtime: AccumulatingRuntime::new(), timers: Vec::new(), has_begun: false }
     }
@@ -88,13 +88,13 @@ impl Peer {
     fn begin(&mut self) {
         let me = self.foca.identity().number;
         let others = (0..MEMBERS as u16).filter(|&number| number != me);
-        let others = others.map(|number| foca::Member::alive(Name { number, life: 0 }));
+        let others = others.map(|number| foca::Member::alive(PeerIdentity { number, life: 0 }));
         self.foca.apply_many(others, false, &mut self.runtime).expect("member identities are unique");
     }
 }
 
-impl Member for Peer {
-    type Word = bytes::Bytes;
+impl Member for FocaPeer {
+    type Message = bytes::Bytes;
 
     fn handle(&mut self, now: u64, heard: Option<(usize, bytes::Bytes)>, said: &mut Said<bytes::Bytes>) {
         if !std::mem::replace(&mut self.has_begun, true) {

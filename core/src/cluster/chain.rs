@@ -14,7 +14,7 @@
 //!
 //! Source: van Renesse and Schneider, *Chain Replication* (OSDI 2004), section 3.
 
-use super::{Change, ChangeError, ClusterState, Home, PartitionChange, PartitionConfig, Replicas, Stage, Step};
+use super::{Change, ChangeError, ClusterState, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step};
 use crate::types::id::{Epoch, NodeId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -41,12 +41,12 @@ impl ChainMembers {
     }
 
     /// Returns the member that `node` forwards updates to.
-    pub fn behind(&self, node: NodeId) -> Option<NodeId> {
+    pub fn successor(&self, node: NodeId) -> Option<NodeId> {
         self.all().skip_while(|member| *member != node).nth(1)
     }
 
     /// Returns the member that `node` receives updates from.
-    pub fn before(&self, node: NodeId) -> Option<NodeId> {
+    pub fn predecessor(&self, node: NodeId) -> Option<NodeId> {
         self.all().rev().skip_while(|member| *member != node).nth(1)
     }
 }
@@ -54,17 +54,18 @@ impl ChainMembers {
 impl Replicas<'_> {
     /// Returns the replicas as a chain.
     pub fn chain(self) -> ChainMembers {
-        let serving: Vec<NodeId> = self.old_homes().filter(|home| home.counted).map(|home| home.node).collect();
-        let joins = self.new_homes().find(|home| home.counted && !serving.contains(&home.node));
-        ChainMembers { serving, joins: joins.map(|home| home.node) }
+        let serving: Vec<NodeId> =
+            self.old_replicas().filter(|replica| replica.counted).map(|replica| replica.node).collect();
+        let joins = self.new_replicas().find(|replica| replica.counted && !serving.contains(&replica.node));
+        ChainMembers { serving, joins: joins.map(|replica| replica.node) }
     }
 }
 
 impl ClusterState {
     /// Returns the serving chain members that a change would exclude or replace with a new incarnation.
-    pub(crate) fn left_out(&self, change: &Change) -> BTreeSet<NodeId> {
+    pub(crate) fn excluded_by(&self, change: &Change) -> BTreeSet<NodeId> {
         let serves = |node: NodeId| {
-            let chains = self.places().filter(|(group, _)| self.is_chain(*group));
+            let chains = self.all_partitions().filter(|(group, _)| self.is_chain(*group));
             let serves = |(group, partition)| self.replicas(group, partition).chain().serving.contains(&node);
             if chains.into_iter().any(serves) { BTreeSet::from([node]) } else { BTreeSet::new() }
         };
@@ -72,12 +73,12 @@ impl ClusterState {
             _ if !self.has_chains() => BTreeSet::new(),
             Change::Partitions(steps) => steps
                 .iter()
-                .filter(|step| self.could_name(step.group, step.partition) && self.is_chain(step.group))
+                .filter(|step| self.has_partition(step.group, step.partition) && self.is_chain(step.group))
                 .flat_map(|PartitionChange { group, partition, step }| match step {
                     Step::Out { node } => Vec::from([*node]),
                     Step::UseNew => {
                         let replicas = self.replicas(*group, *partition);
-                        let stays = |node: &NodeId| replicas.new_homes().any(|home| home.node == *node);
+                        let stays = |node: &NodeId| replicas.new_replicas().any(|replica| replica.node == *node);
                         replicas.chain().serving.into_iter().filter(|node| !stays(node)).collect()
                     }
                     Step::WriteBoth { .. } | Step::Abort | Step::Count { .. } => Vec::new(),
@@ -93,47 +94,55 @@ impl ClusterState {
 }
 
 /// Applies a step to the configuration of a chain partition.
-pub(super) fn stepped(mut config: PartitionConfig, epoch: Epoch, step: &Step) -> Result<PartitionConfig, ChangeError> {
+pub(super) fn apply_step(
+    mut config: PartitionConfig,
+    epoch: Epoch,
+    step: &Step,
+) -> Result<PartitionConfig, ChangeError> {
     let (partition, stage) = (config.partition, config.stage());
-    let serves = |config: &PartitionConfig, node| config.old.iter().any(|home| home.node == node && home.counted);
+    let serves =
+        |config: &PartitionConfig, node| config.old.iter().any(|replica| replica.node == node && replica.counted);
     config.epoch = epoch;
     match (step, stage) {
-        (Step::WriteBoth { homes }, Stage::Settled) => {
+        (Step::WriteBoth { homes: replicas }, Stage::Settled) => {
             // The joiner is the new replica if there is one, and otherwise the last in the list, which must be
             // excluded.
-            let is_new = |node: &NodeId| config.old.iter().all(|home| home.node != *node);
-            let joins = homes.iter().find(|node| is_new(node)).or(homes.last()).copied();
-            let joins = joins.filter(|node| !serves(&config, *node)).ok_or(ChangeError::Homes { partition })?;
-            let stay = |counted| {
-                let stays = move |home: &&Home| home.counted == counted && home.node != joins;
-                config.old.iter().filter(stays).filter(|home| homes.contains(&home.node)).copied()
+            let is_new = |node: &NodeId| config.old.iter().all(|replica| replica.node != *node);
+            let joiner = replicas.iter().find(|node| is_new(node)).or(replicas.last()).copied();
+            let joiner = joiner.filter(|node| !serves(&config, *node)).ok_or(ChangeError::Homes { partition })?;
+            let remaining = |counted| {
+                let stays = move |replica: &&ReplicaSlot| replica.counted == counted && replica.node != joiner;
+                config.old.iter().filter(stays).filter(|replica| replicas.contains(&replica.node)).copied()
             };
-            let life = config.old.iter().find(|home| home.node == joins).map_or(epoch, |home| home.life);
-            let last = Home { node: joins, life, counted: true };
-            config.new = stay(true).chain(stay(false)).chain([last]).collect();
-            if homes.len() != config.old.len() || !config.is_sound(config.old.len() as u8) {
+            let generation =
+                config.old.iter().find(|replica| replica.node == joiner).map_or(epoch, |replica| replica.life);
+            let last = ReplicaSlot { node: joiner, life: generation, counted: true };
+            config.new = remaining(true).chain(remaining(false)).chain([last]).collect();
+            if replicas.len() != config.old.len() || !config.is_valid(config.old.len() as u8) {
                 return Err(ChangeError::Homes { partition });
             }
         }
         (Step::UseNew, Stage::WriteBoth) => config.old = core::mem::take(&mut config.new),
         (Step::Abort, Stage::WriteBoth) => config.new.clear(),
         (Step::Out { node }, _) => {
-            let others = config.old.iter().filter(|home| home.counted && home.node != *node).count();
+            let others = config.old.iter().filter(|replica| replica.counted && replica.node != *node).count();
             if !serves(&config, *node) {
                 return Err(ChangeError::NoSuchCopy { node: *node, life: epoch });
             }
             if others == 0 {
                 return Err(ChangeError::LastCopy { partition });
             }
-            for home in config.old.iter_mut().filter(|home| home.node == *node) {
-                *home = Home { node: *node, life: epoch, counted: false };
+            for replica in config.old.iter_mut().filter(|replica| replica.node == *node) {
+                *replica = ReplicaSlot { node: *node, life: epoch, counted: false };
             }
             config.new.clear();
         }
         // An operator accepts data loss: no replica is serving.
-        (Step::Count { node, life }, Stage::Settled) if config.old.iter().all(|home| !home.counted) => {
-            let copy = config.old.iter_mut().find(|home| home.node == *node && home.life == *life);
-            copy.ok_or(ChangeError::NoSuchCopy { node: *node, life: *life })?.counted = true;
+        (Step::Count { node, life: generation }, Stage::Settled)
+            if config.old.iter().all(|replica| !replica.counted) =>
+        {
+            let slot = config.old.iter_mut().find(|replica| replica.node == *node && replica.life == *generation);
+            slot.ok_or(ChangeError::NoSuchCopy { node: *node, life: *generation })?.counted = true;
         }
         _ => return Err(ChangeError::Stage { partition, stage }),
     }
@@ -148,9 +157,9 @@ mod tests {
     fn nodes(numbers: &[u32]) -> Vec<NodeId> {
         numbers.iter().copied().map(NodeId).collect()
     }
-    fn founded() -> PartitionConfig {
-        let home = |node| Home { node, life: Epoch(1), counted: true };
-        let old = nodes(&[1, 2, 3]).into_iter().map(home).collect();
+    fn bootstrapped() -> PartitionConfig {
+        let replica = |node| ReplicaSlot { node, life: Epoch(1), counted: true };
+        let old = nodes(&[1, 2, 3]).into_iter().map(replica).collect();
         PartitionConfig { group: GroupId(0), partition: PartitionId(0), epoch: Epoch(1), old, new: Vec::new() }
     }
     fn chain(config: &PartitionConfig) -> (Vec<u32>, Option<u32>) {
@@ -159,8 +168,8 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_back_stands_at_the_end_and_the_others_keep_their_order() {
-        let mut config = founded();
+    fn returning_member_joins_at_tail_and_order_is_preserved() {
+        let mut config = bootstrapped();
         let steps = [
             (Step::Out { node: NodeId(1) }, (vec_of(&[2, 3]), None)),
             (Step::WriteBoth { homes: nodes(&[2, 3, 1]) }, (vec_of(&[2, 3]), Some(1))),
@@ -176,13 +185,13 @@ mod tests {
             (Step::Out { node: NodeId(1) }, (vec_of(&[4]), None)),
         ];
         for (at, (step, expected)) in steps.into_iter().enumerate() {
-            config = stepped(config, Epoch(at as u64 + 2), &step).unwrap();
-            assert_eq!((chain(&config), config.is_sound(3)), (expected, true), "{step:?}");
+            config = apply_step(config, Epoch(at as u64 + 2), &step).unwrap();
+            assert_eq!((chain(&config), config.is_valid(3)), (expected, true), "{step:?}");
         }
-        let last = stepped(config.clone(), Epoch(90), &Step::Out { node: NodeId(4) });
+        let last = apply_step(config.clone(), Epoch(90), &Step::Out { node: NodeId(4) });
         assert_eq!(last, Err(ChangeError::LastCopy { partition: PartitionId(0) }));
         let serves = Step::WriteBoth { homes: nodes(&[1, 2, 4]) };
-        assert_eq!(stepped(config, Epoch(90), &serves), Err(ChangeError::Homes { partition: PartitionId(0) }));
+        assert_eq!(apply_step(config, Epoch(90), &serves), Err(ChangeError::Homes { partition: PartitionId(0) }));
     }
 
     fn vec_of(numbers: &[u32]) -> Vec<u32> {
@@ -190,14 +199,14 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_those_of_the_order() {
+    fn successor_and_predecessor_follow_chain_order() {
         let chain = ChainMembers { serving: nodes(&[4, 2]), joins: Some(NodeId(7)) };
         assert_eq!(
-            (chain.behind(NodeId(2)), chain.behind(NodeId(7)), chain.behind(NodeId(9))),
+            (chain.successor(NodeId(2)), chain.successor(NodeId(7)), chain.successor(NodeId(9))),
             (Some(NodeId(7)), None, None)
         );
         assert_eq!(
-            (chain.before(NodeId(2)), chain.before(NodeId(4)), chain.before(NodeId(7))),
+            (chain.predecessor(NodeId(2)), chain.predecessor(NodeId(4)), chain.predecessor(NodeId(7))),
             (Some(NodeId(4)), None, Some(NodeId(2)))
         );
     }

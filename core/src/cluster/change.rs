@@ -4,8 +4,11 @@
 //! change still occupies its log entry, and advances only the epoch.
 
 use super::chain;
-use super::{ClusterRow, ClusterState, Home, Life, MemberRow, MemberStage, PartitionConfig, Stage, Voter, Voters};
-use crate::types::config::{Founding, Member};
+use super::{
+    AdmittedIncarnation, ClusterRow, ClusterState, MemberRow, MemberStage, PartitionConfig, ReplicaSlot, Stage, Voter,
+    Voters,
+};
+use crate::types::config::{BootstrapConfig, Member};
 use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId};
 use crate::types::keyspace::Keyspace;
 use alloc::string::String;
@@ -158,9 +161,9 @@ impl ClusterState {
     /// If `entry` is not at the next epoch. Changes must be applied in order.
     pub fn rows_of(&self, entry: EntryId, known: Epoch, change: &Change) -> (Vec<ClusterRow>, Option<ChangeError>) {
         assert!(entry.epoch == self.epoch().next(), "changes must be applied in order, without gaps");
-        let changed =
-            if self.is_stale(known, change) { Err(ChangeError::Stale) } else { self.changed(entry.epoch, change) };
-        let (mut rows, error) = match changed {
+        let result =
+            if self.is_stale(known, change) { Err(ChangeError::Stale) } else { self.change_rows(entry.epoch, change) };
+        let (mut rows, error) = match result {
             Ok(rows) => (rows, None),
             Err(error) => (Vec::new(), Some(error)),
         };
@@ -170,11 +173,12 @@ impl ClusterState {
 
     /// Returns whether the subject of a change has been modified after epoch `known`.
     fn is_stale(&self, known: Epoch, change: &Change) -> bool {
-        let is_later = |node| self.life(node).is_some_and(|life| life.admitted > known);
+        let was_admitted_since =
+            |node| self.admitted_incarnation(node).is_some_and(|admitted| admitted.admitted > known);
         match change {
             Change::Nothing | Change::Alone(_) => false,
-            Change::Admit { member, .. } => is_later(member.id),
-            Change::Remove { node } | Change::Leave { node, .. } => is_later(*node),
+            Change::Admit { member, .. } => was_admitted_since(member.id),
+            Change::Remove { node } | Change::Leave { node, .. } => was_admitted_since(*node),
             Change::Partitions(steps) => steps.iter().any(|step| {
                 let config = self.rows.partitions.get(&(step.group, step.partition));
                 config.is_some_and(|config| config.epoch > known)
@@ -183,14 +187,14 @@ impl ClusterState {
         }
     }
 
-    fn changed(&self, epoch: Epoch, change: &Change) -> Result<Vec<ClusterRow>, ChangeError> {
+    fn change_rows(&self, epoch: Epoch, change: &Change) -> Result<Vec<ClusterRow>, ChangeError> {
         match change {
             Change::Nothing => Ok(Vec::new()),
-            Change::Admit { member, address, incarnation } => self.admitted(epoch, member, address, *incarnation),
-            Change::Remove { node } => self.removed(*node),
-            Change::Leave { node, is_lost } => self.leaves(epoch, *node, *is_lost),
-            Change::Voters(all) => self.voted(epoch, all),
-            Change::Alone(voter) => self.left_alone(epoch, *voter),
+            Change::Admit { member, address, incarnation } => self.admit_rows(epoch, member, address, *incarnation),
+            Change::Remove { node } => self.remove_rows(*node),
+            Change::Leave { node, is_lost } => self.leave_rows(epoch, *node, *is_lost),
+            Change::Voters(all) => self.voter_rows(epoch, all),
+            Change::Alone(voter) => self.sole_voter_rows(epoch, *voter),
             Change::Partitions(steps) => steps
                 .iter()
                 .enumerate()
@@ -202,13 +206,13 @@ impl ClusterState {
                     if repeated || !is_known {
                         return Err(ChangeError::Partition { group, partition });
                     }
-                    self.stepped(epoch, step).map(ClusterRow::Partition)
+                    self.apply_step(epoch, step).map(ClusterRow::Partition)
                 })
                 .collect(),
         }
     }
 
-    fn admitted(
+    fn admit_rows(
         &self,
         epoch: Epoch,
         member: &Member,
@@ -216,33 +220,38 @@ impl ClusterState {
         incarnation: Incarnation,
     ) -> Result<Vec<ClusterRow>, ChangeError> {
         let node = member.id;
-        if !self.names(node) && self.members_len() == Founding::MEMBERS_LIMIT {
+        if !self.is_member(node) && self.members_len() == BootstrapConfig::MEMBERS_LIMIT {
             return Err(ChangeError::TooManyMembers);
         }
         if self.was_admitted(node, incarnation) {
             return Err(ChangeError::AdmittedBefore);
         }
-        let life = Life { admitted: epoch, incarnation };
-        let row = MemberRow { member: member.clone(), address: address.into(), life, stage: MemberStage::Here };
-        let replaced = self.life(node).map(|before| ClusterRow::Replaced(node, before.incarnation));
-        Ok(self.lost_copies(epoch, node).chain(replaced).chain([ClusterRow::Member(row)]).collect())
+        let admitted_incarnation = AdmittedIncarnation { admitted: epoch, incarnation };
+        let row = MemberRow {
+            member: member.clone(),
+            address: address.into(),
+            life: admitted_incarnation,
+            stage: MemberStage::Here,
+        };
+        let replaced = self.admitted_incarnation(node).map(|before| ClusterRow::Replaced(node, before.incarnation));
+        Ok(self.lost_replica_rows(epoch, node).chain(replaced).chain([ClusterRow::Member(row)]).collect())
     }
 
     /// Marks all of a member's replicas as lost: each starts a new generation, out of sync.
-    fn lost_copies(&self, epoch: Epoch, node: NodeId) -> impl Iterator<Item = ClusterRow> + '_ {
-        self.kept_by(node).map(move |mut config| {
+    fn lost_replica_rows(&self, epoch: Epoch, node: NodeId) -> impl Iterator<Item = ClusterRow> + '_ {
+        self.partitions_of(node).map(move |mut config| {
             config.epoch = epoch;
             // Abort the node's join, or the chain would neither wait for the new copy nor admit another member.
             if self.is_chain(config.group) && config.replicas().chain().joins == Some(node) {
                 config.new.clear();
             }
-            config.begin_anew(node, epoch);
+            config.start_new_generation(node, epoch);
             ClusterRow::Partition(config)
         })
     }
 
-    fn leaves(&self, epoch: Epoch, node: NodeId, is_lost: bool) -> Result<Vec<ClusterRow>, ChangeError> {
-        if !self.names(node) {
+    fn leave_rows(&self, epoch: Epoch, node: NodeId, is_lost: bool) -> Result<Vec<ClusterRow>, ChangeError> {
+        if !self.is_member(node) {
             return Err(ChangeError::NotAMember { node });
         }
         // A leaving member can still be declared lost.
@@ -252,92 +261,92 @@ impl ClusterState {
         let stays = |member: &&Member| member.id != node && !self.is_leaving(member.id);
         let in_region = |region: &str| self.members().filter(stays).filter(|member| member.region == region).count();
         let staying = self.members().filter(stays).count();
-        let has_room = |keyspace: &Keyspace| {
+        let fits = |keyspace: &Keyspace| {
             let mut regions = keyspace.regions.iter();
             usize::from(keyspace.n) <= staying
                 && regions.all(|(region, &copies)| usize::from(copies) <= in_region(region))
         };
-        if !self.keyspaces().iter().all(has_room) {
+        if !self.keyspaces().iter().all(fits) {
             return Err(ChangeError::TooFewMembers);
         }
         let stage = if is_lost { MemberStage::Lost } else { MemberStage::Leaving };
-        let row = ClusterRow::Member(self.row_of(node, stage));
-        let lost = is_lost.then(|| self.lost_copies(epoch, node));
+        let row = ClusterRow::Member(self.member_row_with_stage(node, stage));
+        let lost = is_lost.then(|| self.lost_replica_rows(epoch, node));
         Ok(lost.into_iter().flatten().chain([row]).collect())
     }
 
     /// Returns a member's row with its stage set to `stage`.
-    fn row_of(&self, node: NodeId, stage: MemberStage) -> MemberRow {
-        let founder = || self.founding().members().iter().find(|member| member.id == node);
+    fn member_row_with_stage(&self, node: NodeId, stage: MemberStage) -> MemberRow {
+        let bootstrap_member = || self.bootstrap().members().iter().find(|member| member.id == node);
         match self.member_row(node) {
             Some(row) => MemberRow { stage, ..row.clone() },
             None => MemberRow {
-                member: founder().expect("a member without a row is a bootstrap member").clone(),
+                member: bootstrap_member().expect("a member without a row is a bootstrap member").clone(),
                 address: String::new(),
                 // No change records a bootstrap member's incarnation. This placeholder sorts before any later one.
-                life: Life { admitted: Self::FOUNDED, incarnation: Incarnation(0) },
+                life: AdmittedIncarnation { admitted: Self::BOOTSTRAP_EPOCH, incarnation: Incarnation(0) },
                 stage,
             },
         }
     }
 
-    fn removed(&self, node: NodeId) -> Result<Vec<ClusterRow>, ChangeError> {
-        if !self.names(node) {
+    fn remove_rows(&self, node: NodeId) -> Result<Vec<ClusterRow>, ChangeError> {
+        if !self.is_member(node) {
             return Err(ChangeError::NotAMember { node });
         }
-        if self.kept_by(node).next().is_some() {
+        if self.partitions_of(node).next().is_some() {
             return Err(ChangeError::StillAHome { node });
         }
-        Ok([ClusterRow::Member(self.row_of(node, MemberStage::Left))].into())
+        Ok([ClusterRow::Member(self.member_row_with_stage(node, MemberStage::Left))].into())
     }
 
-    fn stepped(&self, epoch: Epoch, change: &PartitionChange) -> Result<PartitionConfig, ChangeError> {
+    fn apply_step(&self, epoch: Epoch, change: &PartitionChange) -> Result<PartitionConfig, ChangeError> {
         let PartitionChange { group, partition, ref step } = *change;
-        let mut config = self.settled_by_changes(group, partition).config(group, partition);
-        if let Step::WriteBoth { homes } = step
-            && let Some(&node) = homes.iter().find(|node| !self.names(**node))
+        let mut config = self.applied_replicas(group, partition).config(group, partition);
+        if let Step::WriteBoth { homes: replicas } = step
+            && let Some(&node) = replicas.iter().find(|node| !self.is_member(**node))
         {
             return Err(ChangeError::NotAMember { node });
         }
         if self.is_chain(group) {
-            return chain::stepped(config, epoch, step);
+            return chain::apply_step(config, epoch, step);
         }
         let stage = config.stage();
         config.epoch = epoch;
         match (step, stage) {
-            (Step::WriteBoth { homes }, Stage::Settled) => {
-                let copy = |&node: &NodeId| {
-                    let held = config.old.iter().find(|home| home.node == node).copied();
-                    held.unwrap_or(Home { node, life: epoch, counted: true })
+            (Step::WriteBoth { homes: replicas }, Stage::Settled) => {
+                let slot_for = |&node: &NodeId| {
+                    let existing = config.old.iter().find(|replica| replica.node == node).copied();
+                    existing.unwrap_or(ReplicaSlot { node, life: epoch, counted: true })
                 };
-                let new: Vec<Home> = homes.iter().map(copy).collect();
-                let is_change = !new.iter().all(|home| config.old.contains(home));
+                let new: Vec<ReplicaSlot> = replicas.iter().map(slot_for).collect();
+                let is_change = !new.iter().all(|replica| config.old.contains(replica));
                 config.new = new;
-                if !is_change || !config.is_sound(config.old.len() as u8) {
+                if !is_change || !config.is_valid(config.old.len() as u8) {
                     return Err(ChangeError::Homes { partition });
                 }
             }
             (Step::UseNew, Stage::WriteBoth) => config.old = core::mem::take(&mut config.new),
             (Step::Abort, Stage::WriteBoth) => config.new.clear(),
-            (Step::Count { node, life }, _) => {
+            (Step::Count { node, life: generation }, _) => {
                 let mut found = false;
-                for home in config.old.iter_mut().chain(&mut config.new) {
-                    if home.node == *node && home.life == *life {
-                        (home.counted, found) = (true, true);
+                for replica in config.old.iter_mut().chain(&mut config.new) {
+                    if replica.node == *node && replica.life == *generation {
+                        (replica.counted, found) = (true, true);
                     }
                 }
                 if !found {
-                    return Err(ChangeError::NoSuchCopy { node: *node, life: *life });
+                    return Err(ChangeError::NoSuchCopy { node: *node, life: *generation });
                 }
             }
             (Step::Out { node }, _) => {
-                if config.replicas().home(*node).is_none() {
+                if config.replicas().replica_on(*node).is_none() {
                     return Err(ChangeError::NoSuchCopy { node: *node, life: epoch });
                 }
-                if !config.old.iter().any(|home| home.counted && home.node != *node) {
+                if !config.old.iter().any(|replica| replica.counted && replica.node != *node) {
                     return Err(ChangeError::LastCopy { partition });
                 }
-                config.begin_anew(*node, epoch);
+                config.start_new_generation(*node, epoch);
             }
             (Step::WriteBoth { .. } | Step::UseNew | Step::Abort, stage) => {
                 return Err(ChangeError::Stage { partition, stage });
@@ -347,10 +356,10 @@ impl ClusterState {
     }
 
     /// Returns the partitions that a node is a replica of, on either side of a move.
-    fn kept_by(&self, node: NodeId) -> impl Iterator<Item = PartitionConfig> + '_ {
+    fn partitions_of(&self, node: NodeId) -> impl Iterator<Item = PartitionConfig> + '_ {
         let all = self.groups().flat_map(|(group, _)| (0..self.partitions()).map(move |at| (group, PartitionId(at))));
-        all.map(|(group, partition)| (group, partition, self.settled_by_changes(group, partition)))
-            .filter(move |(.., replicas)| replicas.home(node).is_some())
+        all.map(|(group, partition)| (group, partition, self.applied_replicas(group, partition)))
+            .filter(move |(.., replicas)| replicas.replica_on(node).is_some())
             .map(|(group, partition, replicas)| replicas.config(group, partition))
     }
 }
@@ -358,7 +367,7 @@ impl ClusterState {
 impl fmt::Display for ChangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TooManyMembers => write!(f, "a cluster can have at most {} members", Founding::MEMBERS_LIMIT),
+            Self::TooManyMembers => write!(f, "a cluster can have at most {} members", BootstrapConfig::MEMBERS_LIMIT),
             Self::AdmittedBefore => f.write_str("this incarnation has already been admitted"),
             Self::NotAMember { node } => write!(f, "{node} is not a member"),
             Self::Leaving { node } => write!(f, "{node} is already leaving"),
@@ -384,7 +393,9 @@ impl fmt::Display for ChangeError {
                 "a change must add or remove exactly one voter, and the voters must be 1 to {} current members",
                 Voters::LIMIT
             ),
-            Self::NoSuchCopy { node, life } => write!(f, "{node} no longer has a replica of generation {life}"),
+            Self::NoSuchCopy { node, life: generation } => {
+                write!(f, "{node} no longer has a replica of generation {generation}")
+            }
         }
     }
 }

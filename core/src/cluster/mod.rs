@@ -25,14 +25,16 @@ pub mod quorum;
 mod regions;
 mod voters;
 
-pub(crate) use balance::{COUNTED_TOGETHER, sources_needed};
+#[doc(hidden)]
+pub use crate::compat::cluster_aliases::*;
+pub(crate) use balance::{PARTITIONS_PER_CHANGE_MAX, sources_needed};
 pub use chain::ChainMembers;
 pub use change::{Change, ChangeError, PartitionChange, Step};
-pub use partition::{Home, PartitionConfig, Replicas, Stage};
+pub use partition::{PartitionConfig, ReplicaSlot, Replicas, Stage};
 pub use voters::{Voter, Voters};
 
 use crate::cluster::placement::Placement;
-use crate::types::config::{Founding, Member};
+use crate::types::config::{BootstrapConfig, Member};
 use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, Term};
 use crate::types::keyspace::{Keyspace, Versions};
 use crate::types::shared::Shared;
@@ -46,14 +48,14 @@ use serde::{Deserialize, Serialize};
 /// The cluster metadata at one epoch. Clones share their data until it is modified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
-    base: Shared<Base>,
+    base: Shared<StaticMetadata>,
     rows: Shared<ClusterRows>,
 }
 
 /// Values derived from the bootstrap configuration alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Base {
-    founding: Founding,
+struct StaticMetadata {
+    founding: BootstrapConfig,
     /// The placement groups by id. Ids are assigned in descending order of replica count.
     groups: Vec<Group>,
     /// The group of each keyspace, in the order of the bootstrap configuration. Cached because every message needs it.
@@ -100,7 +102,7 @@ pub struct MemberRow {
     /// The member's peer address, in the host's format. Empty if the host's configuration supplies it.
     pub address: String,
     /// The most recently admitted incarnation, and the epoch that admitted it.
-    pub life: Life,
+    pub life: AdmittedIncarnation,
     /// The member's lifecycle stage.
     pub stage: MemberStage,
 }
@@ -120,7 +122,7 @@ pub enum MemberStage {
 
 impl MemberRow {
     /// Returns the key that orders a member's rows: by incarnation, then by progress toward removal.
-    fn order(&self) -> (Life, u8) {
+    fn sort_key(&self) -> (AdmittedIncarnation, u8) {
         let stage = match self.stage {
             MemberStage::Here => 0,
             MemberStage::Leaving => 1,
@@ -138,7 +140,7 @@ impl MemberRow {
 
 /// An admitted incarnation of a member. Ordered by the epoch of admission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Life {
+pub struct AdmittedIncarnation {
     /// The epoch of the change that admitted it.
     pub admitted: Epoch,
     /// The incarnation's random id.
@@ -159,13 +161,13 @@ pub struct Entry {
 impl Entry {
     /// Returns the entry's size on disk in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        crate::types::codec::size(self)
+        crate::types::codec::encoded_size(self)
     }
 }
 
 /// The keyspace and partition of a key.
 #[derive(Clone, Copy, Debug)]
-pub struct Place<'a> {
+pub struct KeyLocation<'a> {
     /// The key's keyspace.
     pub keyspace: &'a Keyspace,
     /// The keyspace's placement group.
@@ -192,23 +194,25 @@ pub enum ClusterRow {
     Replaced(NodeId, Incarnation),
 }
 
-fn place_number(config: &PartitionConfig) -> u32 {
+fn partition_number(config: &PartitionConfig) -> u32 {
     u32::from(config.group.0) << 16 | u32::from(config.partition.0)
 }
 
 impl ClusterRow {
     /// Returns the row's key on disk. A later row about the same subject overwrites it.
-    pub(crate) fn name(&self) -> Bytes {
+    pub(crate) fn row_key(&self) -> Bytes {
         let (kind, number) = match self {
-            Self::Partition(config) => (&b"partition"[..], place_number(config)),
-            Self::Learned(config) => (&b"learned"[..], place_number(config)),
+            Self::Partition(config) => (&b"partition"[..], partition_number(config)),
+            Self::Learned(config) => (&b"learned"[..], partition_number(config)),
             Self::Member(row) => (&b"member"[..], row.member.id.0),
             Self::Read(_) => (&b"epoch"[..], 0),
             Self::Voters(_) => (&b"voters"[..], 0),
             Self::Replaced(node, _) => (&b"replaced"[..], node.0),
         };
         match self {
-            Self::Replaced(_, life) => [kind, &number.to_be_bytes(), &life.0.to_be_bytes()].concat().into(),
+            Self::Replaced(_, incarnation) => {
+                [kind, &number.to_be_bytes(), &incarnation.0.to_be_bytes()].concat().into()
+            }
             _ => [kind, &number.to_be_bytes()].concat().into(),
         }
     }
@@ -216,12 +220,12 @@ impl ClusterRow {
     /// Returns whether this row supersedes another about the same subject.
     pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Partition(held), Self::Partition(came)) | (Self::Learned(held), Self::Learned(came)) => {
-                held.epoch > came.epoch
+            (Self::Partition(stored), Self::Partition(incoming)) | (Self::Learned(stored), Self::Learned(incoming)) => {
+                stored.epoch > incoming.epoch
             }
-            (Self::Member(held), Self::Member(came)) => held.order() > came.order(),
-            (Self::Read(held), Self::Read(came)) => held.epoch > came.epoch,
-            (Self::Voters(held), Self::Voters(came)) => held.epoch > came.epoch,
+            (Self::Member(stored), Self::Member(incoming)) => stored.sort_key() > incoming.sort_key(),
+            (Self::Read(stored), Self::Read(incoming)) => stored.epoch > incoming.epoch,
+            (Self::Voters(stored), Self::Voters(incoming)) => stored.epoch > incoming.epoch,
             _ => false,
         }
     }
@@ -231,9 +235,9 @@ impl ClusterRows {
     /// Merges a row. A row older than the current one is ignored.
     pub fn learn(&mut self, row: ClusterRow) {
         match row {
-            ClusterRow::Read(read) => {
-                if self.read.epoch < read.epoch {
-                    self.read = read;
+            ClusterRow::Read(applied) => {
+                if self.read.epoch < applied.epoch {
+                    self.read = applied;
                 }
             }
             ClusterRow::Voters(voters) => {
@@ -244,24 +248,24 @@ impl ClusterRows {
             ClusterRow::Replaced(node, incarnation) => drop(self.replaced.insert((node, incarnation))),
             ClusterRow::Member(row) => {
                 let known = self.members.get(&row.member.id);
-                if known.is_none_or(|known| known.order() <= row.order()) {
+                if known.is_none_or(|known| known.sort_key() <= row.sort_key()) {
                     self.members.insert(row.member.id, row);
                 }
             }
             ClusterRow::Partition(config) => {
-                let at = (config.group, config.partition);
-                if self.learned.get(&at).is_some_and(|known| known.epoch <= config.epoch) {
-                    self.learned.remove(&at);
+                let key = (config.group, config.partition);
+                if self.learned.get(&key).is_some_and(|known| known.epoch <= config.epoch) {
+                    self.learned.remove(&key);
                 }
-                if self.partitions.get(&at).is_none_or(|known| known.epoch < config.epoch) {
-                    self.partitions.insert(at, config);
+                if self.partitions.get(&key).is_none_or(|known| known.epoch < config.epoch) {
+                    self.partitions.insert(key, config);
                 }
             }
             ClusterRow::Learned(config) => {
-                let at = (config.group, config.partition);
-                let known = self.learned.get(&at).or_else(|| self.partitions.get(&at));
+                let key = (config.group, config.partition);
+                let known = self.learned.get(&key).or_else(|| self.partitions.get(&key));
                 if known.is_none_or(|known| known.epoch < config.epoch) {
-                    self.learned.insert(at, config);
+                    self.learned.insert(key, config);
                 }
             }
         }
@@ -279,72 +283,83 @@ impl ClusterRows {
 
     /// Returns the newest known configuration of a partition, if it has changed since bootstrap.
     fn newest(&self, group: GroupId, partition: PartitionId) -> Option<&PartitionConfig> {
-        let at = (group, partition);
-        let learned = if self.learned.is_empty() { None } else { self.learned.get(&at) };
-        learned.or_else(|| if self.partitions.is_empty() { None } else { self.partitions.get(&at) })
+        let key = (group, partition);
+        let learned = if self.learned.is_empty() { None } else { self.learned.get(&key) };
+        learned.or_else(|| if self.partitions.is_empty() { None } else { self.partitions.get(&key) })
     }
 }
 
 impl ClusterState {
     /// The epoch of the bootstrap configuration.
-    pub const FOUNDED: Epoch = Epoch(1);
+    pub const BOOTSTRAP_EPOCH: Epoch = Epoch(1);
 
     /// Returns the metadata of a newly bootstrapped cluster.
-    pub fn founded(founding: Founding) -> Self {
-        Self::recover(founding, Shared::default())
+    pub fn bootstrapped(bootstrap: BootstrapConfig) -> Self {
+        Self::recover(bootstrap, Shared::default())
     }
 
     /// Rebuilds the metadata from the bootstrap configuration and the persisted rows.
-    pub fn recover(founding: Founding, rows: Shared<ClusterRows>) -> Self {
+    pub fn recover(bootstrap: BootstrapConfig, rows: Shared<ClusterRows>) -> Self {
         let is_chain = |keyspace: &Keyspace| keyspace.rules().versions == Versions::Head;
-        let shares = |keyspace: &Keyspace| (Reverse(keyspace.n), keyspace.regions.clone(), is_chain(keyspace));
-        let mut copies: Vec<_> = founding.keyspaces().iter().map(shares).collect();
-        copies.sort_unstable();
-        copies.dedup();
-        let at = |keyspace: &Keyspace| copies.binary_search(&shares(keyspace)).expect("every keyspace has a group");
-        let groups_of = founding.keyspaces().iter().map(|keyspace| GroupId(at(keyspace) as u8)).collect();
-        let (members, partitions) = (founding.members(), founding.partitions());
+        let group_key = |keyspace: &Keyspace| (Reverse(keyspace.n), keyspace.regions.clone(), is_chain(keyspace));
+        let mut group_keys: Vec<_> = bootstrap.keyspaces().iter().map(group_key).collect();
+        group_keys.sort_unstable();
+        group_keys.dedup();
+        let group_index =
+            |keyspace: &Keyspace| group_keys.binary_search(&group_key(keyspace)).expect("every keyspace has a group");
+        let keyspace_groups =
+            bootstrap.keyspaces().iter().map(|keyspace| GroupId(group_index(keyspace) as u8)).collect();
+        let (members, partitions) = (bootstrap.members(), bootstrap.partitions());
         let group = |(Reverse(n), regions, is_chain): &(Reverse<u8>, _, _)| Group {
             n: *n,
             is_chain: *is_chain,
             placement: Placement::of(members, partitions, *n, regions),
         };
-        let groups = copies.iter().map(group).collect();
+        let groups = group_keys.iter().map(group).collect();
         let has_regions = members.windows(2).any(|pair| pair[0].region != pair[1].region);
-        let voters = Voters::founded(members);
-        Self { base: Shared::new(Base { founding, groups, groups_of, has_regions, voters }), rows }
+        let voters = Voters::bootstrapped(members);
+        Self {
+            base: Shared::new(StaticMetadata {
+                founding: bootstrap,
+                groups,
+                groups_of: keyspace_groups,
+                has_regions,
+                voters,
+            }),
+            rows,
+        }
     }
 
     /// Starts epochs and terms at an offset; see `Config::epochs_from`.
-    pub(crate) fn age(&mut self, terms: u64) {
-        let read = EntryId { term: Term(terms), epoch: Epoch(Self::FOUNDED.0 + terms) };
-        if self.epoch() < read.epoch {
-            self.learn(ClusterRow::Read(read));
+    pub(crate) fn offset_epochs(&mut self, terms: u64) {
+        let applied = EntryId { term: Term(terms), epoch: Epoch(Self::BOOTSTRAP_EPOCH.0 + terms) };
+        if self.epoch() < applied.epoch {
+            self.learn(ClusterRow::Read(applied));
         }
     }
 
     /// Returns the bootstrap configuration, which never changes and which peers compare.
-    pub fn founding(&self) -> &Founding {
+    pub fn bootstrap(&self) -> &BootstrapConfig {
         &self.base.founding
     }
 
     /// Returns the epoch of the last applied change.
     pub fn epoch(&self) -> Epoch {
-        self.rows.read.epoch.max(Self::FOUNDED)
+        self.rows.read.epoch.max(Self::BOOTSTRAP_EPOCH)
     }
 
     /// Returns the id of the last applied change.
-    pub fn last_read(&self) -> EntryId {
+    pub fn last_applied(&self) -> EntryId {
         EntryId { epoch: self.epoch(), ..self.rows.read }
     }
 
     /// Returns a copy without the rows learned from peers. It is equal on all nodes at the same epoch.
-    pub fn settled(&self) -> Self {
-        let mut settled = self.clone();
+    pub fn without_learned(&self) -> Self {
+        let mut state = self.clone();
         if !self.rows.learned.is_empty() {
-            settled.rows.change().learned.clear();
+            state.rows.make_mut().learned.clear();
         }
-        settled
+        state
     }
 
     /// Returns the metadata that has changed since bootstrap.
@@ -354,34 +369,34 @@ impl ClusterState {
 
     /// Merges a row; see [`ClusterRows::learn`].
     pub fn learn(&mut self, row: ClusterRow) {
-        self.rows.change().learn(row);
+        self.rows.make_mut().learn(row);
     }
 
     /// Returns whether a node is currently a member.
-    pub fn names(&self, node: NodeId) -> bool {
+    pub fn is_member(&self, node: NodeId) -> bool {
         match self.rows.members.get(&node) {
             Some(row) => row.is_member(),
-            None => self.base.founding.names(node),
+            None => self.base.founding.has_member(node),
         }
     }
 
     /// Returns all members, sorted by id.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
-        let founders = self.base.founding.members().iter();
-        let founders = founders.filter(|founder| !self.rows.members.contains_key(&founder.id));
-        let later = self.rows.members.values().filter(|row| row.is_member()).map(|row| &row.member);
-        merged(founders, later)
+        let bootstrap_members = self.base.founding.members().iter();
+        let bootstrap_members = bootstrap_members.filter(|member| !self.rows.members.contains_key(&member.id));
+        let changed_members = self.rows.members.values().filter(|row| row.is_member()).map(|row| &row.member);
+        merge_sorted(bootstrap_members, changed_members)
     }
 
     /// Returns the number of members.
     pub fn members_len(&self) -> usize {
         // Called after every input, so it visits only the rows. A bootstrap member that has a row is counted by that
         // row.
-        let founding = &self.base.founding;
+        let bootstrap = &self.base.founding;
         let count = |count: usize, (node, row): (&NodeId, &MemberRow)| {
-            count + usize::from(row.is_member()) - usize::from(founding.names(*node))
+            count + usize::from(row.is_member()) - usize::from(bootstrap.has_member(*node))
         };
-        self.rows.members.iter().fold(founding.members().len(), count)
+        self.rows.members.iter().fold(bootstrap.members().len(), count)
     }
 
     /// Returns a member's row, or `None` for a bootstrap member that no change has affected.
@@ -391,13 +406,14 @@ impl ClusterState {
 
     /// Returns the incarnation of a member that a change last admitted, or `None` if it still has its bootstrap
     /// incarnation.
-    pub fn life(&self, node: NodeId) -> Option<Life> {
-        self.rows.members.get(&node).map(|row| row.life).filter(|life| life.admitted > Self::FOUNDED)
+    pub fn admitted_incarnation(&self, node: NodeId) -> Option<AdmittedIncarnation> {
+        self.rows.members.get(&node).map(|row| row.life).filter(|admitted| admitted.admitted > Self::BOOTSTRAP_EPOCH)
     }
 
     /// Returns whether a change has admitted this incarnation of a node, even if it has since been replaced.
     pub fn was_admitted(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        self.life(node).is_some_and(|life| life.incarnation == incarnation) || self.was_replaced(node, incarnation)
+        self.admitted_incarnation(node).is_some_and(|admitted| admitted.incarnation == incarnation)
+            || self.was_replaced(node, incarnation)
     }
 
     /// Returns whether this incarnation of a node was admitted and later replaced.
@@ -419,7 +435,7 @@ impl ClusterState {
     /// Raft majority.
     pub fn has_handed_over(&self, node: NodeId) -> bool {
         let votes = || self.voters().iter().any(|voter| voter.node == node);
-        self.is_leaving(node) && !self.is_home(node) && !votes()
+        self.is_leaving(node) && !self.is_replica(node) && !votes()
     }
 
     /// Returns the keyspaces, longest prefix first.
@@ -453,7 +469,7 @@ impl ClusterState {
     }
 
     /// Returns whether no change has been applied or learned from a peer since bootstrap.
-    pub fn is_as_founded(&self) -> bool {
+    pub fn is_unchanged_since_bootstrap(&self) -> bool {
         *self.rows == ClusterRows::default()
     }
 
@@ -464,26 +480,26 @@ impl ClusterState {
     }
 
     /// Returns the partitions whose replicas have been changed since bootstrap.
-    pub fn changed_places(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
+    pub fn changed_partitions(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
         self.rows.partitions.keys().copied()
     }
 
     /// Returns the partitions whose configuration was learned from a peer, ahead of the applied changes.
-    pub(crate) fn learned_places(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
+    pub(crate) fn learned_partitions(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
         self.rows.learned.keys().copied()
     }
 
     /// Returns all partitions of all groups.
-    pub fn places(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
+    pub fn all_partitions(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
         let of_group = |(group, _)| (0..self.partitions()).map(move |at| (group, PartitionId(at)));
         self.groups().flat_map(of_group)
     }
 
     /// Returns a key's keyspace and partition, or `None` if it is in no keyspace.
-    pub fn place(&self, key: &Key) -> Option<Place<'_>> {
+    pub fn locate(&self, key: &Key) -> Option<KeyLocation<'_>> {
         let at = self.base.founding.keyspace_number(key.bytes())?;
         let (keyspace, group) = (&self.keyspaces()[at], self.base.groups_of[at]);
-        Some(Place { keyspace, group, partition: self.partition_of(key) })
+        Some(KeyLocation { keyspace, group, partition: self.partition_of(key) })
     }
 
     /// Returns the partition of a key.
@@ -498,17 +514,17 @@ impl ClusterState {
     pub fn replicas(&self, group: GroupId, partition: PartitionId) -> Replicas<'_> {
         match self.rows.newest(group, partition) {
             Some(config) => config.replicas(),
-            None => self.founded_replicas(group, partition),
+            None => self.bootstrap_replicas(group, partition),
         }
     }
 
     /// Returns a partition's epoch, which its data messages carry.
     pub fn partition_epoch(&self, group: GroupId, partition: PartitionId) -> Epoch {
-        self.rows.newest(group, partition).map_or(Self::FOUNDED, |config| config.epoch)
+        self.rows.newest(group, partition).map_or(Self::BOOTSTRAP_EPOCH, |config| config.epoch)
     }
 
-    fn founded_replicas(&self, group: GroupId, partition: PartitionId) -> Replicas<'_> {
-        Replicas::founded(self.base.groups[usize::from(group.0)].placement.homes(partition))
+    fn bootstrap_replicas(&self, group: GroupId, partition: PartitionId) -> Replicas<'_> {
+        Replicas::bootstrapped(self.base.groups[usize::from(group.0)].placement.replicas(partition))
     }
 
     /// Returns a partition's configuration as an owned value, for sending.
@@ -518,27 +534,27 @@ impl ClusterState {
 
     /// Returns a partition's replicas according to the applied changes only. The next change must start from this and
     /// ignore rows learned from peers, or two nodes could compute different results from it.
-    fn settled_by_changes(&self, group: GroupId, partition: PartitionId) -> Replicas<'_> {
+    fn applied_replicas(&self, group: GroupId, partition: PartitionId) -> Replicas<'_> {
         match self.rows.partitions.get(&(group, partition)) {
             Some(config) => config.replicas(),
-            None => self.founded_replicas(group, partition),
+            None => self.bootstrap_replicas(group, partition),
         }
     }
 
     /// Returns whether the partition exists.
-    pub fn could_name(&self, group: GroupId, partition: PartitionId) -> bool {
+    pub fn has_partition(&self, group: GroupId, partition: PartitionId) -> bool {
         usize::from(group.0) < self.base.groups.len() && partition.0 < self.partitions()
     }
 
     /// Returns whether a partition configuration from a peer is valid for this cluster.
-    pub fn could_be(&self, config: &PartitionConfig) -> bool {
+    pub fn is_valid_config(&self, config: &PartitionConfig) -> bool {
         let Some(group) = self.base.groups.get(usize::from(config.group.0)) else { return false };
-        config.partition.0 < self.partitions() && config.is_sound(group.n)
+        config.partition.0 < self.partitions() && config.is_valid(group.n)
     }
 }
 
 /// Merges two lists sorted by id.
-fn merged<'a>(
+fn merge_sorted<'a>(
     a: impl Iterator<Item = &'a Member>,
     b: impl Iterator<Item = &'a Member>,
 ) -> impl Iterator<Item = &'a Member> {

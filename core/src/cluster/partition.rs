@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// One node's replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Home {
+pub struct ReplicaSlot {
     /// The node that holds it.
     pub node: NodeId,
     /// The replica's generation: the epoch of the change that created this copy. A copy that was lost and rebuilt has a
@@ -38,9 +38,9 @@ pub struct PartitionConfig {
     /// The epoch of the change that produced this configuration. The partition's data messages carry it.
     pub epoch: Epoch,
     /// The replicas in order of preference; during a move, the old set.
-    pub old: Vec<Home>,
+    pub old: Vec<ReplicaSlot>,
     /// The new replica set during a move; empty otherwise.
-    pub new: Vec<Home>,
+    pub new: Vec<ReplicaSlot>,
 }
 
 impl PartitionConfig {
@@ -51,24 +51,25 @@ impl PartitionConfig {
 
     /// Returns a borrowed view of the replicas.
     pub fn replicas(&self) -> Replicas<'_> {
-        Replicas { epoch: self.epoch, old: Homes::Rows(&self.old), new: Homes::Rows(&self.new) }
+        Replicas { epoch: self.epoch, old: ReplicaList::Rows(&self.old), new: ReplicaList::Rows(&self.new) }
     }
 
     /// Replaces a node's lost or unusable replica with a new generation that is out of sync.
-    pub(super) fn begin_anew(&mut self, node: NodeId, life: Epoch) {
-        for home in self.old.iter_mut().chain(&mut self.new).filter(|home| home.node == node) {
-            *home = Home { node, life, counted: false };
+    pub(super) fn start_new_generation(&mut self, node: NodeId, generation: Epoch) {
+        for replica in self.old.iter_mut().chain(&mut self.new).filter(|replica| replica.node == node) {
+            *replica = ReplicaSlot { node, life: generation, counted: false };
         }
     }
 
     /// Returns whether the configuration is well-formed: `n` distinct replicas on each side, and no generation newer
     /// than its epoch.
-    pub fn is_sound(&self, n: u8) -> bool {
-        let side = |homes: &[Home]| {
-            let distinct = homes.iter().enumerate().all(|(at, home)| homes[..at].iter().all(|h| h.node != home.node));
-            homes.len() == usize::from(n) && distinct && homes.iter().all(|home| home.life <= self.epoch)
+    pub fn is_valid(&self, n: u8) -> bool {
+        let side = |replicas: &[ReplicaSlot]| {
+            let distinct =
+                replicas.iter().enumerate().all(|(at, replica)| replicas[..at].iter().all(|h| h.node != replica.node));
+            replicas.len() == usize::from(n) && distinct && replicas.iter().all(|replica| replica.life <= self.epoch)
         };
-        self.epoch > ClusterState::FOUNDED && side(&self.old) && (self.new.is_empty() || side(&self.new))
+        self.epoch > ClusterState::BOOTSTRAP_EPOCH && side(&self.old) && (self.new.is_empty() || side(&self.new))
     }
 }
 
@@ -77,40 +78,46 @@ impl PartitionConfig {
 pub struct Replicas<'a> {
     /// The partition's epoch, which its data messages carry.
     pub epoch: Epoch,
-    old: Homes<'a>,
-    new: Homes<'a>,
+    old: ReplicaList<'a>,
+    new: ReplicaList<'a>,
 }
 
 /// A replica list, either from the bootstrap placement or from a change.
 #[derive(Clone, Copy, Debug)]
-enum Homes<'a> {
-    Founders(&'a [NodeId]),
-    Rows(&'a [Home]),
+enum ReplicaList<'a> {
+    Bootstrap(&'a [NodeId]),
+    Rows(&'a [ReplicaSlot]),
 }
 
-impl<'a> Homes<'a> {
+impl<'a> ReplicaList<'a> {
     fn len(self) -> usize {
         match self {
-            Self::Founders(nodes) => nodes.len(),
-            Self::Rows(homes) => homes.len(),
+            Self::Bootstrap(nodes) => nodes.len(),
+            Self::Rows(replicas) => replicas.len(),
         }
     }
 
-    fn get(self, at: usize) -> Home {
+    fn get(self, at: usize) -> ReplicaSlot {
         match self {
-            Self::Founders(nodes) => Home { node: nodes[at], life: ClusterState::FOUNDED, counted: true },
-            Self::Rows(homes) => homes[at],
+            Self::Bootstrap(nodes) => {
+                ReplicaSlot { node: nodes[at], life: ClusterState::BOOTSTRAP_EPOCH, counted: true }
+            }
+            Self::Rows(replicas) => replicas[at],
         }
     }
 
-    fn iter(self) -> impl Iterator<Item = Home> + 'a {
+    fn iter(self) -> impl Iterator<Item = ReplicaSlot> + 'a {
         (0..self.len()).map(move |at| self.get(at))
     }
 }
 
 impl<'a> Replicas<'a> {
-    pub(super) fn founded(nodes: &'a [NodeId]) -> Self {
-        Self { epoch: ClusterState::FOUNDED, old: Homes::Founders(nodes), new: Homes::Founders(&[]) }
+    pub(super) fn bootstrapped(nodes: &'a [NodeId]) -> Self {
+        Self {
+            epoch: ClusterState::BOOTSTRAP_EPOCH,
+            old: ReplicaList::Bootstrap(nodes),
+            new: ReplicaList::Bootstrap(&[]),
+        }
     }
 
     pub(super) fn config(self, group: GroupId, partition: PartitionId) -> PartitionConfig {
@@ -125,53 +132,55 @@ impl<'a> Replicas<'a> {
 
     /// Returns whether anti-entropy compares the replicas of two nodes: both are in sync and the partition is not
     /// moving.
-    pub(crate) fn are_compared(self, one: NodeId, other: NodeId) -> bool {
-        let counts = |node| self.home(node).is_some_and(|home| home.counted);
-        self.stage() == Stage::Settled && counts(one) && counts(other)
+    pub(crate) fn is_anti_entropy_pair(self, one: NodeId, other: NodeId) -> bool {
+        let is_in_sync = |node| self.replica_on(node).is_some_and(|replica| replica.counted);
+        self.stage() == Stage::Settled && is_in_sync(one) && is_in_sync(other)
     }
 
     /// Returns the current replicas (during a move, the old set) in order of preference.
-    pub fn old_homes(self) -> impl Iterator<Item = Home> + 'a {
+    pub fn old_replicas(self) -> impl Iterator<Item = ReplicaSlot> + 'a {
         self.old.iter()
     }
 
     /// Returns the new replica set of a move; empty if the partition is not moving.
-    pub fn new_homes(self) -> impl Iterator<Item = Home> + 'a {
+    pub fn new_replicas(self) -> impl Iterator<Item = ReplicaSlot> + 'a {
         self.new.iter()
     }
 
     /// Returns the union of both sets, in order of preference.
-    pub fn homes(self) -> impl Iterator<Item = Home> + 'a {
+    pub fn replicas(self) -> impl Iterator<Item = ReplicaSlot> + 'a {
         let old = self.old;
-        old.iter().chain(self.new.iter().filter(move |home| old.iter().all(|known| known.node != home.node)))
+        old.iter().chain(self.new.iter().filter(move |replica| old.iter().all(|known| known.node != replica.node)))
     }
 
     /// Returns a node's replica, if it has one.
-    pub fn home(self, node: NodeId) -> Option<Home> {
-        let is = |home: &Home| home.node == node;
-        self.old.iter().find(is).or_else(|| self.new.iter().find(is))
+    pub fn replica_on(self, node: NodeId) -> Option<ReplicaSlot> {
+        let is_on_node = |replica: &ReplicaSlot| replica.node == node;
+        self.old.iter().find(is_on_node).or_else(|| self.new.iter().find(is_on_node))
     }
 
     /// Returns the move targets: replicas in the new set that are not in the old one.
-    pub fn newcomers(self) -> impl Iterator<Item = Home> + 'a {
+    pub fn move_targets(self) -> impl Iterator<Item = ReplicaSlot> + 'a {
         let old = self.old;
-        self.new.iter().filter(move |home| old.iter().all(|known| known.node != home.node))
+        self.new.iter().filter(move |replica| old.iter().all(|known| known.node != replica.node))
     }
 
     /// Returns whether a node's replica still lacks the writes made before it was created, because it replaces a lost
     /// copy or is a move target.
-    pub fn is_filled_later(self, node: NodeId) -> bool {
-        match self.old.iter().find(|home| home.node == node) {
-            Some(home) => !home.counted,
-            None => self.new.iter().any(|home| home.node == node),
+    pub fn needs_rebuild(self, node: NodeId) -> bool {
+        match self.old.iter().find(|replica| replica.node == node) {
+            Some(replica) => !replica.counted,
+            None => self.new.iter().any(|replica| replica.node == node),
         }
     }
 
     /// Returns whether each replica set has at least `needed` in-sync replicas.
-    pub fn can_reach(self, needed: u8) -> bool {
-        let side = |homes: Homes<'a>| match homes {
-            Homes::Founders(nodes) => nodes.len() >= usize::from(needed),
-            Homes::Rows(homes) => homes.iter().filter(|home| home.counted).count() >= usize::from(needed),
+    pub fn can_reach_quorum(self, needed: u8) -> bool {
+        let side = |replicas: ReplicaList<'a>| match replicas {
+            ReplicaList::Bootstrap(nodes) => nodes.len() >= usize::from(needed),
+            ReplicaList::Rows(replicas) => {
+                replicas.iter().filter(|replica| replica.counted).count() >= usize::from(needed)
+            }
         };
         side(self.old) && (self.stage() == Stage::Settled || side(self.new))
     }
@@ -180,17 +189,18 @@ impl<'a> Replicas<'a> {
     pub fn tally(self, needed: u8) -> Tally {
         match self.stage() {
             Stage::Settled => {
-                let targets: Vec<Target> = self.old.iter().map(|home| Target::home(home.node)).collect();
-                let counted = self.old.iter().enumerate().filter(|(_, home)| home.counted);
-                let set = counted.fold(0, |bits, (at, _)| bits | 1 << at);
+                let targets: Vec<Target> = self.old.iter().map(|replica| Target::replica(replica.node)).collect();
+                let in_sync = self.old.iter().enumerate().filter(|(_, replica)| replica.counted);
+                let set = in_sync.fold(0, |bits, (index_of, _)| bits | 1 << index_of);
                 Tally::new(targets, Requirement { set, needed }, Vec::new())
             }
             Stage::WriteBoth => {
-                let targets: Vec<Target> = self.homes().map(|home| Target::home(home.node)).collect();
-                let side = |homes: Homes<'_>| {
-                    let counted = homes.iter().filter(|home| home.counted);
-                    let at = |home: Home| targets.iter().position(|target| target.node == home.node);
-                    let set = counted.fold(0, |bits, home| bits | 1 << at(home).expect("every replica is a target"));
+                let targets: Vec<Target> = self.replicas().map(|replica| Target::replica(replica.node)).collect();
+                let side = |replicas: ReplicaList<'_>| {
+                    let in_sync = replicas.iter().filter(|replica| replica.counted);
+                    let index_of = |replica: ReplicaSlot| targets.iter().position(|target| target.node == replica.node);
+                    let set = in_sync
+                        .fold(0, |bits, replica| bits | 1 << index_of(replica).expect("every replica is a target"));
                     Requirement { set, needed }
                 };
                 let (old, new) = (side(self.old), side(self.new));

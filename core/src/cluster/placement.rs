@@ -50,8 +50,8 @@ const CRC16: [[u16; 256]; 8] = {
 };
 
 fn crc16(bytes: &[u8]) -> u16 {
-    let (eights, rest) = bytes.as_chunks::<8>();
-    let crc = eights.iter().fold(0u16, |crc, bytes| {
+    let (chunks, rest) = bytes.as_chunks::<8>();
+    let crc = chunks.iter().fold(0u16, |crc, bytes| {
         let [high, low] = crc.to_be_bytes();
         let mixed = [bytes[0] ^ high, bytes[1] ^ low, bytes[2], bytes[3], bytes[4], bytes[5], bytes[6], bytes[7]];
         mixed.iter().zip(CRC16.iter().rev()).fold(0, |crc, (&byte, table)| crc ^ table[usize::from(byte)])
@@ -92,44 +92,45 @@ impl Placement {
     pub fn of(members: &[Member], partitions: u16, n: u8, regions: &BTreeMap<String, u8>) -> Self {
         assert!((1..=members.len()).contains(&usize::from(n)), "n must be between 1 and the number of members");
         let domains = domains(members);
-        let everywhere = (0..members.len()).collect();
-        let within = |region: &String| (0..members.len()).filter(|&at| members[at].region == *region).collect();
-        let mut shares: Vec<(Vec<usize>, u8)> =
-            regions.iter().map(|(region, &copies)| (within(region), copies)).collect();
-        if shares.is_empty() {
-            shares.push((everywhere, n));
+        let all_members = (0..members.len()).collect();
+        let members_in = |region: &String| (0..members.len()).filter(|&at| members[at].region == *region).collect();
+        let mut quotas: Vec<(Vec<usize>, u8)> =
+            regions.iter().map(|(region, &copies)| (members_in(region), copies)).collect();
+        if quotas.is_empty() {
+            quotas.push((all_members, n));
         }
         let mut load = alloc::vec![Load::default(); members.len()];
-        let mut homes = Vec::with_capacity(usize::from(partitions) * usize::from(n));
+        let mut replicas = Vec::with_capacity(usize::from(partitions) * usize::from(n));
         let mut chosen: Vec<usize> = Vec::with_capacity(usize::from(n));
         // For each member, the number of already chosen replicas that share its region, zone and rack.
-        let mut clashes = alloc::vec![Domains::default(); members.len()];
+        let mut conflicts = alloc::vec![Domains::default(); members.len()];
         for partition in 0..partitions {
             chosen.clear();
-            clashes.fill(Domains::default());
-            for (members, copies) in &shares {
+            conflicts.fill(Domains::default());
+            for (members, copies) in &quotas {
                 for _ in 0..*copies {
-                    let next = next_home(members, &clashes, &load, &chosen, partition);
-                    load[next].homes += 1;
+                    let next = next_replica(members, &conflicts, &load, &chosen, partition);
+                    load[next].replicas += 1;
                     chosen.push(next);
-                    for (clash, own) in clashes.iter_mut().zip(&domains) {
+                    for (conflict, own) in conflicts.iter_mut().zip(&domains) {
                         (0..own.len())
-                            .for_each(|level| clash[level] += usize::from(own[level] == domains[next][level]));
+                            .for_each(|level| conflict[level] += usize::from(own[level] == domains[next][level]));
                     }
                 }
             }
             assert!(chosen.len() == usize::from(n), "the per-region replica counts must add up to n");
             // Put first the chosen member that has been first least often.
-            let lead = (0..chosen.len()).min_by_key(|&at| (load[chosen[at]].leads, at)).expect("n is at least 1");
-            chosen.swap(0, lead);
-            load[chosen[0]].leads += 1;
-            homes.extend(chosen.iter().map(|&index| members[index].id));
+            let preferred =
+                (0..chosen.len()).min_by_key(|&at| (load[chosen[at]].first_replicas, at)).expect("n is at least 1");
+            chosen.swap(0, preferred);
+            load[chosen[0]].first_replicas += 1;
+            replicas.extend(chosen.iter().map(|&index| members[index].id));
         }
-        Self { n, homes }
+        Self { n, homes: replicas }
     }
 
     /// Returns the replicas of a partition in order of preference.
-    pub fn homes(&self, partition: PartitionId) -> &[NodeId] {
+    pub fn replicas(&self, partition: PartitionId) -> &[NodeId] {
         let n = usize::from(self.n);
         let start = usize::from(partition.0) * n;
         &self.homes[start..start + n]
@@ -144,8 +145,8 @@ pub fn partition_of_slot(slot: u16, partitions: u16) -> PartitionId {
 
 #[derive(Clone, Copy, Default)]
 struct Load {
-    homes: u32,
-    leads: u32,
+    replicas: u32,
+    first_replicas: u32,
 }
 
 /// The failure domains of a member, widest first.
@@ -168,12 +169,12 @@ fn domains(members: &[Member]) -> Vec<Domains> {
 
 /// Picks the next replica from `members`: the least loaded of those with the fewest failure-domain conflicts. A domain
 /// may be shared if necessary, but never a node.
-fn next_home(members: &[usize], clashes: &[Domains], load: &[Load], chosen: &[usize], partition: u16) -> usize {
+fn next_replica(members: &[usize], conflicts: &[Domains], load: &[Load], chosen: &[usize], partition: u16) -> usize {
     // Rotate the tie-break, so that adjacent members do not always share partitions.
-    let turn = usize::from(partition) % clashes.len();
-    let rotated = |index: usize| if index < turn { index + clashes.len() - turn } else { index - turn };
+    let offset = usize::from(partition) % conflicts.len();
+    let rotated = |index: usize| if index < offset { index + conflicts.len() - offset } else { index - offset };
     let free = members.iter().copied().filter(|index| !chosen.contains(index));
-    free.min_by_key(|&index| (clashes[index], load[index].homes, rotated(index)))
+    free.min_by_key(|&index| (conflicts[index], load[index].replicas, rotated(index)))
         .expect("there are at least as many members as replicas")
 }
 
@@ -188,18 +189,18 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_those_of_redis_cluster() {
+    fn slots_match_redis_cluster() {
         // From the Redis Cluster specification and `CLUSTER KEYSLOT`.
         assert_eq!(slot(b"123456789"), 0x31c3 % SLOTS);
         assert_eq!(slot(b"foo"), 12_182);
         // Compare the table-driven CRC with a bit-by-bit reference.
         let text: Vec<u8> = (0..200u8).map(|at| at.wrapping_mul(37) ^ 0x5a).collect();
         for length in 0..text.len() {
-            let plain = text[..length].iter().fold(0u16, |crc, &byte| {
+            let reference = text[..length].iter().fold(0u16, |crc, &byte| {
                 let mixed = crc ^ u16::from(byte) << 8;
                 (0..8).fold(mixed, |crc, _| if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 })
             });
-            assert_eq!(crc16(&text[..length]), plain, "{length} bytes");
+            assert_eq!(crc16(&text[..length]), reference, "{length} bytes");
         }
         assert_eq!(slot(b"{foo}.a"), slot(b"foo"));
         assert_eq!(slot(b"{}foo"), slot(b"{}foo"));
@@ -209,40 +210,40 @@ mod tests {
     }
 
     #[test]
-    fn every_node_serves_and_leads_its_share() {
+    fn replicas_and_first_replicas_are_balanced() {
         for (count, racks, n, partitions) in
             [(3, 3, 3, 16), (5, 5, 3, 256), (5, 5, 2, 256), (6, 3, 3, 4096), (7, 7, 5, 64)]
         {
             let table = Placement::of(&members(count, racks), partitions, n, &BTreeMap::new());
-            let mut homes = alloc::vec![0u32; count];
-            let mut leads = alloc::vec![0u32; count];
+            let mut replicas = alloc::vec![0u32; count];
+            let mut first_replicas = alloc::vec![0u32; count];
             for partition in 0..partitions {
-                let list = table.homes(PartitionId(partition));
+                let list = table.replicas(PartitionId(partition));
                 let distinct: alloc::collections::BTreeSet<_> = list.iter().collect();
                 assert_eq!(distinct.len(), usize::from(n), "replicas must be distinct nodes");
-                for home in list {
-                    homes[home.0 as usize - 1] += 1;
+                for replica in list {
+                    replicas[replica.0 as usize - 1] += 1;
                 }
-                leads[list[0].0 as usize - 1] += 1;
+                first_replicas[list[0].0 as usize - 1] += 1;
             }
             let spread = |counts: &[u32]| counts.iter().max().unwrap() - counts.iter().min().unwrap();
-            assert!(spread(&homes) <= 1, "{count} nodes: unbalanced replica counts {homes:?}");
-            assert!(spread(&leads) <= 2, "{count} nodes: unbalanced first-replica counts {leads:?}");
+            assert!(spread(&replicas) <= 1, "{count} nodes: unbalanced replica counts {replicas:?}");
+            assert!(spread(&first_replicas) <= 2, "{count} nodes: unbalanced first-replica counts {first_replicas:?}");
         }
     }
 
     #[test]
-    fn copies_avoid_a_common_rack_while_there_are_enough_racks() {
+    fn replicas_use_distinct_racks_when_possible() {
         let table = Placement::of(&members(9, 3), 256, 3, &BTreeMap::new());
         for partition in 0..256 {
             let racks: alloc::collections::BTreeSet<_> =
-                table.homes(PartitionId(partition)).iter().map(|home| (home.0 - 1) % 3).collect();
+                table.replicas(PartitionId(partition)).iter().map(|replica| (replica.0 - 1) % 3).collect();
             assert_eq!(racks.len(), 3);
         }
     }
 
     #[test]
-    fn copies_are_in_the_regions_that_are_named_or_else_in_as_many_as_there_are() {
+    fn replicas_follow_region_counts_or_spread_over_all_regions() {
         let mut members = members(9, 9);
         for (at, member) in members.iter_mut().enumerate() {
             member.region = ["a", "b", "c"][at % 3].to_string();
@@ -252,7 +253,10 @@ mod tests {
             let table = Placement::of(&members, 64, 5, &regions);
             for partition in 0..64 {
                 let mut copies = [0; 3];
-                table.homes(PartitionId(partition)).iter().for_each(|home| copies[(home.0 as usize - 1) % 3] += 1);
+                table
+                    .replicas(PartitionId(partition))
+                    .iter()
+                    .for_each(|replica| copies[(replica.0 as usize - 1) % 3] += 1);
                 if regions.is_empty() {
                     copies.sort_unstable_by(|a, b| b.cmp(a));
                 }
@@ -262,14 +266,14 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_the_same_for_ever() {
+    fn placement_table_is_stable() {
         // Nodes of different builds must agree: changing this table changes the layout of every cluster.
         let table = Placement::of(&members(5, 5), 16, 3, &BTreeMap::new());
         let text: alloc::vec::Vec<_> = (0..16)
             .map(|partition| {
-                let homes: alloc::vec::Vec<_> =
-                    table.homes(PartitionId(partition)).iter().map(|home| home.0.to_string()).collect();
-                homes.concat()
+                let replicas: alloc::vec::Vec<_> =
+                    table.replicas(PartitionId(partition)).iter().map(|replica| replica.0.to_string()).collect();
+                replicas.concat()
             })
             .collect();
         assert_eq!(

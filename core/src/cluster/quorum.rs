@@ -22,7 +22,7 @@ pub struct Target {
 
 impl Target {
     /// Creates a target that is a true replica.
-    pub fn home(node: NodeId) -> Self {
+    pub fn replica(node: NodeId) -> Self {
         Self { node, stands_for: node }
     }
 }
@@ -73,51 +73,53 @@ impl Tally {
         let tally = Self { targets, first, more, acks: 0, nacks: 0, stand_ins: 0 };
         for requirement in tally.requirements() {
             assert!(requirement.needed >= 1, "a requirement must need at least one ack");
-            assert!(requirement.set & !tally.all() == 0, "a requirement may only contain targets");
+            assert!(requirement.set & !tally.all_targets() == 0, "a requirement may only contain targets");
         }
         tally
     }
 
     /// Creates a tally that needs `needed` acks from these replicas.
-    pub fn plain(needed: u8, homes: &[NodeId]) -> Self {
-        assert!(usize::from(needed) <= homes.len(), "a quorum larger than the replica set can never be reached");
-        let targets: Vec<Target> = homes.iter().copied().map(Target::home).collect();
-        let set = bits(targets.len());
+    pub fn simple(needed: u8, replicas: &[NodeId]) -> Self {
+        assert!(usize::from(needed) <= replicas.len(), "a quorum larger than the replica set can never be reached");
+        let targets: Vec<Target> = replicas.iter().copied().map(Target::replica).collect();
+        let set = low_bits(targets.len());
         Self::new(targets, Requirement { set, needed }, Vec::new())
     }
 
     /// Adds `node` as a fallback whose ack counts for the given replica. Returns false if the tally is full, `node` is
     /// already a target, or the replica is not one.
-    pub fn stand_in(&mut self, node: NodeId, home: NodeId) -> bool {
-        if self.targets.len() == Self::TARGETS_MAX || self.asks(node) || !self.asks(home) {
+    pub fn add_fallback(&mut self, node: NodeId, replica: NodeId) -> bool {
+        if self.targets.len() == Self::TARGETS_MAX || self.is_target(node) || !self.is_target(replica) {
             return false;
         }
-        self.targets.push(Target { node, stands_for: home });
+        self.targets.push(Target { node, stands_for: replica });
         self.stand_ins += 1;
         true
     }
 
     /// Returns the bit of each fallback, paired with the bit of its replica.
-    fn substitutes(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
-        let homes = self.targets.len() - usize::from(self.stand_ins);
-        self.targets[homes..].iter().enumerate().map(move |(at, target)| {
-            let home = self.bit(target.stands_for).expect("a fallback's replica is a target");
-            (1 << (homes + at), home)
+    fn fallback_bits(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
+        let replicas = self.targets.len() - usize::from(self.stand_ins);
+        self.targets[replicas..].iter().enumerate().map(move |(at, target)| {
+            let replica = self.bit(target.stands_for).expect("a fallback's replica is a target");
+            (1 << (replicas + at), replica)
         })
     }
 
     /// Returns the bitmap of replica slots acked by the replica or a fallback.
-    fn filled(&self, acks: u32) -> u32 {
-        self.substitutes().filter(|(bit, _)| acks & bit != 0).fold(acks, |filled, (_, home)| filled | home)
+    fn filled_slots(&self, acks: u32) -> u32 {
+        self.fallback_bits().filter(|(bit, _)| acks & bit != 0).fold(acks, |filled, (_, replica)| filled | replica)
     }
 
     /// Returns the bitmap of replica slots that can no longer be acked.
-    fn closed(&self) -> u32 {
-        self.substitutes().filter(|(bit, _)| self.nacks & bit == 0).fold(self.nacks, |closed, (_, home)| closed & !home)
+    fn failed_slots(&self) -> u32 {
+        self.fallback_bits()
+            .filter(|(bit, _)| self.nacks & bit == 0)
+            .fold(self.nacks, |closed, (_, replica)| closed & !replica)
     }
 
-    fn all(&self) -> u32 {
-        bits(self.targets.len())
+    fn all_targets(&self) -> u32 {
+        low_bits(self.targets.len())
     }
 
     fn requirements(&self) -> impl Iterator<Item = &Requirement> {
@@ -149,8 +151,11 @@ impl Tally {
     pub fn verdict(&self) -> Verdict {
         let mut verdict = Verdict::Reached;
         // Fast path: there are almost never any fallbacks.
-        let (filled, closed) =
-            if self.stand_ins == 0 { (self.acks, self.nacks) } else { (self.filled(self.acks), self.closed()) };
+        let (filled, closed) = if self.stand_ins == 0 {
+            (self.acks, self.nacks)
+        } else {
+            (self.filled_slots(self.acks), self.failed_slots())
+        };
         for Requirement { set, needed } in self.requirements() {
             if ((set & !closed).count_ones()) < u32::from(*needed) {
                 return Verdict::Unreachable;
@@ -164,68 +169,68 @@ impl Tally {
 
     /// Returns whether acks from these nodes alone would meet every requirement.
     pub fn is_met_by(&self, nodes: impl Iterator<Item = NodeId>) -> bool {
-        let acks = self.filled(self.bits_of(nodes));
+        let acks = self.filled_slots(self.bits_of(nodes));
         self.requirements().all(|Requirement { set, needed }| (set & acks).count_ones() >= u32::from(*needed))
     }
 
     /// Returns whether a node is a target.
-    pub fn asks(&self, node: NodeId) -> bool {
+    pub fn is_target(&self, node: NodeId) -> bool {
         self.bit(node).is_some()
     }
 
     /// Returns whether a node is a target as a true replica, not as a fallback.
-    pub fn is_home(&self, node: NodeId) -> bool {
+    pub fn is_replica(&self, node: NodeId) -> bool {
         self.targets.iter().any(|target| target.node == node && target.stands_for == node)
     }
 
     /// Returns whether a node's response counts toward a requirement.
-    pub fn counts(&self, node: NodeId) -> bool {
+    pub fn counts_toward_quorum(&self, node: NodeId) -> bool {
         self.bit(node).is_some_and(|bit| self.requirements().any(|requirement| requirement.set & bit != 0))
     }
 
     /// Returns the targets that have not responded yet, in order.
-    pub fn silent(&self) -> impl Iterator<Item = Target> + '_ {
-        self.having(!(self.acks | self.nacks))
+    pub fn unanswered(&self) -> impl Iterator<Item = Target> + '_ {
+        self.targets_in(!(self.acks | self.nacks))
     }
 
     /// Returns the replicas that have not acked, in order.
     pub fn missing(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.having(!self.acks).filter(|target| target.node == target.stands_for).map(|target| target.node)
+        self.targets_in(!self.acks).filter(|target| target.node == target.stands_for).map(|target| target.node)
     }
 
     /// Returns the replicas that have not acked and have no fallback, in order.
     pub fn unfilled(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let taken = self.substitutes().fold(0, |taken, (_, home)| taken | home);
-        self.missing().filter(move |&home| self.bit(home).is_some_and(|bit| taken & bit == 0))
+        let taken = self.fallback_bits().fold(0, |taken, (_, replica)| taken | replica);
+        self.missing().filter(move |&replica| self.bit(replica).is_some_and(|bit| taken & bit == 0))
     }
 
     /// Returns the number of replica slots acked only by a fallback.
     pub fn hints(&self) -> u8 {
-        self.hints_of(self.acks)
+        self.hinted_slots(self.acks)
     }
 
     /// Returns the number of replica slots that these nodes cover only through a fallback.
     pub fn hints_among(&self, nodes: impl Iterator<Item = NodeId>) -> u8 {
-        self.hints_of(self.bits_of(nodes))
+        self.hinted_slots(self.bits_of(nodes))
     }
 
-    fn hints_of(&self, acks: u32) -> u8 {
-        let hinted = self.substitutes().filter(|(bit, home)| acks & bit != 0 && acks & home == 0);
-        hinted.fold(0, |homes, (_, home)| homes | home).count_ones() as u8
+    fn hinted_slots(&self, acks: u32) -> u8 {
+        let hinted = self.fallback_bits().filter(|(bit, replica)| acks & bit != 0 && acks & replica == 0);
+        hinted.fold(0, |replicas, (_, replica)| replicas | replica).count_ones() as u8
     }
 
     fn bits_of(&self, nodes: impl Iterator<Item = NodeId>) -> u32 {
-        nodes.filter_map(|node| self.bit(node)).fold(0, |bits, bit| bits | bit)
+        nodes.filter_map(|node| self.bit(node)).fold(0, |low_bits, bit| low_bits | bit)
     }
 
     /// Returns the targets that have acked and belong to a requirement, in order.
     pub fn acked(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let counting = self.requirements().fold(0, |bits, requirement| bits | requirement.set);
-        self.having(self.acks & counting).map(|target| target.node)
+        let counting = self.requirements().fold(0, |low_bits, requirement| low_bits | requirement.set);
+        self.targets_in(self.acks & counting).map(|target| target.node)
     }
 
-    fn having(&self, bits: u32) -> impl Iterator<Item = Target> + '_ {
-        self.targets.iter().enumerate().filter(move |(at, _)| bits & (1 << at) != 0).map(|(_, &target)| target)
+    fn targets_in(&self, low_bits: u32) -> impl Iterator<Item = Target> + '_ {
+        self.targets.iter().enumerate().filter(move |(at, _)| low_bits & (1 << at) != 0).map(|(_, &target)| target)
     }
 
     /// Returns the number of acks from targets that belong to a requirement.
@@ -235,7 +240,7 @@ impl Tally {
 
     /// Returns the acks received and needed for the first unmet requirement, or for the first one if all are met.
     pub fn progress(&self) -> (u8, u8) {
-        let filled = self.filled(self.acks);
+        let filled = self.filled_slots(self.acks);
         let have = |requirement: &Requirement| (requirement.set & filled).count_ones() as u8;
         let unmet = self.requirements().find(|requirement| have(requirement) < requirement.needed);
         let requirement = unmet.unwrap_or(&self.first);
@@ -248,7 +253,7 @@ impl Tally {
     }
 }
 
-fn bits(count: usize) -> u32 {
+fn low_bits(count: usize) -> u32 {
     assert!(count <= Tally::TARGETS_MAX);
     (((1u64) << count) - 1) as u32
 }
@@ -258,7 +263,7 @@ mod tests {
     use super::*;
 
     /// Runs a script such as `2 of 1 2 3 + 2 of 2 3 4 | ack 1, nack 2` and returns the final verdict.
-    fn judge(line: &str) -> Verdict {
+    fn run_script(line: &str) -> Verdict {
         let (head, events) = line.split_once('|').unwrap();
         let numbers = |text: &str| text.split_whitespace().map(|id| NodeId(id.parse().unwrap())).collect::<Vec<_>>();
         let sides: Vec<_> = head.split('+').map(|side| side.split_once("of").unwrap()).collect();
@@ -269,22 +274,22 @@ mod tests {
             set: numbers(set).iter().map(|node| 1 << nodes.iter().position(|known| known == node).unwrap()).sum(),
             needed: needed.trim().parse().unwrap(),
         };
-        let targets = nodes.iter().copied().map(Target::home).collect();
+        let targets = nodes.iter().copied().map(Target::replica).collect();
         let mut tally = Tally::new(targets, requirement(&sides[0]), sides[1..].iter().map(requirement).collect());
         for event in events.split(',').map(str::trim).filter(|event| !event.is_empty()) {
-            let (word, node) = event.split_once(' ').unwrap();
+            let (action, node) = event.split_once(' ').unwrap();
             let node = NodeId(node.parse().unwrap());
-            match word {
+            match action {
                 "ack" => tally.ack(node),
                 "nack" => tally.nack(node),
-                other => panic!("unknown event {other}"),
+                unknown => panic!("unknown event {unknown}"),
             };
         }
         tally.verdict()
     }
 
     #[test]
-    fn a_quorum_counts_distinct_homes_that_were_asked() {
+    fn quorum_counts_only_distinct_targets() {
         use Verdict::{Pending, Reached, Unreachable};
         for (line, expected) in [
             ("2 of 1 2 3 |", Pending),
@@ -304,12 +309,12 @@ mod tests {
             ("2 of 1 2 | ack 1, ack 3", Pending),
             ("2 of 1 | ack 1", Unreachable),
         ] {
-            assert_eq!(judge(line), expected, "{line}");
+            assert_eq!(run_script(line), expected, "{line}");
         }
     }
 
     #[test]
-    fn a_joint_quorum_needs_each_of_its_sets() {
+    fn joint_quorum_needs_every_set() {
         use Verdict::{Pending, Reached, Unreachable};
         for (line, expected) in [
             ("2 of 1 2 3 + 2 of 2 3 4 | ack 1, ack 2", Pending),
@@ -325,13 +330,13 @@ mod tests {
             ("1 of 1 2 + 1 of 3 4 + 1 of 5 6 | ack 1, ack 4, ack 6", Reached),
             ("1 of 1 2 + 1 of 3 4 + 1 of 5 6 | ack 1, ack 4, nack 5, nack 6", Unreachable),
         ] {
-            assert_eq!(judge(line), expected, "{line}");
+            assert_eq!(run_script(line), expected, "{line}");
         }
     }
 
     #[test]
-    fn progress_tells_of_what_is_missing() {
-        let targets: Vec<_> = (1..=4).map(|id| Target::home(NodeId(id))).collect();
+    fn progress_reports_the_first_unmet_requirement() {
+        let targets: Vec<_> = (1..=4).map(|id| Target::replica(NodeId(id))).collect();
         let (old, new) = (Requirement { set: 0b0111, needed: 2 }, Requirement { set: 0b1110, needed: 2 });
         let mut tally = Tally::new(targets, old, alloc::vec![new]);
         assert_eq!(tally.progress(), (0, 2));
@@ -344,46 +349,46 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_count_is_asked_but_never_counted() {
-        let targets: Vec<_> = (1..=3).map(|id| Target::home(NodeId(id))).collect();
+    fn target_outside_all_requirements_is_not_counted() {
+        let targets: Vec<_> = (1..=3).map(|id| Target::replica(NodeId(id))).collect();
         let mut tally = Tally::new(targets, Requirement { set: 0b011, needed: 2 }, Vec::new());
-        assert_eq!(tally.silent().count(), 3);
+        assert_eq!(tally.unanswered().count(), 3);
         assert_eq!(tally.ack(NodeId(3)), Verdict::Pending);
         assert_eq!(tally.ack(NodeId(1)), Verdict::Pending);
-        assert_eq!((tally.acks(), tally.counts(NodeId(3))), (1, false));
+        assert_eq!((tally.acks(), tally.counts_toward_quorum(NodeId(3))), (1, false));
         assert_eq!(tally.ack(NodeId(2)), Verdict::Reached);
         assert_eq!(tally.acked().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
     }
 
     #[test]
-    fn a_place_is_filled_by_its_home_or_by_whoever_stands_in_and_once() {
-        let (home, other) = (|id: u32| NodeId(id), |id: u32| NodeId(10 + id));
+    fn slot_is_filled_once_by_replica_or_fallback() {
+        let (replica, fallback) = (|id: u32| NodeId(id), |id: u32| NodeId(10 + id));
         let tally = || {
-            let mut tally = Tally::plain(2, &[home(1), home(2), home(3)]);
-            assert!(tally.stand_in(other(1), home(1)) && tally.stand_in(other(2), home(2)));
-            assert!(!tally.stand_in(other(1), home(3)), "a fallback covers only one replica");
+            let mut tally = Tally::simple(2, &[replica(1), replica(2), replica(3)]);
+            assert!(tally.add_fallback(fallback(1), replica(1)) && tally.add_fallback(fallback(2), replica(2)));
+            assert!(!tally.add_fallback(fallback(1), replica(3)), "a fallback covers only one replica");
             tally
         };
         let mut both = tally();
         assert_eq!(
-            (both.ack(other(1)), both.ack(home(1))),
+            (both.ack(fallback(1)), both.ack(replica(1))),
             (Verdict::Pending, Verdict::Pending),
             "a replica and its fallback fill the same slot"
         );
         assert_eq!((both.hints(), both.acks()), (0, 1));
-        assert_eq!(both.ack(other(2)), Verdict::Reached);
+        assert_eq!(both.ack(fallback(2)), Verdict::Reached);
         assert_eq!((both.hints(), both.acks(), both.progress()), (1, 1, (2, 2)));
         assert_eq!(
-            both.hints_among([other(1), other(2)].into_iter()),
+            both.hints_among([fallback(1), fallback(2)].into_iter()),
             2,
             "the replica has acked, but is not among these nodes"
         );
-        assert_eq!(both.unfilled().collect::<Vec<_>>(), [home(3)]);
+        assert_eq!(both.unfilled().collect::<Vec<_>>(), [replica(3)]);
         let mut refused = tally();
-        for node in [home(1), home(2), other(1)] {
+        for node in [replica(1), replica(2), fallback(1)] {
             assert_eq!(refused.nack(node), Verdict::Pending, "the fallback for n2 may still ack");
         }
-        assert_eq!(refused.nack(other(2)), Verdict::Unreachable);
-        assert!(tally().is_met_by([other(1), home(3)].into_iter()));
+        assert_eq!(refused.nack(fallback(2)), Verdict::Unreachable);
+        assert!(tally().is_met_by([fallback(1), replica(3)].into_iter()));
     }
 }

@@ -7,7 +7,7 @@
 //! Sources: scylladb#6905 (a request waited for one of zero replicas), scylladb#994 (the new side of a move was left
 //! out).
 
-use super::{ClusterState, Home, Replicas, Stage};
+use super::{ClusterState, ReplicaSlot, Replicas, Stage};
 use crate::cluster::quorum::{Requirement, Tally, Target};
 use crate::types::config::Member;
 use crate::types::id::{GroupId, NodeId, PartitionId};
@@ -21,8 +21,8 @@ impl ClusterState {
         let member = match self.rows.members.get(&node) {
             Some(row) => Some(&row.member),
             None => {
-                let founders = self.base.founding.members();
-                founders.binary_search_by_key(&node, |member| member.id).ok().map(|at| &founders[at])
+                let bootstrap_members = self.base.founding.members();
+                bootstrap_members.binary_search_by_key(&node, |member| member.id).ok().map(|at| &bootstrap_members[at])
             }
         };
         member.map(|member| &member.region[..])
@@ -40,44 +40,60 @@ impl ClusterState {
     /// Returns the tally for a request phase run by `coordinator`. All replicas are targets, except for a read that
     /// needs none from other regions. Returns `None` if the level is local and the coordinator's region has no
     /// replicas.
-    pub fn tally(&self, place: (GroupId, PartitionId), need: Need, by: NodeId, is_read: bool) -> Option<Tally> {
-        let replicas = self.replicas(place.0, place.1);
+    pub fn tally(
+        &self,
+        partition: (GroupId, PartitionId),
+        need: Need,
+        coordinator: NodeId,
+        is_read: bool,
+    ) -> Option<Tally> {
+        let replicas = self.replicas(partition.0, partition.1);
         match need {
-            Need::Homes(homes) => Some(replicas.tally(homes)),
-            Need::Regional(regional) => self.regional_tally(replicas, regional, by, is_read),
+            Need::Homes(replica_ids) => Some(replicas.tally(replica_ids)),
+            Need::Regional(regional) => self.regional_tally(replicas, regional, coordinator, is_read),
         }
     }
 
-    fn regional_tally(&self, replicas: Replicas<'_>, level: Regional, by: NodeId, is_read: bool) -> Option<Tally> {
-        let own = self.region(by);
-        let counts = |home: &Home| !level.is_local() || self.region(home.node) == own;
-        if !replicas.homes().any(|home| counts(&home)) {
+    fn regional_tally(
+        &self,
+        replicas: Replicas<'_>,
+        level: Regional,
+        coordinator: NodeId,
+        is_read: bool,
+    ) -> Option<Tally> {
+        let local_region = self.region(coordinator);
+        let is_relevant = |replica: &ReplicaSlot| !level.is_local() || self.region(replica.node) == local_region;
+        if !replicas.replicas().any(|replica| is_relevant(&replica)) {
             return None;
         }
-        let is_near_enough = is_read && level.is_local() && replicas.stage() == Stage::Settled;
-        let asked = replicas.homes().filter(|home| !is_near_enough || counts(home));
-        let targets: Vec<Target> = asked.map(|home| Target::home(home.node)).collect();
-        let at = |node: NodeId| {
+        let is_local_read = is_read && level.is_local() && replicas.stage() == Stage::Settled;
+        let contacted = replicas.replicas().filter(|replica| !is_local_read || is_relevant(replica));
+        let targets: Vec<Target> = contacted.map(|replica| Target::replica(replica.node)).collect();
+        let index_of = |node: NodeId| {
             targets.iter().position(|target| target.node == node).expect("every counted replica is a target")
         };
         let mut requirements = Vec::new();
-        let (old, new): (Vec<Home>, Vec<Home>) = (replicas.old_homes().collect(), replicas.new_homes().collect());
+        let (old, new): (Vec<ReplicaSlot>, Vec<ReplicaSlot>) =
+            (replicas.old_replicas().collect(), replicas.new_replicas().collect());
         for side in [old, new].into_iter().filter(|side| !side.is_empty()) {
             let mut regions: BTreeMap<Option<&str>, (u32, u8)> = BTreeMap::new();
-            for home in side.iter().filter(|home| counts(home)) {
-                let (set, homes) = regions.entry(self.region(home.node)).or_default();
+            for replica in side.iter().filter(|replica| is_relevant(replica)) {
+                let (set, replica_ids) = regions.entry(self.region(replica.node)).or_default();
                 // An out-of-sync replica cannot ack, but still counts toward the size of the majority.
-                *set |= u32::from(home.counted) << at(home.node);
-                *homes += 1;
+                *set |= u32::from(replica.counted) << index_of(replica.node);
+                *replica_ids += 1;
             }
             if regions.is_empty() {
                 // The region has replicas only on the other side of the move. Require one ack from this side too: a new
                 // write must not leave with the region's replicas, and earlier writes may not have reached them yet.
-                let set = side.iter().filter(|home| home.counted).fold(0, |set, home| set | 1 << at(home.node));
+                let set = side
+                    .iter()
+                    .filter(|replica| replica.counted)
+                    .fold(0, |set, replica| set | 1 << index_of(replica.node));
                 requirements.push(Requirement { set, needed: 1 });
             }
-            requirements.extend(regions.into_values().map(|(set, homes)| {
-                let needed = if level == Regional::LocalOne { 1 } else { homes / 2 + 1 };
+            requirements.extend(regions.into_values().map(|(set, replica_ids)| {
+                let needed = if level == Regional::LocalOne { 1 } else { replica_ids / 2 + 1 };
                 Requirement { set, needed }
             }));
         }
@@ -92,33 +108,33 @@ impl ClusterState {
     /// Source: Thaler, Ravishankar, *A Name-Based Mapping Scheme for Rendezvous* (1996).
     pub fn fallbacks(&self, group: GroupId, partition: PartitionId) -> Vec<NodeId> {
         let replicas = self.replicas(group, partition);
-        let homes: Vec<NodeId> = replicas.homes().map(|home| home.node).collect();
+        let replicas: Vec<NodeId> = replicas.replicas().map(|replica| replica.node).collect();
         let domain = |member: &Member| (member.region.clone(), member.zone.clone(), member.rack.clone());
-        let taken: Vec<_> = self.members().filter(|member| homes.contains(&member.id)).map(domain).collect();
+        let taken: Vec<_> = self.members().filter(|member| replicas.contains(&member.id)).map(domain).collect();
         let rank = |member: &Member| {
-            let mut name = [0; 7];
-            name[..4].copy_from_slice(&member.id.0.to_le_bytes());
-            name[4] = group.0;
-            name[5..].copy_from_slice(&partition.0.to_le_bytes());
-            (taken.contains(&domain(member)), xxhash_rust::xxh3::xxh3_64(&name))
+            let mut hash_input = [0; 7];
+            hash_input[..4].copy_from_slice(&member.id.0.to_le_bytes());
+            hash_input[4] = group.0;
+            hash_input[5..].copy_from_slice(&partition.0.to_le_bytes());
+            (taken.contains(&domain(member)), xxhash_rust::xxh3::xxh3_64(&hash_input))
         };
         // A leaving member must not be given more data to hand over.
-        let may = |member: &&Member| !homes.contains(&member.id) && !self.is_leaving(member.id);
-        let others = self.members().filter(may);
+        let is_eligible = |member: &&Member| !replicas.contains(&member.id) && !self.is_leaving(member.id);
+        let others = self.members().filter(is_eligible);
         let mut ranked: Vec<_> = others.map(|member| (rank(member), member.id, &member.region[..])).collect();
         ranked.sort_unstable();
         let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
         ranked.retain(|(.., region)| {
-            let of_region = taken.entry(region).or_default();
-            *of_region += 1;
-            *of_region <= homes.len() + 2
+            let region_count = taken.entry(region).or_default();
+            *region_count += 1;
+            *region_count <= replicas.len() + 2
         });
         ranked.into_iter().map(|(_, node, _)| node).collect()
     }
 
     /// Returns whether the coordinator's region has a replica of the partition, on either side of a move.
-    pub fn is_local_to(&self, (group, partition): (GroupId, PartitionId), by: NodeId) -> bool {
-        let own = self.region(by);
-        self.replicas(group, partition).homes().any(|home| self.region(home.node) == own)
+    pub fn has_local_replica(&self, (group, partition): (GroupId, PartitionId), coordinator: NodeId) -> bool {
+        let local_region = self.region(coordinator);
+        self.replicas(group, partition).replicas().any(|replica| self.region(replica.node) == local_region)
     }
 }

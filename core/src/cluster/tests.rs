@@ -16,13 +16,13 @@ fn member(id: u32) -> Member {
 fn keyspace(prefix: &'static str, n: u8) -> Keyspace {
     Keyspace::new(Bytes::from_static(prefix.as_bytes()), Mode::Register, [n, 1, 1])
 }
-fn founded(members: u32, keyspaces: Vec<Keyspace>) -> ClusterState {
+fn bootstrapped(members: u32, keyspaces: Vec<Keyspace>) -> ClusterState {
     let members = (1..=members).map(member).collect();
-    let founding = Founding::checked(ClusterId(1), members, 16, 3, keyspaces).unwrap();
-    ClusterState::founded(founding)
+    let bootstrap = BootstrapConfig::checked(ClusterId(1), members, 16, 3, keyspaces).unwrap();
+    ClusterState::bootstrapped(bootstrap)
 }
-fn five() -> ClusterState {
-    founded(5, vec![keyspace("", 3)])
+fn five_members() -> ClusterState {
+    bootstrapped(5, vec![keyspace("", 3)])
 }
 fn step(step: Step) -> Change {
     Change::Partitions(vec![PartitionChange { group: G, partition: P, step }])
@@ -30,53 +30,56 @@ fn step(step: Step) -> Change {
 fn admit(id: u32, incarnation: u64) -> Change {
     Change::Admit { member: member(id), address: String::new(), incarnation: Incarnation(incarnation) }
 }
-fn write_both(homes: [u32; 3]) -> Change {
-    step(Step::WriteBoth { homes: homes.map(NodeId).into() })
+fn write_both(replicas: [u32; 3]) -> Change {
+    step(Step::WriteBoth { homes: replicas.map(NodeId).into() })
 }
 /// Applies the next change and returns its error, if it is invalid.
-fn read(state: &mut ClusterState, change: &Change) -> Result<(), ChangeError> {
+fn apply(state: &mut ClusterState, change: &Change) -> Result<(), ChangeError> {
     let (rows, error) = state.rows_of(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), change);
     rows.into_iter().for_each(|row| state.learn(row));
     error.map_or(Ok(()), Err)
 }
-fn nodes(homes: impl Iterator<Item = Home>) -> Vec<u32> {
-    homes.map(|home| home.node.0).collect()
+fn nodes(replicas: impl Iterator<Item = ReplicaSlot>) -> Vec<u32> {
+    replicas.map(|replica| replica.node.0).collect()
 }
 
 #[test]
-fn a_home_is_replaced_in_two_steps_and_only_its_partition_has_a_new_epoch() {
-    let mut state = five();
-    assert_eq!(nodes(state.replicas(G, P).homes()), [1, 2, 3]);
-    read(&mut state, &write_both([1, 2, 4])).unwrap();
+fn move_takes_two_steps_and_bumps_only_its_partition_epoch() {
+    let mut state = five_members();
+    assert_eq!(nodes(state.replicas(G, P).replicas()), [1, 2, 3]);
+    apply(&mut state, &write_both([1, 2, 4])).unwrap();
     let replicas = state.replicas(G, P);
     assert_eq!((replicas.epoch, replicas.stage()), (Epoch(2), Stage::WriteBoth));
-    assert_eq!(nodes(replicas.homes()), [1, 2, 3, 4]);
-    assert_eq!(replicas.home(NodeId(4)), Some(Home { node: NodeId(4), life: Epoch(2), counted: true }));
+    assert_eq!(nodes(replicas.replicas()), [1, 2, 3, 4]);
+    assert_eq!(replicas.replica_on(NodeId(4)), Some(ReplicaSlot { node: NodeId(4), life: Epoch(2), counted: true }));
     let mut tally = replicas.tally(2);
     assert_eq!(tally.ack(NodeId(1)), Verdict::Pending);
     assert_eq!(tally.ack(NodeId(3)), Verdict::Pending, "the new set has only one ack");
     assert_eq!(tally.ack(NodeId(4)), Verdict::Reached);
 
-    read(&mut state, &step(Step::UseNew)).unwrap();
+    apply(&mut state, &step(Step::UseNew)).unwrap();
     let replicas = state.replicas(G, P);
-    assert_eq!((replicas.epoch, nodes(replicas.homes())), (Epoch(3), vec![1, 2, 4]));
-    assert_eq!(state.replicas(G, PartitionId(1)).epoch, ClusterState::FOUNDED);
+    assert_eq!((replicas.epoch, nodes(replicas.replicas())), (Epoch(3), vec![1, 2, 4]));
+    assert_eq!(state.replicas(G, PartitionId(1)).epoch, ClusterState::BOOTSTRAP_EPOCH);
     assert_eq!(state.epoch(), Epoch(3));
 }
 
 #[test]
-fn a_move_that_is_given_up_leaves_the_old_homes() {
-    let mut state = five();
-    read(&mut state, &write_both([4, 5, 1])).unwrap();
-    read(&mut state, &step(Step::Abort)).unwrap();
+fn aborted_move_keeps_the_old_replicas() {
+    let mut state = five_members();
+    apply(&mut state, &write_both([4, 5, 1])).unwrap();
+    apply(&mut state, &step(Step::Abort)).unwrap();
     let replicas = state.replicas(G, P);
-    assert_eq!((replicas.epoch, nodes(replicas.homes()), replicas.stage()), (Epoch(3), vec![1, 2, 3], Stage::Settled));
+    assert_eq!(
+        (replicas.epoch, nodes(replicas.replicas()), replicas.stage()),
+        (Epoch(3), vec![1, 2, 3], Stage::Settled)
+    );
 }
 
 #[test]
-fn what_does_not_fit_is_an_entry_that_changes_nothing() {
+fn invalid_change_only_advances_the_epoch() {
     use ChangeError::*;
-    let mut state = five();
+    let mut state = five_members();
     let partition = P;
     for (change, error) in [
         (step(Step::UseNew), Stage { partition, stage: super::Stage::Settled }),
@@ -90,117 +93,121 @@ fn what_does_not_fit_is_an_entry_that_changes_nothing() {
         (Change::Remove { node: NodeId(9) }, NotAMember { node: NodeId(9) }),
     ] {
         let before = state.replicas(G, P).epoch;
-        assert_eq!(read(&mut state, &change), Err(error), "{change:?}");
+        assert_eq!(apply(&mut state, &change), Err(error), "{change:?}");
         assert_eq!(state.replicas(G, P).epoch, before);
         assert!(!format!("{error}").is_empty());
     }
-    let twice = |step: Step| PartitionChange { group: G, partition: P, step };
-    let good = twice(Step::WriteBoth { homes: [1, 2, 4].map(NodeId).into() });
-    let entry = Change::Partitions(vec![good.clone(), twice(Step::UseNew)]);
-    assert_eq!(read(&mut state, &entry), Err(Partition { group: G, partition: P }), "steps are applied all or nothing");
-    assert_eq!(state.replicas(G, P).epoch, ClusterState::FOUNDED);
+    let for_partition = |step: Step| PartitionChange { group: G, partition: P, step };
+    let good = for_partition(Step::WriteBoth { homes: [1, 2, 4].map(NodeId).into() });
+    let entry = Change::Partitions(vec![good.clone(), for_partition(Step::UseNew)]);
+    assert_eq!(
+        apply(&mut state, &entry),
+        Err(Partition { group: G, partition: P }),
+        "steps are applied all or nothing"
+    );
+    assert_eq!(state.replicas(G, P).epoch, ClusterState::BOOTSTRAP_EPOCH);
     let elsewhere = PartitionChange { partition: PartitionId(99), ..good };
     let error = Partition { group: G, partition: PartitionId(99) };
-    assert_eq!(read(&mut state, &Change::Partitions(vec![elsewhere])), Err(error));
+    assert_eq!(apply(&mut state, &Change::Partitions(vec![elsewhere])), Err(error));
     assert_eq!(state.epoch(), Epoch(12));
 }
 
 #[test]
-fn a_new_life_is_a_member_whose_copies_do_not_count() {
-    let mut state = five();
-    read(&mut state, &admit(2, 77)).unwrap();
-    let life = Life { admitted: Epoch(2), incarnation: Incarnation(77) };
-    assert_eq!(state.life(NodeId(2)), Some(life));
+fn new_incarnation_starts_with_out_of_sync_replicas() {
+    let mut state = five_members();
+    apply(&mut state, &admit(2, 77)).unwrap();
+    let admitted = AdmittedIncarnation { admitted: Epoch(2), incarnation: Incarnation(77) };
+    assert_eq!(state.admitted_incarnation(NodeId(2)), Some(admitted));
     let replicas = state.replicas(G, P);
-    assert_eq!(replicas.home(NodeId(2)), Some(Home { node: NodeId(2), life: Epoch(2), counted: false }));
+    assert_eq!(replicas.replica_on(NodeId(2)), Some(ReplicaSlot { node: NodeId(2), life: Epoch(2), counted: false }));
     let mut tally = replicas.tally(2);
-    assert_eq!(tally.silent().count(), 3, "an out-of-sync replica is still a target");
+    assert_eq!(tally.unanswered().count(), 3, "an out-of-sync replica is still a target");
     tally.ack(NodeId(2));
     assert_eq!(tally.ack(NodeId(1)), Verdict::Pending, "its ack does not count");
     assert_eq!(tally.ack(NodeId(3)), Verdict::Reached);
-    assert_eq!(read(&mut state, &admit(2, 77)), Err(ChangeError::AdmittedBefore));
+    assert_eq!(apply(&mut state, &admit(2, 77)), Err(ChangeError::AdmittedBefore));
 
     // The replica has caught up; the step names its generation.
-    read(&mut state, &step(Step::Count { node: NodeId(2), life: Epoch(2) })).unwrap();
-    assert!(state.replicas(G, P).home(NodeId(2)).unwrap().counted);
+    apply(&mut state, &step(Step::Count { node: NodeId(2), life: Epoch(2) })).unwrap();
+    assert!(state.replicas(G, P).replica_on(NodeId(2)).unwrap().counted);
     // The disk is lost again, so the step for the earlier generation no longer applies.
-    read(&mut state, &admit(2, 78)).unwrap();
-    assert!(!state.replicas(G, P).home(NodeId(2)).unwrap().counted);
+    apply(&mut state, &admit(2, 78)).unwrap();
+    assert!(!state.replicas(G, P).replica_on(NodeId(2)).unwrap().counted);
     let late = step(Step::Count { node: NodeId(2), life: Epoch(2) });
-    assert!(matches!(read(&mut state, &late), Err(ChangeError::NoSuchCopy { .. })));
+    assert!(matches!(apply(&mut state, &late), Err(ChangeError::NoSuchCopy { .. })));
 }
 
 #[test]
-fn a_copy_with_holes_is_given_up_while_another_counts() {
-    let mut state = five();
+fn replica_can_be_marked_out_only_while_another_is_in_sync() {
+    let mut state = five_members();
     let out = |node| step(Step::Out { node: NodeId(node) });
-    for life in [2, 3] {
+    for generation in [2, 3] {
         // An out-of-sync replica gets a new generation too, because the others' records of its contents are no longer
         // valid.
-        read(&mut state, &out(2)).unwrap();
-        let copy = Home { node: NodeId(2), life: Epoch(life), counted: false };
-        assert_eq!(state.replicas(G, P).home(NodeId(2)), Some(copy));
+        apply(&mut state, &out(2)).unwrap();
+        let copy = ReplicaSlot { node: NodeId(2), life: Epoch(generation), counted: false };
+        assert_eq!(state.replicas(G, P).replica_on(NodeId(2)), Some(copy));
     }
-    assert!(matches!(read(&mut state, &out(4)), Err(ChangeError::NoSuchCopy { .. })));
-    read(&mut state, &out(1)).unwrap();
-    assert_eq!(read(&mut state, &out(3)), Err(ChangeError::LastCopy { partition: P }));
+    assert!(matches!(apply(&mut state, &out(4)), Err(ChangeError::NoSuchCopy { .. })));
+    apply(&mut state, &out(1)).unwrap();
+    assert_eq!(apply(&mut state, &out(3)), Err(ChangeError::LastCopy { partition: P }));
 }
 
 #[test]
-fn members_come_and_go() {
-    let mut state = founded(3, vec![keyspace("", 3)]);
-    read(&mut state, &admit(7, 1)).unwrap();
-    read(&mut state, &admit(4, 1)).unwrap();
+fn members_can_be_admitted_removed_and_readmitted() {
+    let mut state = bootstrapped(3, vec![keyspace("", 3)]);
+    apply(&mut state, &admit(7, 1)).unwrap();
+    apply(&mut state, &admit(4, 1)).unwrap();
     let ids = |state: &ClusterState| state.members().map(|member| member.id.0).collect::<Vec<_>>();
     assert_eq!((ids(&state), state.members_len()), (vec![1, 2, 3, 4, 7], 5));
-    read(&mut state, &Change::Remove { node: NodeId(7) }).unwrap();
-    assert_eq!((ids(&state), state.names(NodeId(7))), (vec![1, 2, 3, 4], false));
+    apply(&mut state, &Change::Remove { node: NodeId(7) }).unwrap();
+    assert_eq!((ids(&state), state.is_member(NodeId(7))), (vec![1, 2, 3, 4], false));
     let incarnation = Incarnation(1);
     assert_eq!(
-        state.life(NodeId(7)),
-        Some(Life { admitted: Epoch(2), incarnation }),
+        state.admitted_incarnation(NodeId(7)),
+        Some(AdmittedIncarnation { admitted: Epoch(2), incarnation }),
         "a removed member's incarnation is still recorded"
     );
-    read(&mut state, &admit(7, 2)).unwrap();
-    assert!(state.names(NodeId(7)));
+    apply(&mut state, &admit(7, 2)).unwrap();
+    assert!(state.is_member(NodeId(7)));
 }
 
 #[test]
-fn keyspaces_with_equally_many_copies_share_their_homes() {
-    let state = founded(5, vec![keyspace("", 3), keyspace("a/", 2), keyspace("b/", 3), keyspace("c/", 1)]);
+fn keyspaces_with_equal_replica_counts_share_a_group() {
+    let state = bootstrapped(5, vec![keyspace("", 3), keyspace("a/", 2), keyspace("b/", 3), keyspace("c/", 1)]);
     assert_eq!(state.groups().collect::<Vec<_>>(), [(GroupId(0), 3), (GroupId(1), 2), (GroupId(2), 1)]);
     let group = |key: &'static str| {
         let key = Key::new(Bytes::from_static(key.as_bytes())).unwrap();
-        state.place(&key).unwrap().group.0
+        state.locate(&key).unwrap().group.0
     };
     assert_eq!([group("x"), group("a/x"), group("b/x"), group("c/x")], [0, 1, 0, 2]);
     for (group, n) in state.groups() {
         for partition in 0..state.partitions() {
-            let homes = nodes(state.replicas(group, PartitionId(partition)).homes());
-            assert_eq!(homes.len(), usize::from(n));
+            let replicas = nodes(state.replicas(group, PartitionId(partition)).replicas());
+            assert_eq!(replicas.len(), usize::from(n));
         }
     }
 }
 
 #[test]
-fn what_a_peer_told_holds_until_the_changes_catch_up_and_never_bends_them() {
-    let (mut reader, mut behind) = (five(), five());
-    read(&mut reader, &write_both([1, 2, 4])).unwrap();
-    read(&mut reader, &step(Step::UseNew)).unwrap();
-    let told = reader.partition_config(G, P);
-    assert!(behind.could_be(&told));
-    behind.learn(ClusterRow::Learned(told.clone()));
-    assert_eq!((behind.partition_config(G, P), behind.epoch()), (told.clone(), ClusterState::FOUNDED));
-    behind.learn(ClusterRow::Learned(PartitionConfig { epoch: Epoch(2), ..told.clone() }));
-    assert_eq!(behind.partition_config(G, P), told, "the highest epoch wins");
+fn learned_config_takes_effect_without_affecting_applied_changes() {
+    let (mut ahead, mut behind) = (five_members(), five_members());
+    apply(&mut ahead, &write_both([1, 2, 4])).unwrap();
+    apply(&mut ahead, &step(Step::UseNew)).unwrap();
+    let learned = ahead.partition_config(G, P);
+    assert!(behind.is_valid_config(&learned));
+    behind.learn(ClusterRow::Learned(learned.clone()));
+    assert_eq!((behind.partition_config(G, P), behind.epoch()), (learned.clone(), ClusterState::BOOTSTRAP_EPOCH));
+    behind.learn(ClusterRow::Learned(PartitionConfig { epoch: Epoch(2), ..learned.clone() }));
+    assert_eq!(behind.partition_config(G, P), learned, "the highest epoch wins");
     // The pending change is validated against the applied changes, not against the learned row.
-    read(&mut behind, &write_both([1, 2, 4])).unwrap();
-    assert_eq!(behind.partition_config(G, P), told);
-    read(&mut behind, &step(Step::UseNew)).unwrap();
-    assert_eq!(behind, reader, "both nodes end with equal metadata");
+    apply(&mut behind, &write_both([1, 2, 4])).unwrap();
+    assert_eq!(behind.partition_config(G, P), learned);
+    apply(&mut behind, &step(Step::UseNew)).unwrap();
+    assert_eq!(behind, ahead, "both nodes end with equal metadata");
 
     let n = |change: fn(&mut PartitionConfig)| {
-        let mut config = told.clone();
+        let mut config = learned.clone();
         change(&mut config);
         config
     };
@@ -210,19 +217,19 @@ fn what_a_peer_told_holds_until_the_changes_catch_up_and_never_bends_them() {
         n(|config| config.old.truncate(2)),
         n(|config| config.old[0] = config.old[1]),
         n(|config| config.old[0].life = Epoch(900)),
-        n(|config| config.epoch = ClusterState::FOUNDED),
+        n(|config| config.epoch = ClusterState::BOOTSTRAP_EPOCH),
     ] {
-        assert!(!reader.could_be(&forged), "{forged:?}");
+        assert!(!ahead.is_valid_config(&forged), "{forged:?}");
     }
 }
 
 fn change() -> impl Strategy<Value = Change> {
-    let homes = prop::collection::vec((1u32..7).prop_map(NodeId), 2..4);
+    let replicas = prop::collection::vec((1u32..7).prop_map(NodeId), 2..4);
     let step = prop_oneof![
-        homes.prop_map(|homes| Step::WriteBoth { homes }),
+        replicas.prop_map(|replicas| Step::WriteBoth { homes: replicas }),
         Just(Step::UseNew),
         Just(Step::Abort),
-        (1u32..7, 1u64..9).prop_map(|(node, life)| Step::Count { node: NodeId(node), life: Epoch(life) }),
+        (1u32..7, 1u64..9).prop_map(|(node, generation)| Step::Count { node: NodeId(node), life: Epoch(generation) }),
     ];
     let partition = (0u8..2, 0u16..3, step).prop_map(|(group, partition, step)| PartitionChange {
         group: GroupId(group),
@@ -241,8 +248,8 @@ proptest! {
     /// Equal epochs mean equal metadata, replicas are on distinct members, and a partition has at most one move in
     /// progress. The metadata recovered from the persisted rows equals the original.
     #[test]
-    fn every_sequence_of_changes_leaves_a_cluster_that_can_be(changes in prop::collection::vec(change(), 0..40)) {
-        let mut state = founded(5, vec![keyspace("", 3), keyspace("two/", 2)]);
+    fn any_sequence_of_changes_yields_valid_metadata(changes in prop::collection::vec(change(), 0..40)) {
+        let mut state = bootstrapped(5, vec![keyspace("", 3), keyspace("two/", 2)]);
         let mut rows = ClusterRows::default();
         for change in &changes {
             let (new, _) = state.rows_of(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), change);
@@ -253,15 +260,15 @@ proptest! {
             for (group, n) in state.groups() {
                 for partition in 0..3 {
                     let config = state.partition_config(group, PartitionId(partition));
-                    prop_assert!(config.epoch == ClusterState::FOUNDED || config.is_sound(n));
+                    prop_assert!(config.epoch == ClusterState::BOOTSTRAP_EPOCH || config.is_valid(n));
                     prop_assert!(config.epoch <= state.epoch());
-                    for home in config.old.iter().chain(&config.new) {
-                        prop_assert!(state.names(home.node), "every replica must be on a member: {config:?}");
+                    for replica in config.old.iter().chain(&config.new) {
+                        prop_assert!(state.is_member(replica.node), "every replica must be on a member: {config:?}");
                     }
                 }
             }
         }
-        let recovered = ClusterState::recover(state.founding().clone(), Shared::new(rows));
+        let recovered = ClusterState::recover(state.bootstrap().clone(), Shared::new(rows));
         prop_assert_eq!(&recovered, &state);
         let written = postcard::to_allocvec(&state).unwrap();
         prop_assert_eq!(&postcard::from_bytes::<ClusterState>(&written).unwrap(), &state);
@@ -269,34 +276,34 @@ proptest! {
 }
 
 #[test]
-fn while_a_partition_moves_each_region_speaks_for_both_sides() {
+fn regional_quorum_covers_both_sides_of_a_move() {
     use crate::types::keyspace::Regional::{EachQuorum, LocalOne, LocalQuorum};
     // Nodes 1 and 3 are in region a, 2 and 4 in b, and 5 in c.
-    let place =
+    let assign_region =
         |member: Member| Member { region: ["c", "a", "b", "a", "b"][member.id.0 as usize % 5].into(), ..member };
-    let members = (1..=5).map(member).map(place).collect();
-    let founding = Founding::checked(ClusterId(1), members, 16, 3, vec![keyspace("", 3)]).unwrap();
-    let mut state = ClusterState::founded(founding);
-    read(&mut state, &write_both([1, 3, 2])).unwrap();
-    read(&mut state, &step(Step::UseNew)).unwrap();
-    let enough = |state: &ClusterState, level, by, is_read, acks: &[u32]| {
-        let tally = state.tally((G, P), Need::Regional(level), NodeId(by), is_read);
+    let members = (1..=5).map(member).map(assign_region).collect();
+    let bootstrap = BootstrapConfig::checked(ClusterId(1), members, 16, 3, vec![keyspace("", 3)]).unwrap();
+    let mut state = ClusterState::bootstrapped(bootstrap);
+    apply(&mut state, &write_both([1, 3, 2])).unwrap();
+    apply(&mut state, &step(Step::UseNew)).unwrap();
+    let is_quorum = |state: &ClusterState, level, coordinator, is_read, acks: &[u32]| {
+        let tally = state.tally((G, P), Need::Regional(level), NodeId(coordinator), is_read);
         tally.map(|tally| tally.is_met_by(acks.iter().copied().map(NodeId)))
     };
-    assert_eq!(enough(&state, EachQuorum, 5, false, &[1, 3]), Some(false), "region b has not acked");
+    assert_eq!(is_quorum(&state, EachQuorum, 5, false, &[1, 3]), Some(false), "region b has not acked");
     assert_eq!(
-        enough(&state, EachQuorum, 5, false, &[1, 3, 2]),
+        is_quorum(&state, EachQuorum, 5, false, &[1, 3, 2]),
         Some(true),
         "region c has no replicas and needs no ack"
     );
     assert_eq!(
-        enough(&state, LocalOne, 5, false, &[1, 3, 2]),
+        is_quorum(&state, LocalOne, 5, false, &[1, 3, 2]),
         None,
         "a local level is impossible in a region without replicas"
     );
-    assert_eq!(enough(&state, LocalQuorum, 1, false, &[1, 2]), Some(false));
-    read(&mut state, &write_both([1, 4, 5])).unwrap();
-    for (level, by, is_read, acks, expected) in [
+    assert_eq!(is_quorum(&state, LocalQuorum, 1, false, &[1, 2]), Some(false));
+    apply(&mut state, &write_both([1, 4, 5])).unwrap();
+    for (level, coordinator, is_read, acks, expected) in [
         (EachQuorum, 1, false, &[1, 3, 2][..], false),
         (EachQuorum, 1, false, &[1, 3, 2, 4], false),
         (EachQuorum, 1, false, &[1, 3, 2, 4, 5], true),
@@ -309,22 +316,22 @@ fn while_a_partition_moves_each_region_speaks_for_both_sides() {
         (LocalQuorum, 5, true, &[5, 2], true),
     ] {
         assert_eq!(
-            enough(&state, level, by, is_read, acks),
+            is_quorum(&state, level, coordinator, is_read, acks),
             Some(expected),
-            "{level:?} coordinated by node {by}: acks {acks:?}"
+            "{level:?} coordinated by node {coordinator}: acks {acks:?}"
         );
     }
 }
 
 #[test]
-fn a_word_that_comes_late_does_not_undo_what_was_decided_since() {
-    let mut state = five();
+fn stale_proposal_does_not_undo_later_changes() {
+    let mut state = five_members();
     let late = [write_both([1, 2, 4]), admit(2, 77)];
     let known = state.epoch();
-    read(&mut state, &late[0]).unwrap();
-    read(&mut state, &step(Step::Abort)).unwrap();
-    read(&mut state, &late[1]).unwrap();
-    read(&mut state, &admit(2, 78)).unwrap();
+    apply(&mut state, &late[0]).unwrap();
+    apply(&mut state, &step(Step::Abort)).unwrap();
+    apply(&mut state, &late[1]).unwrap();
+    apply(&mut state, &admit(2, 78)).unwrap();
     for change in late.iter().chain(&[Change::Remove { node: NodeId(2) }]) {
         let next = EntryId { term: Term(0), epoch: state.epoch().next() };
         assert_eq!(state.rows_of(next, known, change).1, Some(ChangeError::Stale), "{change:?}");

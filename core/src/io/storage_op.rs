@@ -3,12 +3,12 @@
 //! This module only defines the types; the store executes the operations.
 
 use crate::cluster::{ClusterRow, ClusterRows, Entry};
-use crate::types::config::Founding;
+use crate::types::config::BootstrapConfig;
 use crate::types::id::{Boot, Epoch, GroupId, Incarnation, LogPosition, NodeId, PartitionId, Term};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::shared::Shared;
-use crate::types::version::{Hlc, Minted, Put, Record, Summary};
+use crate::types::version::{Hlc, Put, PutResult, Record, Summary};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -37,7 +37,7 @@ pub enum StoreOp {
     /// across a crash. They may touch one partition of one group, the node's own rows, or both.
     Apply {
         /// The steps, in order. Each sees the effects of the earlier ones.
-        steps: Several<Step>,
+        steps: NonEmpty<Step>,
     },
 }
 
@@ -55,7 +55,7 @@ pub enum Step {
         /// The incoming record.
         record: Record,
     },
-    /// Assigns a dot to a put, making it a new event of its key that originates on this node (see `Siblings::mint`).
+    /// Assigns a dot to a put, making it a new event of its key that originates on this node (see `Siblings::apply_put`).
     /// Log replay gives the same result because the version was chosen beforehand.
     Mint {
         /// The row, which must be of a kind that holds records.
@@ -126,7 +126,7 @@ pub struct LostRows {
 
 impl LostRows {
     /// Returns whether the lost range may include rows of the partition, of any kind.
-    pub fn touch(&self, (group, partition): (GroupId, PartitionId)) -> bool {
+    pub fn overlaps(&self, (group, partition): (GroupId, PartitionId)) -> bool {
         RowKind::ALL.into_iter().filter(|kind| !kind.is_own()).any(|kind| {
             let range = RowRange { kind, group, partition }.encode();
             // All encoded keys of a range share this prefix.
@@ -167,7 +167,7 @@ pub enum StoreOutcome {
     /// All steps are durable.
     Applied {
         /// The result of each step, in order.
-        done: Several<Done>,
+        done: NonEmpty<StepOutcome>,
         /// The log position of the write. A scan at a later position includes it.
         at: LogPosition,
     },
@@ -181,7 +181,7 @@ pub enum StoreOutcome {
 
 /// The result of one step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Done {
+pub enum StepOutcome {
     /// The result of a merge.
     Merged {
         /// Summary of the previous record, or [`Summary::ABSENT`] if there was none.
@@ -190,7 +190,7 @@ pub enum Done {
         new: Summary,
     },
     /// The result of a dot assignment.
-    Minted(Box<Minted>),
+    Minted(Box<PutResult>),
     /// A put, delete, fact, settle or write-off step completed.
     Written,
     /// Expired values were removed.
@@ -210,7 +210,7 @@ pub enum Done {
 impl StoreOp {
     /// Creates an operation with a single step.
     pub const fn step(step: Step) -> Self {
-        Self::Apply { steps: Several::one(step) }
+        Self::Apply { steps: NonEmpty::one(step) }
     }
 }
 
@@ -259,9 +259,9 @@ pub enum Fact {
     /// This node holds hints for a replica that missed writes to a partition.
     Hints {
         /// The target replica and partition.
-        of: Lacking,
+        of: HintTarget,
         /// The kind of backlog held.
-        kept: Kept,
+        kept: HintBacklog,
     },
     /// The value by which peers recognize this disk.
     Lineage(Lineage),
@@ -284,7 +284,7 @@ pub enum Fact {
     /// An upper bound on the space used by the hints for one replica and partition.
     HintBytes {
         /// The target replica and partition.
-        of: Lacking,
+        of: HintTarget,
         /// Bytes of key-only hints and records.
         bytes: u64,
     },
@@ -314,14 +314,14 @@ pub struct Lineage {
 
 impl Lineage {
     /// Returns whether the next boot starts a new lineage.
-    pub(crate) fn is_over(self) -> bool {
+    pub(crate) fn needs_renewal(self) -> bool {
         self.has_counted || self.mark == 0
     }
 }
 
 /// The kind of hint backlog held for one replica and partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kept {
+pub struct HintBacklog {
     /// The key-only hints are incomplete, so the target needs everything that this node has of the partition.
     pub everything: bool,
     /// This node acted as a fallback replica: the records are stored with its hints, and may exist nowhere else.
@@ -330,7 +330,7 @@ pub struct Kept {
 
 /// The target of hints: a replica and the partition whose writes it missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Lacking {
+pub struct HintTarget {
     /// The target replica.
     pub home: NodeId,
     /// The partition's placement group.
@@ -339,16 +339,16 @@ pub struct Lacking {
     pub partition: PartitionId,
 }
 
-impl Lacking {
+impl HintTarget {
     /// Returns the row key of a fact about this target.
-    fn name(self, fact: &[u8]) -> Bytes {
-        let (home, partition) = (self.home.0.to_be_bytes(), self.partition.0.to_be_bytes());
-        [fact, &home, &[self.group.0], &partition].concat().into()
+    fn fact_key(self, prefix: &[u8]) -> Bytes {
+        let (replica, partition) = (self.home.0.to_be_bytes(), self.partition.0.to_be_bytes());
+        [prefix, &replica, &[self.group.0], &partition].concat().into()
     }
 }
 
 /// Size of the stack buffer for encoding facts; most facts fit.
-const FACT_BYTES: usize = 256;
+const FACT_BUFFER_BYTES: usize = 256;
 
 impl Fact {
     /// Returns the row that stores this fact. A later fact about the same subject overwrites it.
@@ -366,10 +366,10 @@ impl Fact {
             Self::Lineage(_) => name(b"lineage"),
             Self::Leases(_) => name(b"leases"),
             Self::Peer { peer, .. } => numbered(b"peer", *peer),
-            Self::Cluster(row) => row.name(),
-            Self::Hints { of, .. } => of.name(b"hints"),
-            Self::HintBytes { of, .. } => of.name(b"room"),
-            Self::HintsSince { home, .. } => numbered(b"since", *home),
+            Self::Cluster(row) => row.row_key(),
+            Self::Hints { of, .. } => of.fact_key(b"hints"),
+            Self::HintBytes { of, .. } => of.fact_key(b"room"),
+            Self::HintsSince { home: replica, .. } => numbered(b"since", *replica),
         })
     }
 
@@ -379,16 +379,16 @@ impl Fact {
     }
 
     /// Returns whether this stored fact is kept when `later` is written to the same row.
-    pub(crate) fn outlasts(&self, later: &Self) -> bool {
+    pub(crate) fn takes_precedence_over(&self, later: &Self) -> bool {
         match (self, later) {
-            (Self::Cluster(held), Self::Cluster(came)) => held.is_newer_than(came),
+            (Self::Cluster(stored), Self::Cluster(incoming)) => stored.is_newer_than(incoming),
             _ => false,
         }
     }
 
     /// Encodes the fact as a row value.
     pub fn encode(&self) -> Bytes {
-        match postcard::to_slice(self, &mut [0; FACT_BYTES]) {
+        match postcard::to_slice(self, &mut [0; FACT_BUFFER_BYTES]) {
             Ok(bytes) => Bytes::copy_from_slice(bytes),
             Err(_) => postcard::to_allocvec(self).expect("a fact always serializes").into(),
         }
@@ -408,7 +408,7 @@ pub struct IdentityRecord {
     /// The node's incarnation.
     pub incarnation: Incarnation,
     /// The cluster's bootstrap configuration.
-    pub founding: Founding,
+    pub founding: BootstrapConfig,
     /// The membership stage of this incarnation. The node does not serve or count toward quorums until it is a member.
     pub stage: IdentityStage,
 }
@@ -460,11 +460,11 @@ pub struct DurableState {
     /// Cluster metadata that has changed since bootstrap.
     pub cluster: Shared<ClusterRows>,
     /// The hint backlog of each target.
-    pub hints: BTreeMap<Lacking, Kept>,
+    pub hints: BTreeMap<HintTarget, HintBacklog>,
     /// For each target replica, the time since which hints have been held for it.
     pub hints_since: BTreeMap<NodeId, Hlc>,
     /// The space used by each target's hints.
-    pub hint_bytes: BTreeMap<Lacking, u64>,
+    pub hint_bytes: BTreeMap<HintTarget, u64>,
     /// See [`Vote`].
     pub vote: Vote,
     /// Raft log entries, not necessarily committed. Entries that have already been applied are obsolete.
@@ -484,12 +484,12 @@ impl DurableState {
             Fact::Peer { peer, known } => {
                 self.peers.insert(peer, known);
             }
-            Fact::Cluster(row) => self.cluster.change().learn(row),
+            Fact::Cluster(row) => self.cluster.make_mut().learn(row),
             Fact::Hints { of, kept } => {
                 self.hints.insert(of, kept);
             }
-            Fact::HintsSince { home, since } => {
-                self.hints_since.insert(home, since);
+            Fact::HintsSince { home: replica, since } => {
+                self.hints_since.insert(replica, since);
             }
             Fact::HintBytes { of, bytes } => {
                 self.hint_bytes.insert(of, bytes);

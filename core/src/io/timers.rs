@@ -28,9 +28,9 @@ pub enum Timer {
     /// A SWIM timer.
     Membership(MembershipTimer),
     /// A replica rebuild timer.
-    Refill(RefillTimer),
+    Refill(RebuildTimer),
     /// A timer for cleaning up moved partitions.
-    Vacate(VacateTimer),
+    Vacate(CleanupTimer),
     /// A chain replication timer.
     Chain(ChainTimer),
     /// A data-loss handling timer.
@@ -109,14 +109,14 @@ pub enum MembershipTimer {
 
 /// Replica rebuild timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum RefillTimer {
+pub enum RebuildTimer {
     /// Repeats the data requests for out-of-sync replicas.
     Look,
 }
 
 /// Timers for cleaning up moved partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum VacateTimer {
+pub enum CleanupTimer {
     /// Deletes the local data of partitions that have moved away.
     Look,
 }
@@ -145,13 +145,13 @@ impl From<ChainTimer> for Timer {
         Self::Chain(timer)
     }
 }
-impl From<VacateTimer> for Timer {
-    fn from(timer: VacateTimer) -> Self {
+impl From<CleanupTimer> for Timer {
+    fn from(timer: CleanupTimer) -> Self {
         Self::Vacate(timer)
     }
 }
-impl From<RefillTimer> for Timer {
-    fn from(timer: RefillTimer) -> Self {
+impl From<RebuildTimer> for Timer {
+    fn from(timer: RebuildTimer) -> Self {
         Self::Refill(timer)
     }
 }
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn due_timers_come_by_deadline_then_by_name() {
+    fn due_timers_fire_by_deadline_then_by_timer_order() {
         let mut timers = Timers::default();
         timers.set(request(2), at(5));
         timers.set(request(1), at(5));
@@ -325,9 +325,9 @@ mod tests {
     #[test]
     fn no_two_timers_share_a_slot() {
         // Decoding all two-byte encodings yields every timer except the per-request ones, including any added later.
-        let names = (0..128).flat_map(|protocol| (0..128).map(move |kind| [protocol, kind]));
+        let encodings = (0..128).flat_map(|protocol| (0..128).map(move |kind| [protocol, kind]));
         let mut timers = Timers::default();
-        for timer in names.filter_map(|name| postcard::from_bytes::<Timer>(&name).ok()) {
+        for timer in encodings.filter_map(|encoding| postcard::from_bytes::<Timer>(&encoding).ok()) {
             assert!(!timers.is_set(timer), "{timer:?}");
             timers.set(timer, at(1));
         }

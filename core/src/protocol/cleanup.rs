@@ -11,14 +11,14 @@
 //! this node does not replicate is cleared again; clearing an empty one costs almost nothing.
 
 use crate::cluster::Change;
-use crate::io::storage_op::{Done, SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
-use crate::io::timers::VacateTimer;
+use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
+use crate::io::timers::CleanupTimer;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::Place;
-use crate::types::chain_update::updates;
-use crate::types::coverage::{marks, sometimes};
+use crate::state::merkle::PartitionRef;
+use crate::types::chain_update::update_range;
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Owner, StoreToken};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::RowRange;
 use alloc::collections::BTreeSet;
 use bytes::Bytes;
@@ -26,43 +26,46 @@ use serde::{Deserialize, Serialize};
 
 /// The progress of cleanup on this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Vacate {
-    left: BTreeSet<Place>,
-    busy: Option<(StoreToken, Place)>,
+pub(crate) struct Cleanup {
+    to_clear: BTreeSet<PartitionRef>,
+    in_flight: Option<(StoreToken, PartitionRef)>,
 }
 
-impl Vacate {
+impl Cleanup {
     pub(crate) fn recover(shared: &NodeState) -> Self {
-        let is_others = |place: &Place| shared.cluster.replicas(place.0, place.1).home(shared.me).is_none();
+        let is_foreign = |partition: &PartitionRef| {
+            shared.cluster.replicas(partition.0, partition.1).replica_on(shared.me).is_none()
+        };
         // Include partitions learned from peers: applying their log entries later does not report them as changed
         // again.
-        let left = shared.cluster.changed_places().chain(shared.cluster.learned_places()).filter(is_others).collect();
-        Self { left, busy: None }
+        let to_clear =
+            shared.cluster.changed_partitions().chain(shared.cluster.learned_partitions()).filter(is_foreign).collect();
+        Self { to_clear, in_flight: None }
     }
 
     pub(crate) fn has_work(&self, shared: &NodeState) -> bool {
-        !self.left.is_empty() || shared.cluster.is_leaving(shared.me)
+        !self.to_clear.is_empty() || shared.cluster.is_leaving(shared.me)
     }
 
-    pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<Place>) {
-        for &place in partitions {
-            match cx.shared.cluster.replicas(place.0, place.1).home(cx.shared.me) {
-                None => drop(self.left.insert(place)),
+    pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<PartitionRef>) {
+        for &partition in partitions {
+            match cx.shared.cluster.replicas(partition.0, partition.1).replica_on(cx.shared.me) {
+                None => drop(self.to_clear.insert(partition)),
                 Some(_) => {
-                    if self.left.remove(&place) {
+                    if self.to_clear.remove(&partition) {
                         // Part of the data may already be deleted.
-                        cx.shared.hashes.read_anew(place);
+                        cx.shared.merkle.invalidate(partition);
                     }
                 }
             }
         }
-        self.look_later(cx);
+        self.schedule_check(cx);
     }
 
-    fn look_later(&self, cx: &mut Context<'_>) {
-        if self.has_work(cx.shared) && self.busy.is_none() && !cx.shared.timers.is_set(VacateTimer::Look) {
+    fn schedule_check(&self, cx: &mut Context<'_>) {
+        if self.has_work(cx.shared) && self.in_flight.is_none() && !cx.shared.timers.is_set(CleanupTimer::Look) {
             let at = cx.instant() + cx.shared.config.request_timeout;
-            cx.shared.timers.set(VacateTimer::Look, at);
+            cx.shared.timers.set(CleanupTimer::Look, at);
         }
     }
 
@@ -70,78 +73,81 @@ impl Vacate {
     pub(crate) fn on_timeout(
         &mut self,
         cx: &mut Context<'_>,
-        VacateTimer::Look: VacateTimer,
-        is_needed: impl Fn(Place) -> bool,
+        CleanupTimer::Look: CleanupTimer,
+        is_needed: impl Fn(PartitionRef) -> bool,
     ) {
-        if self.busy.is_none()
-            && let Some(&place) = self.left.iter().find(|place| !is_needed(**place))
+        if self.in_flight.is_none()
+            && let Some(&partition) = self.to_clear.iter().find(|partition| !is_needed(**partition))
         {
-            self.clear(cx, place, None);
+            self.clear(cx, partition, None);
         }
-        self.look_later(cx);
+        self.schedule_check(cx);
     }
 
     /// Returns the change that removes this node, once it is leaving and has nothing left. `holds_fallback_writes` is
     /// whether it still holds writes as a fallback; a leaving node accepts no new ones.
-    pub(crate) fn goes(cx: &mut Context<'_>, stands_in: bool) -> Option<Change> {
+    pub(crate) fn removal_change(cx: &mut Context<'_>, holds_fallback_writes: bool) -> Option<Change> {
         let node = cx.shared.me;
         let has_handed_over = cx.shared.cluster.has_handed_over(node);
-        sometimes!(cx, has_handed_over && stands_in, "cleanup: a leaving node still holds fallback writes");
-        (has_handed_over && !stands_in).then_some(Change::Remove { node })
+        sometimes!(cx, has_handed_over && holds_fallback_writes, "cleanup: a leaving node still holds fallback writes");
+        (has_handed_over && !holds_fallback_writes).then_some(Change::Remove { node })
     }
 
-    fn clear(&mut self, cx: &mut Context<'_>, place: Place, after: Option<Bytes>) {
+    fn clear(&mut self, cx: &mut Context<'_>, partition: PartitionRef, after: Option<Bytes>) {
         // Range deletions do not update the Merkle hashes, so the partition must be scanned again.
-        cx.shared.hashes.read_anew(place);
+        cx.shared.merkle.invalidate(partition);
         let is_first = after.is_none();
         let clear = |range, after| Step::DeleteRange { range, after, bytes_max: SCAN_BYTES_MAX };
-        let mut steps = Several::one(clear(RowRange::data(place.0, place.1), after));
-        if is_first && cx.shared.cluster.is_chain(place.0) {
+        let mut steps = NonEmpty::one(clear(RowRange::data(partition.0, partition.1), after));
+        if is_first && cx.shared.cluster.is_chain(partition.0) {
             // The update log describes the data rows, so it is deleted with them.
-            steps.more.push(clear(updates(place.0, place.1), None));
+            steps.more.push(clear(update_range(partition.0, partition.1), None));
         }
         let token = cx.store(Owner::Vacate, StoreOp::Apply { steps });
-        self.busy = Some((token, place));
-        cx.shared.clearing = Some(place);
+        self.in_flight = Some((token, partition));
+        cx.shared.clearing = Some(partition);
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let (asked, place) = self.busy.take().expect("each storage operation completes exactly once");
-        assert!(asked == token, "only one partition is cleared at a time");
+        let (expected, partition) = self.in_flight.take().expect("each storage operation completes exactly once");
+        assert!(expected == token, "only one partition is cleared at a time");
         cx.shared.clearing = None;
         match outcome {
             // The partition has moved back and must not be cleared further. Rows scanned in the meantime may have been
             // deleted.
-            _ if !self.left.contains(&place) => {
+            _ if !self.to_clear.contains(&partition) => {
                 sometimes!(cx, "cleanup: a partition moves back while it is being cleared");
-                cx.shared.hashes.read_anew(place);
+                cx.shared.merkle.invalidate(partition);
             }
-            StoreOutcome::Applied { done: Several { first: Done::Cleared { resume: Some(after) }, .. }, .. } => {
-                return self.clear(cx, place, Some(after));
+            StoreOutcome::Applied {
+                done: NonEmpty { first: StepOutcome::Cleared { resume: Some(after) }, .. },
+                ..
+            } => {
+                return self.clear(cx, partition, Some(after));
             }
             StoreOutcome::Applied { .. } => {
                 sometimes!(cx, "cleanup: a partition that moved away is cleared");
-                self.left.remove(&place);
-                cx.shared.hashes.read_anew(place);
+                self.to_clear.remove(&partition);
+                cx.shared.merkle.invalidate(partition);
             }
             // Unreadable rows cannot be deleted; they stay until the disk is replaced.
-            StoreOutcome::Failed { error: StoreError::Corrupt } => drop(self.left.remove(&place)),
+            StoreOutcome::Failed { error: StoreError::Corrupt } => drop(self.to_clear.remove(&partition)),
             // The log was full; the deletion is retried.
             StoreOutcome::Failed { .. } => {}
             StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => {
                 unreachable!("a range deletion cannot return a read or scan outcome")
             }
         }
-        self.look_later(cx);
+        self.schedule_check(cx);
     }
 
-    pub(crate) fn invariants(&self, shared: &NodeState) {
-        let is_woken = || self.busy.is_some() || shared.timers.is_set(VacateTimer::Look);
-        assert!(!self.has_work(shared) || is_woken(), "pending cleanup needs a deletion in flight or a timer");
+    pub(crate) fn check_invariants(&self, shared: &NodeState) {
+        let will_progress = || self.in_flight.is_some() || shared.timers.is_set(CleanupTimer::Look);
+        assert!(!self.has_work(shared) || will_progress(), "pending cleanup needs a deletion in flight or a timer");
     }
 }
 
-marks! {
+coverage_points! {
     "cleanup: a partition moves back while it is being cleared",
     "cleanup: a partition that moved away is cleared",
     "cleanup: a leaving node still holds fallback writes",

@@ -21,19 +21,19 @@ use crate::io::message::{Body, ConfigurationMessage};
 use crate::io::storage_op::{Fact, StoreOutcome};
 use crate::io::timers::ConfigurationTimer;
 use crate::state::context::{Context, NodeState, is_durable};
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{EntryId, Epoch, GroupId, NodeId, Owner, PartitionId, StoreToken};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of queued entries. Further entries are dropped; the sender sees that they were not applied.
-pub(crate) const WAITING_MAX: usize = 1_024;
+pub(crate) const QUEUE_MAX: usize = 1_024;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Configuration {
-    waiting: VecDeque<Entry>,
-    filing: Option<Filing>,
+    queue: VecDeque<Entry>,
+    persisting: Option<PendingWrite>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,8 +44,8 @@ enum Entry {
         change: Change,
     },
     /// A snapshot from a peer: the cluster state after all changes through `up_to`.
-    Caught {
-        up: EntryId,
+    Snapshot {
+        up_to: EntryId,
         rows: Vec<ClusterRow>,
     },
     /// One partition's configuration from a peer, which expects a confirmation once it is in effect.
@@ -57,7 +57,7 @@ enum Entry {
 
 /// The entry whose rows are being made durable.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Filing {
+struct PendingWrite {
     token: StoreToken,
     entry: Entry,
     rows: Vec<ClusterRow>,
@@ -73,8 +73,8 @@ pub(crate) struct Reconfigured {
 }
 
 /// A replica's confirmation that it has applied the partition configuration sent to it.
-pub(crate) struct HomeConfigured {
-    pub(crate) home: NodeId,
+pub(crate) struct ReplicaConfigured {
+    pub(crate) replica: NodeId,
     pub(crate) group: GroupId,
     pub(crate) partition: PartitionId,
 }
@@ -82,63 +82,69 @@ pub(crate) struct HomeConfigured {
 impl Configuration {
     /// Queues a committed change.
     pub(crate) fn on_committed(&mut self, cx: &mut Context<'_>, id: EntryId, known: Epoch, change: Change) {
-        let wanted = self.next(cx.shared);
+        let wanted = self.next_epoch(cx.shared);
         if id.epoch < wanted {
             return sometimes!(cx, "configuration: a committed change is delivered twice");
         }
-        if id.epoch > wanted || !self.has_room() {
+        if id.epoch > wanted || !self.has_capacity() {
             return cx.notice(ConfigurationNotice::Gap { wanted });
         }
-        self.waiting.push_back(Entry::Committed { id, known, change });
-        self.file(cx);
+        self.queue.push_back(Entry::Committed { id, known, change });
+        self.persist_next(cx);
     }
 
     /// Queues a peer's snapshot, for a node that has missed more changes than any peer retains. It is accepted even if
     /// the queue is full: the Raft log accepts nothing new until the snapshot is applied, so there is at most one.
-    pub(crate) fn catch_up(&mut self, cx: &mut Context<'_>, up: EntryId, rows: Vec<ClusterRow>) {
-        if up.epoch >= self.next(cx.shared) {
-            self.waiting.push_back(Entry::Caught { up, rows });
-            self.file(cx);
+    pub(crate) fn catch_up(&mut self, cx: &mut Context<'_>, up_to: EntryId, rows: Vec<ClusterRow>) {
+        if up_to.epoch >= self.next_epoch(cx.shared) {
+            self.queue.push_back(Entry::Snapshot { up_to, rows });
+            self.persist_next(cx);
         }
     }
 
     /// Returns whether the queue can accept another change.
-    pub(crate) fn has_room(&self) -> bool {
-        self.waiting.len() < WAITING_MAX
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.queue.len() < QUEUE_MAX
     }
 
     /// Returns the epoch of the next expected change.
-    pub(crate) fn next(&self, shared: &NodeState) -> Epoch {
-        let entries = self.filing.iter().map(|filing| &filing.entry).chain(&self.waiting);
-        let mut read = entries.filter_map(|entry| match entry {
-            Entry::Committed { id, .. } | Entry::Caught { up: id, .. } => Some(id.epoch),
+    pub(crate) fn next_epoch(&self, shared: &NodeState) -> Epoch {
+        let entries = self.persisting.iter().map(|pending| &pending.entry).chain(&self.queue);
+        let mut epochs = entries.filter_map(|entry| match entry {
+            Entry::Committed { id, .. } | Entry::Snapshot { up_to: id, .. } => Some(id.epoch),
             Entry::Learned { .. } => None,
         });
-        read.next_back().unwrap_or(shared.cluster.epoch()).next()
+        epochs.next_back().unwrap_or(shared.cluster.epoch()).next()
     }
 
     /// Queues a newer configuration of one partition, received from a peer.
     pub(crate) fn learn(&mut self, cx: &mut Context<'_>, from: NodeId, config: PartitionConfig) {
-        if !cx.shared.cluster.could_be(&config) {
+        if !cx.shared.cluster.is_valid_config(&config) {
             return;
         }
         let (group, partition, epoch) = (config.group, config.partition, config.epoch);
         if cx.shared.cluster.replicas(group, partition).epoch >= epoch {
             return self.confirm(cx, from, group, partition);
         }
-        let same = |entry: &Entry| matches!(entry, Entry::Learned { from: by, config: known } if *by == from && *known == config);
-        let is_known = self.filing.iter().map(|filing| &filing.entry).chain(&self.waiting).any(same);
-        if is_known || self.waiting.len() >= WAITING_MAX {
+        let is_duplicate = |entry: &Entry| matches!(entry, Entry::Learned { from: by, config: known } if *by == from && *known == config);
+        let is_queued = self.persisting.iter().map(|pending| &pending.entry).chain(&self.queue).any(is_duplicate);
+        if is_queued || self.queue.len() >= QUEUE_MAX {
             return sometimes!(cx, "configuration: a peer resends a partition configuration that is already queued");
         }
-        self.waiting.push_back(Entry::Learned { from, config });
-        self.file(cx);
+        self.queue.push_back(Entry::Learned { from, config });
+        self.persist_next(cx);
     }
 
     /// Sends the current configuration of a partition to a replica that is behind.
-    pub(crate) fn on_behind(&mut self, cx: &mut Context<'_>, home: NodeId, group: GroupId, partition: PartitionId) {
+    pub(crate) fn on_replica_behind(
+        &mut self,
+        cx: &mut Context<'_>,
+        replica: NodeId,
+        group: GroupId,
+        partition: PartitionId,
+    ) {
         let config = cx.shared.cluster.partition_config(group, partition);
-        cx.send(home, Body::Configuration(ConfigurationMessage::Newer { config }));
+        cx.send(replica, Body::Configuration(ConfigurationMessage::Newer { config }));
     }
 
     pub(crate) fn on_message(
@@ -146,24 +152,24 @@ impl Configuration {
         cx: &mut Context<'_>,
         from: NodeId,
         message: ConfigurationMessage,
-    ) -> Option<HomeConfigured> {
+    ) -> Option<ReplicaConfigured> {
         match message {
             ConfigurationMessage::Newer { config } => {
                 self.learn(cx, from, config);
                 None
             }
             ConfigurationMessage::Configured { group, partition, epoch } => {
-                let known = group_exists(&cx.shared.cluster, group, partition)
+                let is_current = group_exists(&cx.shared.cluster, group, partition)
                     && cx.shared.cluster.replicas(group, partition).epoch <= epoch;
-                known.then_some(HomeConfigured { home: from, group, partition })
+                is_current.then_some(ReplicaConfigured { replica: from, group, partition })
             }
         }
     }
 
     /// Starts persisting the rows of the next entry, unless a write is already in progress.
-    fn file(&mut self, cx: &mut Context<'_>) {
-        while self.filing.is_none()
-            && let Some(entry) = self.waiting.pop_front()
+    fn persist_next(&mut self, cx: &mut Context<'_>) {
+        while self.persisting.is_none()
+            && let Some(entry) = self.queue.pop_front()
         {
             let rows = match &entry {
                 Entry::Committed { id, known, change } => {
@@ -173,7 +179,7 @@ impl Configuration {
                     }
                     rows
                 }
-                Entry::Caught { rows, .. } => {
+                Entry::Snapshot { rows, .. } => {
                     sometimes!(cx, "configuration: the cluster state is installed from a snapshot");
                     rows.clone()
                 }
@@ -188,20 +194,20 @@ impl Configuration {
                 }
             };
             let token = cx.persist_all(Owner::Configuration, rows.iter().cloned().map(Fact::Cluster));
-            self.filing = Some(Filing { token, entry, rows });
+            self.persisting = Some(PendingWrite { token, entry, rows });
         }
     }
 
     /// Handles completion of an entry's write: applies the entry, or schedules a retry if the write failed.
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) -> Reconfigured {
-        let Filing { token: asked, entry, rows } =
-            self.filing.take().expect("each storage operation completes exactly once");
-        assert!(asked == token, "only one entry is persisted at a time");
+        let PendingWrite { token: expected, entry, rows } =
+            self.persisting.take().expect("each storage operation completes exactly once");
+        assert!(expected == token, "only one entry is persisted at a time");
         if !is_durable(&outcome) {
             sometimes!(cx, "configuration: persisting the rows of an entry fails");
-            self.waiting.push_front(entry);
-            let again = cx.instant() + cx.shared.config.resend_interval;
-            cx.shared.timers.set(ConfigurationTimer::File, again);
+            self.queue.push_front(entry);
+            let retry_at = cx.instant() + cx.shared.config.resend_interval;
+            cx.shared.timers.set(ConfigurationTimer::File, retry_at);
             return Reconfigured::default();
         }
         let mut changed = Reconfigured::default();
@@ -223,15 +229,15 @@ impl Configuration {
             }
             cx.shared.cluster.learn(row);
         }
-        self.tell(cx, &entry, &changed);
-        self.file(cx);
+        self.announce(cx, &entry, &changed);
+        self.persist_next(cx);
         changed
     }
 
     /// Emits notices for the host and the oracles, or confirms to the peer that sent the entry.
-    fn tell(&mut self, cx: &mut Context<'_>, entry: &Entry, changed: &Reconfigured) {
+    fn announce(&mut self, cx: &mut Context<'_>, entry: &Entry, changed: &Reconfigured) {
         match entry {
-            Entry::Committed { id, .. } | Entry::Caught { up: id, .. } => {
+            Entry::Committed { id, .. } | Entry::Snapshot { up_to: id, .. } => {
                 for &node in &changed.members {
                     let row = cx.shared.cluster.member_row(node).expect("a member that just changed has a row");
                     let (address, present) = (row.address.clone(), row.is_member());
@@ -255,16 +261,16 @@ impl Configuration {
 
     /// Retries the failed write.
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, ConfigurationTimer::File: ConfigurationTimer) {
-        self.file(cx);
+        self.persist_next(cx);
     }
 
-    pub(crate) fn invariants(&self, shared: &NodeState) {
+    pub(crate) fn check_invariants(&self, shared: &NodeState) {
         assert!(
-            self.waiting.len() <= WAITING_MAX + 2,
+            self.queue.len() <= QUEUE_MAX + 2,
             "the queue may exceed its bound only by one failed write and one snapshot"
         );
-        let is_woken = || self.filing.is_some() || shared.timers.is_set(ConfigurationTimer::File);
-        assert!(self.waiting.is_empty() || is_woken(), "queued entries need a write in progress or a retry timer");
+        let will_progress = || self.persisting.is_some() || shared.timers.is_set(ConfigurationTimer::File);
+        assert!(self.queue.is_empty() || will_progress(), "queued entries need a write in progress or a retry timer");
     }
 }
 
@@ -272,7 +278,7 @@ fn group_exists(cluster: &ClusterState, group: GroupId, partition: PartitionId) 
     cluster.groups().any(|(known, _)| known == group) && partition.0 < cluster.partitions()
 }
 
-marks! {
+coverage_points! {
     "configuration: a committed change is delivered twice",
     "configuration: a partition configuration is learned from a peer",
     "configuration: a peer resends a partition configuration that is already queued",

@@ -22,124 +22,147 @@
 //!
 //! Source: riak_kv#679 shows what goes wrong when a node keeps its identity after losing data.
 
-use crate::cluster::{COUNTED_TOGETHER, Change, Home, PartitionChange, Step as ClusterStep};
+use crate::cluster::{Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, ReplicaSlot, Step as ClusterStep};
 use crate::io::storage_op::{LostRows, Step, StoreOp, StoreOutcome, WrittenOff};
 use crate::io::timers::LossTimer;
 use crate::protocol::rebuild;
 use crate::state::context::{Context, NodeState, is_durable};
-use crate::state::merkle::Place;
-use crate::types::chain_update::{row_at, updates};
-use crate::types::coverage::{marks, sometimes};
+use crate::state::merkle::PartitionRef;
+use crate::types::chain_update::{row_at, update_range};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Epoch, Owner, StoreToken};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// The progress of data-loss handling on this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Losses {
+pub(crate) struct DataLoss {
     /// The newest loss that the disk reported when it was opened; `None` once no loss is left.
-    newest: Option<u32>,
-    busy: Option<(StoreToken, WrittenOff)>,
+    newest_loss: Option<u32>,
+    in_flight: Option<(StoreToken, WrittenOff)>,
 }
 
-impl Losses {
+impl DataLoss {
     /// Determines which partitions the lost ranges affect.
     pub(crate) fn recover(shared: &mut NodeState, lost: &[LostRows]) -> Self {
         if !lost.is_empty() {
-            let is_lost = |place: &Place| lost.iter().any(|rows| rows.touch(*place));
-            let life = |(group, partition)| {
-                let home = shared.cluster.replicas(group, partition).home(shared.me);
-                home.map_or(Epoch(0), |home| home.life)
+            let is_lost = |partition_ref: &PartitionRef| lost.iter().any(|rows| rows.overlaps(*partition_ref));
+            let generation = |(group, partition)| {
+                let replica = shared.cluster.replicas(group, partition).replica_on(shared.me);
+                replica.map_or(Epoch(0), |replica| replica.life)
             };
-            shared.lost = shared.cluster.places().filter(is_lost).map(|place| (place, life(place))).collect();
+            shared.damaged_partitions = shared
+                .cluster
+                .all_partitions()
+                .filter(is_lost)
+                .map(|partition_ref| (partition_ref, generation(partition_ref)))
+                .collect();
         }
-        Self { newest: lost.iter().map(|rows| rows.number).max(), busy: None }
+        Self { newest_loss: lost.iter().map(|rows| rows.number).max(), in_flight: None }
     }
 
-    pub(crate) fn has_some(&self) -> bool {
-        self.newest.is_some()
+    pub(crate) fn has_losses(&self) -> bool {
+        self.newest_loss.is_some()
     }
 
     /// Returns the change to propose, if any, that marks damaged replicas out of sync.
-    pub(crate) fn on_timeout(&self, cx: &mut Context<'_>, LossTimer::Look: LossTimer, counts: bool) -> Option<Change> {
-        self.look_later(cx);
-        let steps = cx.shared.lost.iter().filter(|(place, life)| counts && is_better_given_up(cx, **place, **life));
-        let out = |(&(group, partition), _): (&Place, &Epoch)| {
+    pub(crate) fn on_timeout(
+        &self,
+        cx: &mut Context<'_>,
+        LossTimer::Look: LossTimer,
+        is_serving: bool,
+    ) -> Option<Change> {
+        self.schedule_check(cx);
+        let steps =
+            cx.shared.damaged_partitions.iter().filter(|(partition_ref, generation)| {
+                is_serving && should_abandon_copy(cx, **partition_ref, **generation)
+            });
+        let mark_out = |(&(group, partition), _): (&PartitionRef, &Epoch)| {
             let step = ClusterStep::Out { node: cx.shared.me };
             PartitionChange { group, partition, step }
         };
-        let steps: Vec<PartitionChange> = steps.take(COUNTED_TOGETHER).map(out).collect();
+        let steps: Vec<PartitionChange> = steps.take(PARTITIONS_PER_CHANGE_MAX).map(mark_out).collect();
         (!steps.is_empty()).then_some(Change::Partitions(steps))
     }
 
-    fn look_later(&self, cx: &mut Context<'_>) {
-        if self.has_some() && !cx.shared.timers.is_set(LossTimer::Look) {
+    fn schedule_check(&self, cx: &mut Context<'_>) {
+        if self.has_losses() && !cx.shared.timers.is_set(LossTimer::Look) {
             let at = cx.instant() + cx.shared.config.resend_interval;
             cx.shared.timers.set(LossTimer::Look, at);
         }
     }
 
     /// Returns the next losses that can be written off, if any.
-    pub(crate) fn next(&self, cx: &Context<'_>) -> Option<WrittenOff> {
-        let up_to = self.newest.filter(|_| self.busy.is_none())?;
-        let (lost, me) = (&cx.shared.lost, cx.shared.me);
-        let is_over = |(group, partition): Place, life: Epoch| {
+    pub(crate) fn next_write_off(&self, cx: &Context<'_>) -> Option<WrittenOff> {
+        let up_to = self.newest_loss.filter(|_| self.in_flight.is_none())?;
+        let (lost, me) = (&cx.shared.damaged_partitions, cx.shared.me);
+        let can_write_off = |(group, partition): PartitionRef, generation: Epoch| {
             let replicas = cx.shared.cluster.replicas(group, partition);
-            let is_new = |home: Home| home.life != life || cx.shared.cluster.is_chain(group);
-            replicas.home(me).is_none_or(|home| is_new(home) && replicas.is_filled_later(me))
+            let is_new = |replica: ReplicaSlot| replica.life != generation || cx.shared.cluster.is_chain(group);
+            replicas.replica_on(me).is_none_or(|replica| is_new(replica) && replicas.needs_rebuild(me))
         };
-        let over = lost.iter().filter(|(place, life)| is_over(**place, **life)).map(|(place, _)| *place);
-        let partitions: Vec<Place> = over.take(COUNTED_TOGETHER).collect();
+        let ready = lost
+            .iter()
+            .filter(|(partition_ref, generation)| can_write_off(**partition_ref, **generation))
+            .map(|(partition_ref, _)| *partition_ref);
+        let partitions: Vec<PartitionRef> = ready.take(PARTITIONS_PER_CHANGE_MAX).collect();
         let is_all = partitions.len() == lost.len();
         (is_all || !partitions.is_empty()).then_some(WrittenOff { up_to, partitions, is_all })
     }
 
     /// Issues a write-off, atomically with the steps in `more`.
-    pub(crate) fn write_off(&mut self, cx: &mut Context<'_>, off: WrittenOff, mut more: Vec<Step>) {
+    pub(crate) fn write_off(&mut self, cx: &mut Context<'_>, written_off: WrittenOff, mut more: Vec<Step>) {
         // A damaged chain replica's position no longer shows what it is missing. Delete it to force a full transfer.
-        let chains = off.partitions.iter().filter(|place| cx.shared.cluster.is_chain(place.0));
-        more.extend(chains.map(|place| Step::Delete { row: row_at(updates(place.0, place.1), 0) }));
-        let steps = Several { first: Step::WriteOff(Box::new(off.clone())), more };
+        let chains = written_off.partitions.iter().filter(|partition_ref| cx.shared.cluster.is_chain(partition_ref.0));
+        more.extend(
+            chains.map(|partition_ref| Step::Delete { row: row_at(update_range(partition_ref.0, partition_ref.1), 0) }),
+        );
+        let steps = NonEmpty { first: Step::WriteOff(Box::new(written_off.clone())), more };
         let token = cx.store(Owner::Losses, StoreOp::Apply { steps });
-        self.busy = Some((token, off));
+        self.in_flight = Some((token, written_off));
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: &StoreOutcome) {
-        let (asked, off) = self.busy.take().expect("each storage operation completes exactly once");
-        assert!(asked == token, "only one write-off is in flight at a time");
+        let (expected, written_off) = self.in_flight.take().expect("each storage operation completes exactly once");
+        assert!(expected == token, "only one write-off is in flight at a time");
         if !is_durable(outcome) {
             // The disk is failing; the write-off is retried.
             return;
         }
-        sometimes!(cx, !off.partitions.is_empty(), "losses: the remains of a damaged replica start a new generation");
-        let lost = &mut cx.shared.lost;
-        match off.is_all {
-            true => (self.newest, *lost) = (None, Default::default()),
-            false => lost.retain(|place, _| !off.partitions.contains(place)),
+        sometimes!(
+            cx,
+            !written_off.partitions.is_empty(),
+            "losses: the remains of a damaged replica start a new generation"
+        );
+        let lost = &mut cx.shared.damaged_partitions;
+        match written_off.is_all {
+            true => (self.newest_loss, *lost) = (None, Default::default()),
+            false => lost.retain(|partition_ref, _| !written_off.partitions.contains(partition_ref)),
         }
-        off.partitions.into_iter().for_each(|place| cx.shared.hashes.read_anew(place));
+        written_off.partitions.into_iter().for_each(|partition_ref| cx.shared.merkle.invalidate(partition_ref));
     }
 
-    pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(self.has_some() || shared.lost.is_empty(), "damaged partitions imply a recorded loss");
-        assert!(!self.has_some() || shared.timers.is_set(LossTimer::Look), "a recorded loss has a timer set");
+    pub(crate) fn check_invariants(&self, shared: &NodeState) {
+        assert!(self.has_losses() || shared.damaged_partitions.is_empty(), "damaged partitions imply a recorded loss");
+        assert!(!self.has_losses() || shared.timers.is_set(LossTimer::Look), "a recorded loss has a timer set");
     }
 }
 
 /// Returns whether the other replicas can serve without this copy, and can rebuild it.
-fn is_better_given_up(cx: &Context<'_>, (group, partition): Place, life: Epoch) -> bool {
+fn should_abandon_copy(cx: &Context<'_>, (group, partition): PartitionRef, generation: Epoch) -> bool {
     let (shared, me) = (&cx.shared, cx.shared.me);
     let replicas = shared.cluster.replicas(group, partition);
-    let is_there = |home: Home| home.node == me || home.counted && shared.liveness.reachable(home.node);
+    let is_available =
+        |replica: ReplicaSlot| replica.node == me || replica.counted && shared.reachability.is_reachable(replica.node);
     !shared.cluster.is_chain(group)
-        && replicas.home(me).is_some_and(|home| home.life == life)
-        && (replicas.is_filled_later(me) || replicas.old_homes().all(is_there))
+        && replicas.replica_on(me).is_some_and(|replica| replica.life == generation)
+        && (replicas.needs_rebuild(me) || replicas.old_replicas().all(is_available))
         && rebuild::has_sources(shared, group, replicas)
 }
 
-marks! {
+coverage_points! {
     "losses: the remains of a damaged replica start a new generation",
 }
 
@@ -151,18 +174,18 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn a_loss_touches_every_partition_between_its_ends_and_no_other() {
-        let place = |partition| (GroupId(1), PartitionId(partition));
-        let name = |kind, partition| RowRange { kind, group: GroupId(1), partition: PartitionId(partition) };
-        let name = |kind, partition| name(kind, partition).row(Bytes::from_static(b"k")).encode();
-        let touched = |first, last| {
+    fn lost_range_overlaps_exactly_the_partitions_between_its_bounds() {
+        let partition_ref = |partition| (GroupId(1), PartitionId(partition));
+        let row_key = |kind, partition| RowRange { kind, group: GroupId(1), partition: PartitionId(partition) };
+        let row_key = |kind, partition| row_key(kind, partition).row(Bytes::from_static(b"k")).encode();
+        let affected = |first, last| {
             let lost = LostRows { number: 0, first, last };
-            (2..7).filter(|&partition| lost.touch(place(partition))).collect::<Vec<u16>>()
+            (2..7).filter(|&partition| lost.overlaps(partition_ref(partition))).collect::<Vec<u16>>()
         };
-        assert_eq!(touched(name(RowKind::Data, 3), name(RowKind::Data, 5)), [3, 4, 5]);
+        assert_eq!(affected(row_key(RowKind::Data, 3), row_key(RowKind::Data, 5)), [3, 4, 5]);
         // Rows sort by kind first, so the next kind starts again at the first partition.
-        assert_eq!(touched(name(RowKind::Data, 6), name(RowKind::Expiry, 3)), [2, 3, 6]);
+        assert_eq!(affected(row_key(RowKind::Data, 6), row_key(RowKind::Expiry, 3)), [2, 3, 6]);
         // The whole disk is lost.
-        assert_eq!(touched(Bytes::from_static(&[1]), Bytes::from_static(&[0xff])), [2, 3, 4, 5, 6]);
+        assert_eq!(affected(Bytes::from_static(&[1]), Bytes::from_static(&[0xff])), [2, 3, 4, 5, 6]);
     }
 }

@@ -17,12 +17,12 @@
 //!
 //! Source: riak_kv#679 shows what goes wrong when a rebuilt copy carries on as if it were the old one.
 
-use crate::cluster::{COUNTED_TOGETHER, Change, PartitionChange, Replicas, Stage, Step, sources_needed};
+use crate::cluster::{Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, Replicas, Stage, Step, sources_needed};
 use crate::io::message::{Body, HintMessage};
-use crate::io::timers::RefillTimer;
+use crate::io::timers::RebuildTimer;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::{Place, in_turn};
-use crate::types::coverage::{marks, sometimes};
+use crate::state::merkle::{PartitionRef, round_robin_ranges};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Epoch, GroupId, NodeId};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -30,67 +30,67 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of partitions requested at once.
-const TOGETHER: usize = 64;
+const CONCURRENT_PARTITIONS_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Refill {
-    empty: BTreeMap<Place, Copy>,
+pub(crate) struct Rebuild {
+    pending: BTreeMap<PartitionRef, PendingReplica>,
     /// The last partition requested. The next round starts after it, so that a partition that cannot be rebuilt does
     /// not block the others.
-    last: Option<Place>,
+    last_requested: Option<PartitionRef>,
 }
 
 /// A local replica that is being rebuilt.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Copy {
-    life: Epoch,
+struct PendingReplica {
+    generation: Epoch,
     /// The sources that have sent all their data.
-    brought_by: BTreeSet<NodeId>,
+    completed_sources: BTreeSet<NodeId>,
     /// The time of the next retry, and the backoff to apply after it.
-    again: Option<(Instant, Duration)>,
+    retry: Option<(Instant, Duration)>,
 }
 
-impl Refill {
+impl Rebuild {
     /// Finds the partitions to rebuild by checking all of them once.
     pub(crate) fn recover(shared: &NodeState) -> Self {
-        let mut refill = Self::default();
-        if !shared.cluster.is_as_founded() {
-            shared.cluster.places().for_each(|place| refill.look_at(shared, place));
+        let mut rebuild = Self::default();
+        if !shared.cluster.is_unchanged_since_bootstrap() {
+            shared.cluster.all_partitions().for_each(|partition_ref| rebuild.track_partition(shared, partition_ref));
         }
-        refill
+        rebuild
     }
 
-    fn look_at(&mut self, shared: &NodeState, place: Place) {
+    fn track_partition(&mut self, shared: &NodeState, partition_ref: PartitionRef) {
         // A joining chain member gets its data from the chain protocol.
-        if shared.cluster.is_chain(place.0) {
+        if shared.cluster.is_chain(partition_ref.0) {
             return;
         }
-        let replicas = shared.cluster.replicas(place.0, place.1);
-        match replicas.home(shared.me) {
-            Some(home) if replicas.is_filled_later(shared.me) => {
-                let copy = self.empty.entry(place).or_default();
-                if copy.life != home.life {
-                    *copy = Copy { life: home.life, ..Copy::default() };
+        let replicas = shared.cluster.replicas(partition_ref.0, partition_ref.1);
+        match replicas.replica_on(shared.me) {
+            Some(replica) if replicas.needs_rebuild(shared.me) => {
+                let pending_replica = self.pending.entry(partition_ref).or_default();
+                if pending_replica.generation != replica.life {
+                    *pending_replica = PendingReplica { generation: replica.life, ..PendingReplica::default() };
                 }
             }
-            Some(_) | None => drop(self.empty.remove(&place)),
+            Some(_) | None => drop(self.pending.remove(&partition_ref)),
         }
     }
 
     /// Returns the number of partitions being rebuilt.
     pub(crate) fn len(&self) -> usize {
-        self.empty.len()
+        self.pending.len()
     }
 
-    pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<Place>) {
-        partitions.iter().for_each(|&place| self.look_at(cx.shared, place));
-        self.look_later(cx);
+    pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<PartitionRef>) {
+        partitions.iter().for_each(|&partition_ref| self.track_partition(cx.shared, partition_ref));
+        self.schedule_check(cx);
     }
 
-    fn look_later(&self, cx: &mut Context<'_>) {
-        if !self.empty.is_empty() && !cx.shared.timers.is_set(RefillTimer::Look) {
+    fn schedule_check(&self, cx: &mut Context<'_>) {
+        if !self.pending.is_empty() && !cx.shared.timers.is_set(RebuildTimer::Look) {
             let at = cx.instant() + cx.shared.config.resend_interval;
-            cx.shared.timers.set(RefillTimer::Look, at);
+            cx.shared.timers.set(RebuildTimer::Look, at);
         }
     }
 
@@ -99,75 +99,88 @@ impl Refill {
     pub(crate) fn on_timeout(
         &mut self,
         cx: &mut Context<'_>,
-        RefillTimer::Look: RefillTimer,
-        counts: bool,
+        RebuildTimer::Look: RebuildTimer,
+        is_serving: bool,
     ) -> Option<Change> {
-        self.look_later(cx);
-        if !counts {
+        self.schedule_check(cx);
+        if !is_serving {
             return None;
         }
-        let mut full = Vec::new();
-        let mut open = 0;
-        let turn = in_turn(self.last).into_iter().flat_map(|range| self.empty.range(range));
-        let mut last = self.last;
-        let (now, mut asked) = (cx.instant(), Vec::new());
-        for (&(group, partition), copy) in turn {
-            if cx.shared.lost.contains_key(&(group, partition)) {
+        let mut completed = Vec::new();
+        let mut active = 0;
+        let candidates =
+            round_robin_ranges(self.last_requested).into_iter().flat_map(|range| self.pending.range(range));
+        let mut last = self.last_requested;
+        let (now, mut requested) = (cx.instant(), Vec::new());
+        for (&(group, partition), pending_replica) in candidates {
+            if cx.shared.damaged_partitions.contains_key(&(group, partition)) {
                 // The damaged previous copy cannot be read or written until its loss is written off.
                 continue;
             }
             let replicas = cx.shared.cluster.replicas(group, partition);
-            let moves_here = replicas.newcomers().any(|home| home.node == cx.shared.me);
-            if replicas.stage() != Stage::Settled && !moves_here {
+            let is_move_target = replicas.move_targets().any(|replica| replica.node == cx.shared.me);
+            if replicas.stage() != Stage::Settled && !is_move_target {
                 continue;
             }
             let Sources { all, needed } = sources(cx.shared, group, replicas);
-            let brought = all.iter().filter(|source| copy.brought_by.contains(source)).count();
-            if all.len() >= needed && brought >= needed && full.len() == COUNTED_TOGETHER {
+            let completed_count =
+                all.iter().filter(|source| pending_replica.completed_sources.contains(source)).count();
+            if all.len() >= needed && completed_count >= needed && completed.len() == PARTITIONS_PER_CHANGE_MAX {
                 continue;
             }
-            if all.len() >= needed && brought >= needed {
-                let step = match moves_here {
-                    false => Some(Step::Count { node: cx.shared.me, life: copy.life }),
+            if all.len() >= needed && completed_count >= needed {
+                let step = match is_move_target {
+                    false => Some(Step::Count { node: cx.shared.me, life: pending_replica.generation }),
                     // If the move has several targets, only its initiator can tell when all of them are complete.
-                    true => (replicas.newcomers().count() == 1).then_some(Step::UseNew),
+                    true => (replicas.move_targets().count() == 1).then_some(Step::UseNew),
                 };
-                full.extend(step.map(|step| PartitionChange { group, partition, step }));
+                completed.extend(step.map(|step| PartitionChange { group, partition, step }));
                 continue;
             }
-            if open == TOGETHER {
+            if active == CONCURRENT_PARTITIONS_MAX {
                 break;
             }
-            (open, last) = (open + 1, Some((group, partition)));
-            let (first, longest) = (cx.shared.config.resend_interval, cx.shared.config.request_timeout);
-            let (at, wait) = copy.again.unwrap_or((now, first));
+            (active, last) = (active + 1, Some((group, partition)));
+            let (initial_backoff, max_backoff) = (cx.shared.config.resend_interval, cx.shared.config.request_timeout);
+            let (at, backoff) = pending_replica.retry.unwrap_or((now, initial_backoff));
             if now < at {
                 continue;
             }
             // Retry with backoff: the request may have been lost, or may have arrived before the change that created
             // this copy.
-            asked.push(((group, partition), (now + wait, (wait + wait).min(longest))));
-            for source in all.into_iter().filter(|source| !copy.brought_by.contains(source)) {
-                cx.send(source, Body::Hint(HintMessage::Fill { group, partition, life: copy.life }));
+            requested.push(((group, partition), (now + backoff, (backoff + backoff).min(max_backoff))));
+            for source in all.into_iter().filter(|source| !pending_replica.completed_sources.contains(source)) {
+                cx.send(source, Body::Hint(HintMessage::Fill { group, partition, life: pending_replica.generation }));
             }
         }
-        self.last = last;
-        for (place, again) in asked {
-            self.empty.entry(place).and_modify(|copy| copy.again = Some(again));
+        self.last_requested = last;
+        for (partition_ref, retry) in requested {
+            self.pending.entry(partition_ref).and_modify(|pending_replica| pending_replica.retry = Some(retry));
         }
-        (!full.is_empty()).then_some(Change::Partitions(full))
+        (!completed.is_empty()).then_some(Change::Partitions(completed))
     }
 
     /// Records that a source has sent all its data for a partition.
-    pub(crate) fn filled(&mut self, cx: &mut Context<'_>, by: NodeId, place: Place, life: Epoch) {
-        if let Some(copy) = self.empty.get_mut(&place).filter(|copy| copy.life == life) {
-            copy.brought_by.insert(by);
+    pub(crate) fn on_source_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        source: NodeId,
+        partition_ref: PartitionRef,
+        generation: Epoch,
+    ) {
+        if let Some(pending_replica) =
+            self.pending.get_mut(&partition_ref).filter(|pending_replica| pending_replica.generation == generation)
+        {
+            pending_replica.completed_sources.insert(source);
             sometimes!(cx, "rebuild: a source replica has sent all its data");
         }
     }
 
-    pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(self.empty.is_empty() || shared.timers.is_set(RefillTimer::Look), "a pending rebuild has a timer set");
+    pub(crate) fn check_invariants(&self, shared: &NodeState) {
+        assert!(
+            self.pending.is_empty() || shared.timers.is_set(RebuildTimer::Look),
+            "a pending rebuild has a timer set"
+        );
     }
 }
 
@@ -185,14 +198,17 @@ pub(crate) fn has_sources(shared: &NodeState, group: GroupId, replicas: Replicas
 }
 
 fn sources(shared: &NodeState, group: GroupId, replicas: Replicas<'_>) -> Sources {
-    let n = replicas.old_homes().count();
-    let all: Vec<NodeId> =
-        replicas.old_homes().filter(|home| home.counted && home.node != shared.me).map(|home| home.node).collect();
+    let n = replicas.old_replicas().count();
+    let all: Vec<NodeId> = replicas
+        .old_replicas()
+        .filter(|replica| replica.counted && replica.node != shared.me)
+        .map(|replica| replica.node)
+        .collect();
     let needed = shared.cluster.keyspaces_of(group).map(|keyspace| sources_needed(keyspace, n, all.len()));
     let needed = needed.max().unwrap_or(1);
     Sources { all, needed }
 }
 
-marks! {
+coverage_points! {
     "rebuild: a source replica has sent all its data",
 }

@@ -8,54 +8,56 @@
 //!
 //! State: none.
 
-use crate::cluster::Place;
+use crate::cluster::KeyLocation;
 use crate::cluster::quorum::Tally;
 use crate::io::message::{Body, ReplicaRequest, Route};
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::NodeId;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Returns the relay for each remote region, with the replicas that it forwards to. A replica that is in none of these
 /// lists gets the write directly.
-pub(crate) fn plan(cx: &mut Context<'_>, tally: &Tally) -> BTreeMap<NodeId, Vec<NodeId>> {
-    let mut hubs = BTreeMap::new();
+pub(crate) fn plan_relays(cx: &mut Context<'_>, tally: &Tally) -> BTreeMap<NodeId, Vec<NodeId>> {
+    let mut relays = BTreeMap::new();
     if !cx.shared.cluster.has_regions() {
-        return hubs;
+        return relays;
     }
     let cluster = &cx.shared.cluster;
-    let own = cluster.region(cx.shared.me);
+    let local_region = cluster.region(cx.shared.me);
     let mut regions: BTreeMap<Option<&str>, Vec<NodeId>> = BTreeMap::new();
-    for target in tally.silent().filter(|target| target.node == target.stands_for) {
+    for target in tally.unanswered().filter(|target| target.node == target.stands_for) {
         let region = cluster.region(target.node);
         // An unreachable replica is neither a relay nor a forwarding target.
-        if region != own && cx.shared.liveness.reachable(target.node) {
+        if region != local_region && cx.shared.reachability.is_reachable(target.node) {
             regions.entry(region).or_default().push(target.node);
         }
     }
-    hubs.extend(regions.into_values().filter(|homes| homes.len() > 1).map(|mut homes| (homes.remove(0), homes)));
-    sometimes!(cx, !hubs.is_empty(), "relay: a write is sent once to a remote region");
-    hubs
+    relays.extend(
+        regions.into_values().filter(|replicas| replicas.len() > 1).map(|mut replicas| (replicas.remove(0), replicas)),
+    );
+    sometimes!(cx, !relays.is_empty(), "relay: a write is sent once to a remote region");
+    relays
 }
 
 /// Forwards an incoming write if its route says so. Returns the coordinator to reply to, or `None` if the coordinator
 /// or the key's keyspace is unknown.
-pub(crate) fn pass(cx: &mut Context<'_>, from: NodeId, asked: &mut ReplicaRequest) -> Option<NodeId> {
-    let ReplicaRequest::Store { key, route, .. } = asked else { return Some(from) };
+pub(crate) fn forward(cx: &mut Context<'_>, from: NodeId, request: &mut ReplicaRequest) -> Option<NodeId> {
+    let ReplicaRequest::Store { key, route, .. } = request else { return Some(from) };
     match core::mem::take(route) {
         Route::Direct => Some(from),
-        Route::HandedOn { coordinator } => cx.shared.cluster.names(coordinator).then_some(coordinator),
-        Route::HandOn(homes) => {
-            let Place { group, partition, .. } = cx.shared.cluster.place(key)?;
-            for home in homes {
+        Route::HandedOn { coordinator } => cx.shared.cluster.is_member(coordinator).then_some(coordinator),
+        Route::HandOn(replicas) => {
+            let KeyLocation { group, partition, .. } = cx.shared.cluster.locate(key)?;
+            for replica in replicas {
                 // Forward only to replicas of the key, so that a sender cannot use this node to reach arbitrary peers.
-                if cx.shared.cluster.replicas(group, partition).home(home).is_some() {
-                    let mut copy = asked.clone();
-                    if let ReplicaRequest::Store { route, .. } = &mut copy {
+                if cx.shared.cluster.replicas(group, partition).replica_on(replica).is_some() {
+                    let mut forwarded = request.clone();
+                    if let ReplicaRequest::Store { route, .. } = &mut forwarded {
                         *route = Route::HandedOn { coordinator: from };
                     }
-                    cx.send(home, Body::Replica(copy));
+                    cx.send(replica, Body::Replica(forwarded));
                 }
             }
             Some(from)
@@ -63,6 +65,6 @@ pub(crate) fn pass(cx: &mut Context<'_>, from: NodeId, asked: &mut ReplicaReques
     }
 }
 
-marks! {
+coverage_points! {
     "relay: a write is sent once to a remote region",
 }

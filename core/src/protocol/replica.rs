@@ -11,18 +11,20 @@
 //! State: the requester of each storage operation in flight. It is lost in a crash, which is safe because a coordinator
 //! that gets no reply retries.
 
-use crate::cluster::Place;
+use crate::cluster::KeyLocation;
 use crate::io::effect::Notice;
-use crate::io::message::{Body, Found, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, StampRule, Wanted};
-use crate::io::storage_op::{Done, Step, StoreError, StoreOp, StoreOutcome};
+use crate::io::message::{
+    Body, Found, QueryDetail, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, TimestampRule,
+};
+use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::protocol::region_relay;
 use crate::state::clock_skew::Trust;
 use crate::state::context::{Context, NodeState};
 use crate::types::config::Config;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{GroupId, Key, NodeId, Owner, PartitionId, StoreToken};
 use crate::types::keyspace::Versions;
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::Instant;
 use crate::types::version::{Record, Summary, judge_stamp};
@@ -33,24 +35,24 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Replica {
     /// Sorted by token, since tokens only increase.
-    pending: VecDeque<(StoreToken, Pending)>,
+    pending: VecDeque<(StoreToken, PendingRequest)>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Pending {
+struct PendingRequest {
     from: NodeId,
     round: Round,
-    place: (GroupId, PartitionId),
+    partition: (GroupId, PartitionId),
     /// The time at which the coordinator stops waiting for the reply.
     deadline: Instant,
     /// This operation's share of `store_bytes_waiting`.
     bytes: usize,
-    kind: Kind,
+    kind: PendingKind,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum Kind {
-    Query { wanted: Wanted },
+enum PendingKind {
+    Query { wanted: QueryDetail },
     Store { sent: Summary },
 }
 
@@ -60,75 +62,80 @@ impl Replica {
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
-        mut asked: ReplicaRequest,
+        mut request: ReplicaRequest,
     ) -> Option<Admitted> {
-        let from = region_relay::pass(cx, from, &mut asked)?;
-        match admit(cx, from, &asked) {
-            Ok(place) => Some(Admitted { from, place, asked }),
+        let from = region_relay::forward(cx, from, &mut request)?;
+        match admit(cx, from, &request) {
+            Ok(partition_ref) => Some(Admitted { from, partition: partition_ref, request }),
             Err(refusal) => {
-                refuse(cx, from, asked.round(), refusal);
+                refuse(cx, from, request.round(), refusal);
                 None
             }
         }
     }
 
     /// Rejects a write that this node would hold as a fallback, because the hint quota is exhausted.
-    pub(crate) fn no_room(cx: &mut Context<'_>, Admitted { from, asked, .. }: &Admitted) {
-        refuse(cx, *from, asked.round(), ReplicaRefusal::DiskFull);
+    pub(crate) fn reject_hint_quota(cx: &mut Context<'_>, Admitted { from, request, .. }: &Admitted) {
+        refuse(cx, *from, request.round(), ReplicaRefusal::DiskFull);
     }
 
     /// Issues the storage operation for an admitted request. `more` holds the hint steps of a fallback write, which are
     /// applied atomically with it.
-    pub(crate) fn carry_out(&mut self, cx: &mut Context<'_>, admitted: Admitted, more: Vec<Step>) {
-        let Admitted { from, place: place @ (group, partition), asked } = admitted;
-        let (round, within) = (asked.round(), asked.within());
+    pub(crate) fn execute(&mut self, cx: &mut Context<'_>, admitted: Admitted, more: Vec<Step>) {
+        let Admitted { from, partition: partition_ref @ (group, partition), request } = admitted;
+        let (round, within) = (request.round(), request.within());
         let deadline = cx.instant() + within;
-        let kind = if asked.is_hint() { RowKind::Hint } else { RowKind::Data };
+        let kind = if request.is_hint() { RowKind::Hint } else { RowKind::Data };
         let row = |key: Key| RowRange { kind, group, partition }.row(key.into_bytes());
-        let (op, bytes, kind) = match asked {
-            ReplicaRequest::Query { key, wanted, .. } => (StoreOp::Read { row: row(key) }, 0, Kind::Query { wanted }),
+        let (op, bytes, kind) = match request {
+            ReplicaRequest::Query { key, wanted, .. } => {
+                (StoreOp::Read { row: row(key) }, 0, PendingKind::Query { wanted })
+            }
             ReplicaRequest::Store { key, record, .. } => {
                 let bytes = key.bytes().len() + record.value_bytes();
-                if from != cx.shared.me && cx.shared.store_bytes_waiting + bytes > room(&cx.shared.config) {
+                if from != cx.shared.me
+                    && cx.shared.store_bytes_waiting + bytes > peer_write_bytes_max(&cx.shared.config)
+                {
                     return;
                 }
                 let sent = record.summary();
-                let steps = Several { first: Step::Merge { row: row(key), record }, more };
-                (StoreOp::Apply { steps }, bytes, Kind::Store { sent })
+                let steps = NonEmpty { first: Step::Merge { row: row(key), record }, more };
+                (StoreOp::Apply { steps }, bytes, PendingKind::Store { sent })
             }
         };
         cx.shared.store_bytes_waiting += bytes;
         let token = cx.store(Owner::Replica, op);
         assert!(self.pending.back().is_none_or(|(last, _)| *last < token), "store tokens are never reused");
-        self.pending.push_back((token, Pending { from, round, place, deadline, bytes, kind }));
+        self.pending
+            .push_back((token, PendingRequest { from, round, partition: partition_ref, deadline, bytes, kind }));
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let Pending { from, round, place, deadline, bytes, kind } = self.take(token);
+        let PendingRequest { from, round, partition: partition_ref, deadline, bytes, kind } = self.take_pending(token);
         cx.shared.store_bytes_waiting -= bytes;
-        if matches!(kind, Kind::Query { .. }) && cx.instant() > deadline {
+        if matches!(kind, PendingKind::Query { .. }) && cx.instant() > deadline {
             // The coordinator has stopped waiting.
             return;
         }
         // Partition moves rely on this: once a replica has applied a newer epoch, it never contributes to a quorum of
         // an older one. The write stays stored, and its coordinator restarts with the current replicas.
-        let ((group, partition), cluster) = (place, &cx.shared.cluster);
+        let ((group, partition), cluster) = (partition_ref, &cx.shared.cluster);
         if round.epoch < cluster.partition_epoch(group, partition) {
             let refusal = ReplicaRefusal::StaleEpoch { config: cluster.partition_config(group, partition) };
             sometimes!(cx, "replica: the epoch changed while a request waited for the disk");
             return cx.send(from, Body::ReplicaReply(ReplicaReply::Refused { round, refusal }));
         }
         let reply = match (kind, outcome) {
-            (Kind::Query { wanted }, StoreOutcome::Found { value }) => {
+            (PendingKind::Query { wanted }, StoreOutcome::Found { value }) => {
                 let record = value.map(|value| value.into_record().expect("data rows hold records"));
                 sometimes!(cx, record.is_none(), "replica: a read finds no record");
                 let is_deleted = record.as_ref().is_some_and(Record::is_deleted);
                 sometimes!(cx, is_deleted, "replica: a read finds a tombstone");
-                ReplicaReply::Found { round, found: found(record, wanted) }
+                ReplicaReply::Found { round, found: query_result(record, wanted) }
             }
             (
-                Kind::Store { sent },
-                StoreOutcome::Applied { done: Several { first: Done::Merged { old, new }, .. }, .. },
+                PendingKind::Store { sent },
+                StoreOutcome::Applied { done: NonEmpty { first: StepOutcome::Merged { old, new }, .. }, .. },
             ) => {
                 assert!(new.covers(&sent), "the merged record must cover the incoming one");
                 assert!(new.covers(&old), "the merged record must cover the previous one");
@@ -136,7 +143,7 @@ impl Replica {
                 sometimes!(cx, new == sent && old == new, "replica: a duplicate write arrived");
                 ReplicaReply::Stored { round, held: new }
             }
-            (Kind::Query { .. } | Kind::Store { .. }, StoreOutcome::Failed { error }) => {
+            (PendingKind::Query { .. } | PendingKind::Store { .. }, StoreOutcome::Failed { error }) => {
                 let refusal = match error {
                     StoreError::Full => {
                         sometimes!(cx, "replica: the disk is full");
@@ -156,20 +163,20 @@ impl Replica {
 
     /// Removes a pending operation. Writes complete in order and most reads complete immediately, so it is usually the
     /// first or the last.
-    fn take(&mut self, token: StoreToken) -> Pending {
-        let is = |waiting: Option<&(StoreToken, Pending)>| waiting.is_some_and(|(waiting, _)| *waiting == token);
-        let taken = match (is(self.pending.back()), is(self.pending.front())) {
+    fn take_pending(&mut self, token: StoreToken) -> PendingRequest {
+        let has_token = |entry: Option<&(StoreToken, PendingRequest)>| entry.is_some_and(|(entry, _)| *entry == token);
+        let taken = match (has_token(self.pending.back()), has_token(self.pending.front())) {
             (true, _) => self.pending.pop_back(),
             (false, true) => self.pending.pop_front(),
             (false, false) => {
-                let at = self.pending.binary_search_by_key(&token, |(waiting, _)| *waiting);
+                let at = self.pending.binary_search_by_key(&token, |(entry, _)| *entry);
                 at.ok().and_then(|at| self.pending.remove(at))
             }
         };
         taken.expect("each storage operation completes exactly once").1
     }
 
-    pub(crate) fn invariants(&self, shared: &NodeState) {
+    pub(crate) fn check_invariants(&self, shared: &NodeState) {
         let last = self.pending.back().map_or(0, |(token, _)| token.number);
         assert!(last <= shared.stores_issued, "every pending operation was issued in this boot");
     }
@@ -178,8 +185,8 @@ impl Replica {
 /// A coordinator's request that this node has agreed to serve.
 pub(crate) struct Admitted {
     pub(crate) from: NodeId,
-    pub(crate) place: (GroupId, PartitionId),
-    pub(crate) asked: ReplicaRequest,
+    pub(crate) partition: (GroupId, PartitionId),
+    pub(crate) request: ReplicaRequest,
 }
 
 fn refuse(cx: &mut Context<'_>, from: NodeId, round: Round, refusal: ReplicaRefusal) {
@@ -187,25 +194,29 @@ fn refuse(cx: &mut Context<'_>, from: NodeId, round: Round, refusal: ReplicaRefu
 }
 
 /// Returns the limit on bytes waiting for the disk that applies to peers' writes.
-fn room(config: &Config) -> usize {
+fn peer_write_bytes_max(config: &Config) -> usize {
     config.waiting_bytes_max.saturating_mul(Config::REPLICA_SHARE)
 }
 
 /// Checks that this node may serve a request, and returns the key's partition. The request's epoch must equal the
 /// partition's epoch on this node; on a mismatch, the side that is behind gets the newer configuration.
-fn admit(cx: &mut Context<'_>, from: NodeId, asked: &ReplicaRequest) -> Result<(GroupId, PartitionId), ReplicaRefusal> {
+fn admit(
+    cx: &mut Context<'_>,
+    from: NodeId,
+    request: &ReplicaRequest,
+) -> Result<(GroupId, PartitionId), ReplicaRefusal> {
     let cluster = &cx.shared.cluster;
-    let Some(Place { keyspace, group, partition }) = cluster.place(asked.key()) else {
+    let Some(KeyLocation { keyspace, group, partition }) = cluster.locate(request.key()) else {
         return Err(ReplicaRefusal::NotAHome);
     };
-    if let ReplicaRequest::Store { record, .. } = asked
+    if let ReplicaRequest::Store { record, .. } = request
         && matches!(record, Record::Siblings(_)) != (keyspace.rules().versions == Versions::Home)
     {
         // The record type does not match the keyspace's mode; a correct peer never sends this.
         return Err(ReplicaRefusal::NotAHome);
     }
     let replicas = cluster.replicas(group, partition);
-    let epoch = asked.round().epoch;
+    let epoch = request.round().epoch;
     if epoch < replicas.epoch {
         let config = cluster.partition_config(group, partition);
         sometimes!(cx, "replica: a request has a stale epoch");
@@ -217,14 +228,14 @@ fn admit(cx: &mut Context<'_>, from: NodeId, asked: &ReplicaRequest) -> Result<(
         return Err(ReplicaRefusal::Behind { current });
     }
     // Only a non-replica accepts a fallback request, and only in a sloppy keyspace.
-    let may = if asked.is_hint() { keyspace.sloppy } else { true };
-    if replicas.home(cx.shared.me).is_some() == asked.is_hint() || !may {
+    let is_allowed = if request.is_hint() { keyspace.sloppy } else { true };
+    if replicas.replica_on(cx.shared.me).is_some() == request.is_hint() || !is_allowed {
         return Err(ReplicaRefusal::NotAHome);
     }
-    if let ReplicaRequest::Store { record, stamp: StampRule::Fresh, .. } = asked
+    if let ReplicaRequest::Store { record, stamp: TimestampRule::Fresh, .. } = request
         && let Err(ahead) = judge_stamp(cx.now.wall, record.summary().newest().hlc, cx.shared.config.clock_drift_max)
         // An untrusted wall clock is no basis for rejecting a timestamp.
-        && cx.trust() == Trust::Trusted
+        && cx.wall_clock_trust() == Trust::Trusted
     {
         sometimes!(cx, "replica: a write's timestamp is too far in the future");
         cx.notice(Notice::ClockRefused { peer: from, by_micros: ahead.by_micros });
@@ -233,15 +244,15 @@ fn admit(cx: &mut Context<'_>, from: NodeId, asked: &ReplicaRequest) -> Result<(
     Ok((group, partition))
 }
 
-fn found(record: Option<Record>, wanted: Wanted) -> Found {
+fn query_result(record: Option<Record>, wanted: QueryDetail) -> Found {
     match (record, wanted) {
         (None, _) => Found::Summary(Summary::ABSENT),
-        (Some(record), Wanted::Summary) => Found::Summary(record.summary()),
-        (Some(record), Wanted::Record) => Found::Record(record),
+        (Some(record), QueryDetail::Summary) => Found::Summary(record.summary()),
+        (Some(record), QueryDetail::Record) => Found::Record(record),
     }
 }
 
-marks! {
+coverage_points! {
     "replica: a request fails on a corrupt record",
     "replica: a read finds no record",
     "replica: a read finds a tombstone",

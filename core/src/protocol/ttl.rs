@@ -9,13 +9,13 @@
 //!
 //! State: the partitions whose index has not been read yet, and the storage operation in flight.
 
-use crate::io::storage_op::{Done, Step, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ExpiryTimer;
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
-use crate::state::merkle::Place;
-use crate::storage::store::ends_of;
-use crate::types::coverage::{marks, sometimes};
+use crate::state::merkle::PartitionRef;
+use crate::storage::store::decode_expiry_time;
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Owner, StoreToken};
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::Instant;
@@ -24,86 +24,86 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// Bytes of index rows processed per storage step: a few hundred values. Other operations wait behind each step.
-const PIECE_BYTES: u32 = 4 << 10;
+const CHUNK_BYTES: u32 = 4 << 10;
 
 /// The storage operation in flight, and the partitions whose expiry index has not been read yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Expiry {
-    busy: Option<(StoreToken, Place)>,
-    unread: Vec<Place>,
+    in_flight: Option<(StoreToken, PartitionRef)>,
+    unscanned: Vec<PartitionRef>,
 }
 
 impl Expiry {
     /// Creates the state after a restart, when any of these partitions may hold expired values.
-    pub(crate) fn recover(places: impl Iterator<Item = Place>) -> Self {
-        Self { busy: None, unread: places.collect() }
+    pub(crate) fn recover(partitions: impl Iterator<Item = PartitionRef>) -> Self {
+        Self { in_flight: None, unscanned: partitions.collect() }
     }
 
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, ExpiryTimer::Look: ExpiryTimer) {
-        self.go_on(cx);
+        self.advance(cx);
     }
 
-    fn go_on(&mut self, cx: &mut Context<'_>) {
-        if self.busy.is_some() {
+    fn advance(&mut self, cx: &mut Context<'_>) {
+        if self.in_flight.is_some() {
             return;
         }
-        if let Some(place) = self.unread.pop() {
-            let range = RowRange { kind: RowKind::Expiry, ..RowRange::data(place.0, place.1) };
+        if let Some(partition) = self.unscanned.pop() {
+            let range = RowRange { kind: RowKind::Expiry, ..RowRange::data(partition.0, partition.1) };
             // The index is ordered by expiry time, so the first row is enough.
             let token = cx.store(Owner::Expiry, StoreOp::Scan { range, after: None, bytes_max: 1 });
-            self.busy = Some((token, place));
+            self.in_flight = Some((token, partition));
             return;
         }
-        let Some((place, ends)) = cx.shared.first_ends.first() else { return };
-        if cx.trust() != Trust::Trusted {
+        let Some((partition, expires_at)) = cx.shared.next_expiry.earliest() else { return };
+        if cx.wall_clock_trust() != Trust::Trusted {
             sometimes!(cx, "expiry: removal is postponed while the wall clock is untrusted");
-            return Self::later(cx);
+            return Self::retry_later(cx);
         }
-        let by = Hlc::of_wall(cx.now.wall).earlier_by(cx.shared.config.clock_drift_max);
-        if ends > by {
-            return cx.shared.first_ends.arm(cx.now, &cx.shared.config, &mut cx.shared.timers);
+        let cutoff = Hlc::of_wall_clock(cx.now.wall).earlier_by(cx.shared.config.clock_drift_max);
+        if expires_at > cutoff {
+            return cx.shared.next_expiry.arm_timer(cx.now, &cx.shared.config, &mut cx.shared.timers);
         }
         // Writes issued from now on record their expiry times again; the outcome reports the earliest remaining one.
-        cx.shared.first_ends.forget(place);
-        let step = Step::Expire { range: RowRange::data(place.0, place.1), by, bytes_max: PIECE_BYTES };
+        cx.shared.next_expiry.forget(partition);
+        let step = Step::Expire { range: RowRange::data(partition.0, partition.1), by: cutoff, bytes_max: CHUNK_BYTES };
         let token = cx.store(Owner::Expiry, StoreOp::step(step));
-        self.busy = Some((token, place));
+        self.in_flight = Some((token, partition));
     }
 
-    fn later(cx: &mut Context<'_>) {
+    fn retry_later(cx: &mut Context<'_>) {
         let at: Instant = cx.instant() + cx.shared.config.request_timeout;
         cx.shared.timers.set(ExpiryTimer::Look, at);
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let (asked, place) = self.busy.take().expect("each storage operation completes exactly once");
-        assert!(asked == token, "only one partition is processed at a time");
+        let (expected, partition) = self.in_flight.take().expect("each storage operation completes exactly once");
+        assert!(expected == token, "only one partition is processed at a time");
         match outcome {
             StoreOutcome::Applied { done, .. } => {
-                let Done::Expired { next, .. } = done.first else {
+                let StepOutcome::Expired { next, .. } = done.first else {
                     unreachable!("an expire step must return an `Expired` result")
                 };
-                next.into_iter().for_each(|ends| cx.shared.first_ends.note(place, ends));
+                next.into_iter().for_each(|expires_at| cx.shared.next_expiry.record(partition, expires_at));
             }
             StoreOutcome::Scanned { rows, .. } => {
-                let ends = rows.first().map(|(name, _)| ends_of(name).unwrap_or(Hlc::ZERO));
-                sometimes!(cx, ends.is_some(), "expiry: a partition holds values with a TTL at startup");
-                ends.into_iter().for_each(|ends| cx.shared.first_ends.note(place, ends));
+                let expires_at = rows.first().map(|(name, _)| decode_expiry_time(name).unwrap_or(Hlc::ZERO));
+                sometimes!(cx, expires_at.is_some(), "expiry: a partition holds values with a TTL at startup");
+                expires_at.into_iter().for_each(|expires_at| cx.shared.next_expiry.record(partition, expires_at));
             }
             StoreOutcome::Failed { error: StoreError::Corrupt } => {
                 // The partition has lost rows. Its expired values keep their space until this node restarts.
             }
             StoreOutcome::Failed { .. } => {
-                cx.shared.first_ends.note(place, Hlc::ZERO);
-                return Self::later(cx);
+                cx.shared.next_expiry.record(partition, Hlc::ZERO);
+                return Self::retry_later(cx);
             }
             StoreOutcome::Found { .. } => unreachable!("expiry issues no single-row reads"),
         }
-        self.go_on(cx);
+        self.advance(cx);
     }
 }
 
-marks! {
+coverage_points! {
     "expiry: a partition holds values with a TTL at startup",
     "expiry: removal is postponed while the wall clock is untrusted",
 }

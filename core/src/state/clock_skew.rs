@@ -27,20 +27,20 @@ use serde::{Deserialize, Serialize};
 /// Maximum uncertainty of a reading. A reading that may be older than this on arrival is ignored.
 const READING_WIDTH_MAX: Duration = Duration::from_secs(1);
 /// How long a reading stays valid. The transport delivers about one per second.
-const READING_LASTS: Duration = Duration::from_secs(10);
+const READING_TTL: Duration = Duration::from_secs(10);
 /// Bound on clock offsets, about 70,000 years, so that sums of offsets cannot overflow.
-const LEAD_MAX: i64 = i64::MAX / 4;
+const OFFSET_MAX: i64 = i64::MAX / 4;
 
 /// Peers' wall-clock readings, and the resulting trust in the local wall clock.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Walls {
+pub(crate) struct ClockSkew {
     readings: BTreeMap<NodeId, Reading>,
     /// The offset of the local wall clock from the monotonic clock when a majority last agreed, in microseconds.
-    agreed: Option<i64>,
+    agreed_offset: Option<i64>,
     /// Whether a majority disagrees with the local wall clock.
-    refuted: bool,
+    is_refuted: bool,
     /// The time of this boot's first input.
-    since: Option<Instant>,
+    started_at: Option<Instant>,
 }
 
 /// Lower and upper bounds on the offset of a peer's wall clock from the local monotonic clock, in microseconds.
@@ -56,55 +56,55 @@ struct Reading {
 pub(crate) enum Trust {
     Trusted,
     /// The node has just started and has no readings from a majority yet. Writes should wait until `until`.
-    Unheard {
+    AwaitingPeers {
         until: Instant,
     },
-    Doubted(Doubt),
+    Untrusted(SkewEstimate),
 }
 
 /// How far the local wall clock is ahead of the peers' median, in microseconds, if known.
-pub(crate) type Doubt = Option<i64>;
+pub(crate) type SkewEstimate = Option<i64>;
 
 /// Returns the offset of a wall clock from a monotonic clock.
-fn lead(wall: WallTime, monotonic: Instant) -> i64 {
+fn offset(wall_clock: WallTime, monotonic: Instant) -> i64 {
     let number = |micros: u64| i64::try_from(micros).unwrap_or(i64::MAX);
-    (number(wall.as_micros()) - number(monotonic.as_micros())).clamp(-LEAD_MAX, LEAD_MAX)
+    (number(wall_clock.as_micros()) - number(monotonic.as_micros())).clamp(-OFFSET_MAX, OFFSET_MAX)
 }
 
 impl Reading {
     fn width(&self) -> i64 {
         self.high - self.low
     }
-    fn middle(&self) -> i64 {
+    fn midpoint(&self) -> i64 {
         self.low + self.width() / 2
     }
     /// Returns whether the peer's clock may be within `tolerance` of the local one.
-    fn agrees(&self, own: i64, near: i64) -> bool {
-        self.low - near <= own && own <= self.high + near
+    fn agrees(&self, local_offset: i64, tolerance: i64) -> bool {
+        self.low - tolerance <= local_offset && local_offset <= self.high + tolerance
     }
 }
 
-impl Walls {
+impl ClockSkew {
     /// Returns whether the wall clock may timestamp new writes. Takes one comparison in the normal case.
     pub(crate) fn trust(&mut self, now: Now, cluster: &ClusterState, config: &Config) -> Trust {
-        let own = lead(now.wall, now.monotonic);
-        if self.is_as_agreed(own, config) {
+        let local_offset = offset(now.wall, now.monotonic);
+        if self.matches_agreed_offset(local_offset, config) {
             return Trust::Trusted;
         }
-        self.judge(now, cluster, config);
-        if self.is_as_agreed(own, config) {
+        self.recount(now, cluster, config);
+        if self.matches_agreed_offset(local_offset, config) {
             return Trust::Trusted;
         }
-        let until = self.since.unwrap_or_default() + config.request_timeout;
-        if self.agreed.is_none() && !self.refuted && now.monotonic < until {
-            return Trust::Unheard { until };
+        let until = self.started_at.unwrap_or_default() + config.request_timeout;
+        if self.agreed_offset.is_none() && !self.is_refuted && now.monotonic < until {
+            return Trust::AwaitingPeers { until };
         }
-        Trust::Doubted(self.doubt(own))
+        Trust::Untrusted(self.estimate_skew(local_offset))
     }
 
     /// Returns whether the wall clock has not stepped since a majority last agreed.
-    fn is_as_agreed(&self, own: i64, config: &Config) -> bool {
-        self.agreed.is_some_and(|agreed| (own - agreed).abs() <= near(config))
+    fn matches_agreed_offset(&self, local_offset: i64, config: &Config) -> bool {
+        self.agreed_offset.is_some_and(|agreed_offset| (local_offset - agreed_offset).abs() <= tolerance(config))
     }
 
     fn is_majority(&self, others: usize, cluster: &ClusterState) -> bool {
@@ -112,69 +112,69 @@ impl Walls {
     }
 
     /// Drops stale readings and recounts the peers that agree with the local wall clock.
-    fn judge(&mut self, now: Now, cluster: &ClusterState, config: &Config) {
-        let (own, near) = (lead(now.wall, now.monotonic), near(config));
-        self.readings.retain(|peer, reading| now.monotonic <= reading.at + READING_LASTS && cluster.names(*peer));
-        let agreeing = self.readings.values().filter(|reading| reading.agrees(own, near)).count();
+    fn recount(&mut self, now: Now, cluster: &ClusterState, config: &Config) {
+        let (local_offset, tolerance) = (offset(now.wall, now.monotonic), tolerance(config));
+        self.readings.retain(|peer, reading| now.monotonic <= reading.at + READING_TTL && cluster.is_member(*peer));
+        let agreeing = self.readings.values().filter(|reading| reading.agrees(local_offset, tolerance)).count();
         let disagreeing = self.readings.len() - agreeing;
-        self.refuted = 2 * disagreeing > cluster.members_len();
+        self.is_refuted = 2 * disagreeing > cluster.members_len();
         if self.is_majority(agreeing, cluster) {
-            self.agreed = Some(own);
-        } else if self.refuted {
-            self.agreed = None;
+            self.agreed_offset = Some(local_offset);
+        } else if self.is_refuted {
+            self.agreed_offset = None;
         }
     }
 
     /// Records the time of this boot's first input. Later calls have no effect.
-    pub(crate) fn begin(&mut self, now: Now) {
-        self.since.get_or_insert(now.monotonic);
+    pub(crate) fn mark_started(&mut self, now: Now) {
+        self.started_at.get_or_insert(now.monotonic);
     }
 
     /// Records a reading of a peer's wall clock, taken at some point in the last `within`. Returns how far that clock
     /// is ahead of the local one in microseconds, or `None` if the reading is unusable.
-    pub(crate) fn told(
+    pub(crate) fn on_reading(
         &mut self,
         now: Now,
         peer: NodeId,
         within: Duration,
-        wall: WallTime,
+        wall_clock: WallTime,
         cluster: &ClusterState,
         config: &Config,
     ) -> Option<i64> {
         if within > READING_WIDTH_MAX {
             return None;
         }
-        let low = lead(wall, now.monotonic);
-        let came = Reading { at: now.monotonic, low, high: low + within.as_micros() as i64 };
+        let low = offset(wall_clock, now.monotonic);
+        let incoming = Reading { at: now.monotonic, low, high: low + within.as_micros() as i64 };
         // Keep a much more precise earlier reading, as long as it is consistent with the new one.
-        let better = |old: &Reading| {
-            let fresh = now.monotonic <= old.at + READING_LASTS;
-            fresh && 2 * old.width() < came.width() && old.low <= came.high && came.low <= old.high
+        let is_more_precise = |old: &Reading| {
+            let fresh = now.monotonic <= old.at + READING_TTL;
+            fresh && 2 * old.width() < incoming.width() && old.low <= incoming.high && incoming.low <= old.high
         };
-        if !self.readings.get(&peer).is_some_and(better) {
-            self.readings.insert(peer, came);
+        if !self.readings.get(&peer).is_some_and(is_more_precise) {
+            self.readings.insert(peer, incoming);
         }
-        self.judge(now, cluster, config);
-        Some(self.readings.get(&peer)?.middle() - lead(now.wall, now.monotonic))
+        self.recount(now, cluster, config);
+        Some(self.readings.get(&peer)?.midpoint() - offset(now.wall, now.monotonic))
     }
 
     /// Returns how far the local wall clock is ahead of the peers' median.
-    fn doubt(&self, own: i64) -> Doubt {
-        let mut others: Vec<i64> = self.readings.values().map(Reading::middle).collect();
+    fn estimate_skew(&self, local_offset: i64) -> SkewEstimate {
+        let mut others: Vec<i64> = self.readings.values().map(Reading::midpoint).collect();
         others.sort_unstable();
-        others.get(others.len() / 2).map(|middle| own - middle)
+        others.get(others.len() / 2).map(|midpoint| local_offset - midpoint)
     }
 }
 
 /// Returns the largest offset at which two clocks agree, which is also the largest change that is not a step.
-fn near(config: &Config) -> i64 {
+fn tolerance(config: &Config) -> i64 {
     (config.clock_drift_max.as_micros() / 4) as i64
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::config::{Founding, Member};
+    use crate::types::config::{BootstrapConfig, Member};
     use crate::types::id::ClusterId;
     use crate::types::keyspace::{Keyspace, Mode};
 
@@ -187,23 +187,25 @@ mod tests {
         let n = nodes.min(3) as u8;
         let keyspace = Keyspace::new(bytes::Bytes::new(), Mode::Lww, [n, 1, 1]);
         let members = (1..=nodes).map(member).collect();
-        ClusterState::founded(Founding::checked(ClusterId(1), members, 16, n, alloc::vec![keyspace]).unwrap())
+        ClusterState::bootstrapped(
+            BootstrapConfig::checked(ClusterId(1), members, 16, n, alloc::vec![keyspace]).unwrap(),
+        )
     }
     /// Returns the time `millis` after the start, with a wall clock that is off by `off` microseconds.
     fn at(millis: u64, off: i64) -> Now {
         let monotonic = Instant::from_micros(millis * 1_000);
-        Now { monotonic, wall: wall(millis, off) }
+        Now { monotonic, wall: wall_clock(millis, off) }
     }
-    fn wall(millis: u64, off: i64) -> WallTime {
+    fn wall_clock(millis: u64, off: i64) -> WallTime {
         WallTime::from_micros((START + off) as u64 + millis * 1_000)
     }
 
     /// Each row has the cluster size, the local clock's error, the errors of the responding peers, and the expected
     /// trust.
     #[test]
-    fn a_wall_is_trusted_while_a_majority_agrees_with_it() {
+    fn wall_clock_is_trusted_while_a_majority_agrees() {
         let config = Config::default();
-        for (nodes, own, others, trusted) in [
+        for (nodes, local_offset, others, trusted) in [
             (1, HOUR, &[][..], true),
             (2, 0, &[][..], false),
             (2, 0, &[100_000][..], true),
@@ -217,50 +219,50 @@ mod tests {
             (5, 0, &[0][..], false),
             (5, 0, &[0, 0, HOUR, -HOUR][..], true),
         ] {
-            let (cluster, mut walls) = (cluster(nodes), Walls::default());
+            let (cluster, mut skew) = (cluster(nodes), ClockSkew::default());
             for (peer, off) in (2..).zip(others) {
-                walls.told(at(1_001, own), NodeId(peer), MS, wall(1_000, *off), &cluster, &config);
+                skew.on_reading(at(1_001, local_offset), NodeId(peer), MS, wall_clock(1_000, *off), &cluster, &config);
             }
-            let trust = walls.trust(at(1_001, own), &cluster, &config);
-            assert_eq!(trust == Trust::Trusted, trusted, "{nodes} {own} {others:?}: {trust:?}");
+            let trust = skew.trust(at(1_001, local_offset), &cluster, &config);
+            assert_eq!(trust == Trust::Trusted, trusted, "{nodes} {local_offset} {others:?}: {trust:?}");
         }
     }
 
     #[test]
-    fn silence_takes_no_trust_away_and_a_step_does() {
-        let (config, cluster, mut walls) = (Config::default(), cluster(3), Walls::default());
-        walls.begin(at(0, 0));
+    fn step_revokes_trust_but_silence_does_not() {
+        let (config, cluster, mut skew) = (Config::default(), cluster(3), ClockSkew::default());
+        skew.mark_started(at(0, 0));
         assert_eq!(
-            walls.trust(at(0, 0), &cluster, &config),
-            Trust::Unheard { until: Instant::from_micros(1_000_000) },
+            skew.trust(at(0, 0), &cluster, &config),
+            Trust::AwaitingPeers { until: Instant::from_micros(1_000_000) },
             "a starting node waits for readings"
         );
-        assert_eq!(walls.trust(at(1_000, 0), &cluster, &config), Trust::Doubted(None), "the wait is bounded");
-        walls.told(at(2_000, 0), NodeId(2), MS, wall(2_000, 0), &cluster, &config);
+        assert_eq!(skew.trust(at(1_000, 0), &cluster, &config), Trust::Untrusted(None), "the wait is bounded");
+        skew.on_reading(at(2_000, 0), NodeId(2), MS, wall_clock(2_000, 0), &cluster, &config);
         let day = 24 * 3_600_000;
-        assert_eq!(walls.trust(at(day, 100_000), &cluster, &config), Trust::Trusted);
-        assert_eq!(walls.trust(at(day, -HOUR), &cluster, &config), Trust::Doubted(None), "a step revokes trust");
-        assert_eq!(walls.trust(at(day + 1, 0), &cluster, &config), Trust::Trusted, "stepping back restores trust");
+        assert_eq!(skew.trust(at(day, 100_000), &cluster, &config), Trust::Trusted);
+        assert_eq!(skew.trust(at(day, -HOUR), &cluster, &config), Trust::Untrusted(None), "a step revokes trust");
+        assert_eq!(skew.trust(at(day + 1, 0), &cluster, &config), Trust::Trusted, "stepping back restores trust");
         // With readings from two peers, a step and its size are detected immediately.
         for peer in [2, 3] {
-            walls.told(at(day + 1, 0), NodeId(peer), MS, wall(day, 0), &cluster, &config);
+            skew.on_reading(at(day + 1, 0), NodeId(peer), MS, wall_clock(day, 0), &cluster, &config);
         }
-        let Trust::Doubted(Some(ahead)) = walls.trust(at(day + 2, HOUR), &cluster, &config) else { panic!() };
+        let Trust::Untrusted(Some(ahead)) = skew.trust(at(day + 2, HOUR), &cluster, &config) else { panic!() };
         assert!((ahead - HOUR).abs() < 2_000, "{ahead}");
     }
 
     #[test]
-    fn what_takes_long_proves_little() {
-        let (config, cluster, mut walls) = (Config::default(), cluster(3), Walls::default());
-        let mut told = |millis, wall| {
+    fn imprecise_readings_are_ignored() {
+        let (config, cluster, mut skew) = (Config::default(), cluster(3), ClockSkew::default());
+        let mut observe = |millis, wall| {
             // The request was sent at time 0.
             let within = Duration::from_millis(millis);
-            walls.told(at(millis, 0), NodeId(2), within, wall, &cluster, &config)?;
-            Some(walls.readings[&NodeId(2)].width())
+            skew.on_reading(at(millis, 0), NodeId(2), within, wall, &cluster, &config)?;
+            Some(skew.readings[&NodeId(2)].width())
         };
-        assert_eq!(told(3_000, wall(0, HOUR)), None);
-        told(10, wall(5, 0));
-        assert_eq!(told(900, wall(0, 0)), Some(10_000), "the more precise reading is kept");
-        assert_eq!(told(900, wall(0, HOUR)), Some(900_000), "an inconsistent reading replaces it");
+        assert_eq!(observe(3_000, wall_clock(0, HOUR)), None);
+        observe(10, wall_clock(5, 0));
+        assert_eq!(observe(900, wall_clock(0, 0)), Some(10_000), "the more precise reading is kept");
+        assert_eq!(observe(900, wall_clock(0, HOUR)), Some(900_000), "an inconsistent reading replaces it");
     }
 }

@@ -5,19 +5,19 @@ use crate::io::effect::{ClientResponse, Effect, Effects, Notice};
 use crate::io::message::{Body, Message, Sender};
 use crate::io::storage_op::{Fact, Step, StoreOp, StoreOutcome};
 use crate::io::timers::Timers;
-use crate::state::clock_skew::Walls;
+use crate::state::clock_skew::ClockSkew;
 use crate::state::lease_guard::LeaseGuard;
-use crate::state::merkle::{Hashes, Place};
-use crate::state::next_expiry::FirstEnds;
-use crate::state::reachability::Liveness;
-use crate::state::read_lease::Lease;
-use crate::state::timestamps::Stamps;
+use crate::state::merkle::{MerkleHashes, PartitionRef};
+use crate::state::next_expiry::NextExpiry;
+use crate::state::reachability::Reachability;
+use crate::state::read_lease::ReadLease;
+use crate::state::timestamps::TimestampAllocator;
 use crate::types::config::Config;
-use crate::types::coverage::Mark;
+use crate::types::coverage::CoveragePoint;
 use crate::types::id::{
     Boot, CallId, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, RequestId, StoreToken,
 };
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::time::{Instant, Now};
 use crate::types::version::{Actor, Version};
 use alloc::borrow::Cow;
@@ -41,15 +41,15 @@ pub(crate) struct NodeState {
     pub(crate) fingerprint: u64,
     /// The incarnation and boot of each peer whose messages are accepted. Written by the identity protocol, read by the
     /// others.
-    pub(crate) accepted: BTreeMap<NodeId, (Incarnation, Boot)>,
-    pub(crate) stamps: Stamps,
-    pub(crate) walls: Walls,
+    pub(crate) accepted_peers: BTreeMap<NodeId, (Incarnation, Boot)>,
+    pub(crate) timestamps: TimestampAllocator,
+    pub(crate) clock_skew: ClockSkew,
     /// The wall-clock trust status last reported to the host, if any.
-    pub(crate) trust_told: Option<bool>,
+    pub(crate) reported_trust: Option<bool>,
     /// This node's view of which peers are reachable.
-    pub(crate) liveness: Liveness,
+    pub(crate) reachability: Reachability,
     /// The read lease under which this node serves chain reads.
-    pub(crate) lease: Lease,
+    pub(crate) lease: ReadLease,
     pub(crate) timers: Timers,
     pub(crate) rng: ChaCha8Rng,
     pub(crate) stores_issued: u64,
@@ -57,13 +57,13 @@ pub(crate) struct NodeState {
     /// admission control.
     pub(crate) store_bytes_waiting: usize,
     /// Merkle hashes of this node's data.
-    pub(crate) hashes: Hashes,
+    pub(crate) merkle: MerkleHashes,
     /// The partition whose old copy storage is deleting. Its remaining rows must not be read.
-    pub(crate) clearing: Option<Place>,
+    pub(crate) clearing: Option<PartitionRef>,
     /// Partitions that have lost rows on this disk, each with the generation of the affected copy.
-    pub(crate) lost: BTreeMap<Place, Epoch>,
+    pub(crate) damaged_partitions: BTreeMap<PartitionRef, Epoch>,
     /// The earliest expiry time in each partition.
-    pub(crate) first_ends: FirstEnds,
+    pub(crate) next_expiry: NextExpiry,
     /// Messages from this node to itself. They are handled within the current input and never reach the network.
     pub(crate) to_self: VecDeque<ToSelf>,
 }
@@ -75,17 +75,17 @@ pub(crate) enum ToSelf {
     Message(Body),
     /// A put that this node assigns a dot to as a fallback for all its replicas. The hints must be written in the same
     /// storage operation.
-    Mint { request: RequestId, version: Version, held: Held },
+    AssignDot { request: RequestId, version: Version, fallback: FallbackRecord },
 }
 
 /// A record to hold as a fallback for replicas that missed it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Held {
-    pub(crate) place: (GroupId, PartitionId),
+pub(crate) struct FallbackRecord {
+    pub(crate) partition: (GroupId, PartitionId),
     pub(crate) key: Key,
     /// Size of the record's values.
     pub(crate) bytes: usize,
-    pub(crate) homes: Vec<NodeId>,
+    pub(crate) targets: Vec<NodeId>,
 }
 
 /// A protocol's access to the node during one input: the time, the shared state and the effect buffer.
@@ -113,8 +113,8 @@ impl Context<'_> {
             self.shared.to_self.push_back(ToSelf::Message(body));
             return;
         }
-        let NodeState { sender, cluster, stamps, .. } = &*self.shared;
-        let (clock, epoch) = (stamps.reading(self.now.monotonic), cluster.epoch());
+        let NodeState { sender, cluster, timestamps, .. } = &*self.shared;
+        let (clock, epoch) = (timestamps.reading_for_peers(self.now.monotonic), cluster.epoch());
         let message = Message { sender: *sender, clock, epoch, body };
         self.effects.push(Effect::Send { to, message });
     }
@@ -125,11 +125,11 @@ impl Context<'_> {
         let token = StoreToken { owner, number: self.shared.stores_issued };
         // Chain replicas are compared by update sequence number, not by Merkle hash.
         if owner != Owner::Chain {
-            self.shared.hashes.issued(token, &op);
+            self.shared.merkle.on_issued(token, &op);
         }
-        if self.shared.first_ends.issued(&op) {
-            let NodeState { first_ends, config, timers, .. } = &mut *self.shared;
-            first_ends.arm(self.now, config, timers);
+        if self.shared.next_expiry.on_issued(&op) {
+            let NodeState { next_expiry, config, timers, .. } = &mut *self.shared;
+            next_expiry.arm_timer(self.now, config, timers);
         }
         self.effects.push(Effect::Store { token, op });
         token
@@ -142,7 +142,7 @@ impl Context<'_> {
 
     /// Makes several facts durable atomically.
     pub(crate) fn persist_all(&mut self, owner: Owner, facts: impl Iterator<Item = Fact>) -> StoreToken {
-        let steps = Several::of(facts.map(|fact| Step::Fact(Box::new(fact))).collect())
+        let steps = NonEmpty::of(facts.map(|fact| Step::Fact(Box::new(fact))).collect())
             .expect("there is at least one fact to persist");
         self.store(owner, StoreOp::Apply { steps })
     }
@@ -158,26 +158,26 @@ impl Context<'_> {
     }
 
     /// Emits a per-request notice, if the host has enabled request tracing.
-    pub(crate) fn account<N: Into<Notice>>(&mut self, notice: impl FnOnce() -> N) {
-        if self.effects.follow_requests() {
+    pub(crate) fn trace_request<N: Into<Notice>>(&mut self, notice: impl FnOnce() -> N) {
+        if self.effects.traces_requests() {
             self.notice(notice());
         }
     }
 
     /// Records that a coverage point was reached.
-    pub(crate) fn sometimes(&mut self, mark: Mark) {
-        if self.effects.follow_requests() {
-            self.notice(Notice::Mark(Cow::Borrowed(mark.words)));
+    pub(crate) fn sometimes(&mut self, point: CoveragePoint) {
+        if self.effects.traces_requests() {
+            self.notice(Notice::Mark(Cow::Borrowed(point.name)));
         }
     }
 
     /// Returns the next number from the node's RNG.
-    pub(crate) fn draw(&mut self) -> u64 {
+    pub(crate) fn random_u64(&mut self) -> u64 {
         self.shared.rng.next_u64()
     }
 
     /// Updates the durable log position that is advertised to peers.
-    pub(crate) fn synced(&mut self, position: LogPosition) {
+    pub(crate) fn set_durable_position(&mut self, position: LogPosition) {
         let before = self.shared.sender.position;
         assert!(position >= before, "the durable log position never decreases");
         self.shared.sender.position = position;

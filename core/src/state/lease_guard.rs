@@ -51,8 +51,8 @@ impl LeaseGuard {
             return random;
         }
         let high = random & !HASH_BITS;
-        let words = [high, config.lease.as_micros(), config.election_timeout.as_micros()].map(u64::to_le_bytes);
-        high | xxh3_64(words.as_flattened()) & HASH_BITS
+        let parts = [high, config.lease.as_micros(), config.election_timeout.as_micros()].map(u64::to_le_bytes);
+        high | xxh3_64(parts.as_flattened()) & HASH_BITS
     }
 
     /// Compares the settings of a newly accepted boot with this node's.

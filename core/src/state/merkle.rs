@@ -13,7 +13,7 @@
 //! Sources: Merkle, *A Digital Signature Based on a Conventional Encryption Function* (1987); Bellare, Micciancio, *A
 //! New Paradigm for Collision-Free Hashing: Incrementality at Reduced Cost* (1997), for order-independent hashing.
 
-use crate::io::storage_op::{Done, Step, StoreOp, StoreOutcome};
+use crate::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
 use crate::types::id::{GroupId, LogPosition, PartitionId, StoreToken};
 use crate::types::row::{RowKind, RowRange, RowValue};
 use crate::types::version::{Record, Summary};
@@ -31,13 +31,13 @@ pub(crate) const LEAVES: usize = 256;
 pub(crate) const BRANCHES: usize = 16;
 
 /// A partition within a placement group.
-pub(crate) type Place = (GroupId, PartitionId);
+pub(crate) type PartitionRef = (GroupId, PartitionId);
 
 /// Returns two ranges that visit all partitions round-robin: those after `last`, then those up to and including it.
-pub(crate) fn in_turn(last: Option<Place>) -> [(Bound<Place>, Bound<Place>); 2] {
-    let behind = last.map_or(Bound::Unbounded, Bound::Excluded);
-    let up_to = last.map_or(Bound::Excluded(Place::default()), Bound::Included);
-    [(behind, Bound::Unbounded), (Bound::Unbounded, up_to)]
+pub(crate) fn round_robin_ranges(last: Option<PartitionRef>) -> [(Bound<PartitionRef>, Bound<PartitionRef>); 2] {
+    let after_last = last.map_or(Bound::Unbounded, Bound::Excluded);
+    let up_to = last.map_or(Bound::Excluded(PartitionRef::default()), Bound::Included);
+    [(after_last, Bound::Unbounded), (Bound::Unbounded, up_to)]
 }
 
 /// The Merkle tree of one partition.
@@ -65,28 +65,28 @@ impl HashTree {
 
     /// Returns the hash of each branch.
     pub(crate) fn branches(&self) -> Vec<u64> {
-        (0..BRANCHES).map(|branch| self.branch(branch).fold(0, |sum, leaf| sum ^ leaf)).collect()
+        (0..BRANCHES).map(|branch| self.branch(branch).fold(0, |hash, leaf| hash ^ leaf)).collect()
     }
 
     /// Returns a bitmap of the non-empty leaves, and their hashes.
-    pub(crate) fn filled(&self) -> ([u64; 4], Vec<u64>) {
-        let mut filled = [0; 4];
-        (0..LEAVES).filter(|&leaf| self.leaf(leaf) != 0).for_each(|leaf| filled[leaf / 64] |= 1 << (leaf % 64));
-        (filled, self.leaves.iter().copied().filter(|&sum| sum != 0).collect())
+    pub(crate) fn non_empty_leaves(&self) -> ([u64; 4], Vec<u64>) {
+        let mut bitmap = [0; 4];
+        (0..LEAVES).filter(|&leaf| self.leaf(leaf) != 0).for_each(|leaf| bitmap[leaf / 64] |= 1 << (leaf % 64));
+        (bitmap, self.leaves.iter().copied().filter(|&hash| hash != 0).collect())
     }
 
     /// XORs an entry hash into a leaf, which adds it or removes it.
-    fn turn(&mut self, leaf: usize, number: u64) {
+    fn toggle(&mut self, leaf: usize, entry_hash: u64) {
         if self.leaves.is_empty() {
             self.leaves.resize(LEAVES, 0);
         }
-        self.leaves[leaf] ^= number;
-        self.root ^= number;
+        self.leaves[leaf] ^= entry_hash;
+        self.root ^= entry_hash;
     }
 }
 
 /// Returns whether a leaf's bit is set in the bitmap.
-pub(crate) fn has(leaves: &[u64; 4], leaf: usize) -> bool {
+pub(crate) fn contains_leaf(leaves: &[u64; 4], leaf: usize) -> bool {
     leaves[leaf / 64] & 1 << (leaf % 64) != 0
 }
 
@@ -105,41 +105,41 @@ impl KeyHash {
     }
 
     /// Returns the entry hash of this key with the given summary, or 0 if the key is absent.
-    pub(crate) fn number(self, seen: &Summary) -> u64 {
-        if seen.is_absent() { 0 } else { seen.hash(self.0) }
+    pub(crate) fn entry_hash(self, summary: &Summary) -> u64 {
+        if summary.is_absent() { 0 } else { summary.hash(self.0) }
     }
 }
 
 /// The Merkle trees of all partitions on this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Hashes {
+pub(crate) struct MerkleHashes {
     seed: u64,
     /// The disk was empty at the start of this boot, so a partition without a tree is empty.
     is_new: bool,
-    trees: BTreeMap<Place, Known>,
+    trees: BTreeMap<PartitionRef, PartitionTree>,
     /// Exceptions to `is_new`: partitions that must be scanned.
-    unknown: BTreeSet<Place>,
+    unscanned: BTreeSet<PartitionRef>,
     /// Partitions with unreadable rows. No hashes are reported for them.
-    unreadable: BTreeSet<Place>,
+    unreadable: BTreeSet<PartitionRef>,
     /// Writes in flight, in token order.
-    writing: VecDeque<Writing>,
+    in_flight: VecDeque<InFlightWrite>,
 }
 
 /// A partition's tree, either complete or scanned up to some key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Known {
+struct PartitionTree {
     tree: HashTree,
     /// Whether the scan is still in progress.
-    is_open: bool,
+    is_scanning: bool,
     /// The chunks scanned so far, in order: the last key and the log position of each.
-    read: Vec<(Option<Bytes>, LogPosition)>,
+    chunks: Vec<(Option<Bytes>, LogPosition)>,
     /// Writes that completed while the next chunk was being read, and that the chunk may not include.
-    meanwhile: Vec<Change>,
+    deferred: Vec<LeafChange>,
 }
 
 /// The effect of one write on a tree: `number` is XORed into `leaf`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Change {
+struct LeafChange {
     key: Bytes,
     at: LogPosition,
     leaf: usize,
@@ -147,134 +147,140 @@ struct Change {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Writing {
+struct InFlightWrite {
     token: StoreToken,
-    place: Place,
+    partition: PartitionRef,
     key: Bytes,
 }
 
-impl Known {
-    fn change(&mut self, change: Change) {
-        let is_within = |(end, _): &&(Option<Bytes>, LogPosition)| end.as_ref().is_none_or(|end| change.key <= *end);
-        let (at, last) = (change.at, self.read.last().map(|(_, seen)| *seen));
-        match self.read.iter().find(is_within) {
+impl PartitionTree {
+    fn apply(&mut self, change: LeafChange) {
+        let covers_key = |(end, _): &&(Option<Bytes>, LogPosition)| end.as_ref().is_none_or(|end| change.key <= *end);
+        let (at, last) = (change.at, self.chunks.last().map(|(_, scanned_at)| *scanned_at));
+        match self.chunks.iter().find(covers_key) {
             // The chunk already includes this write.
-            Some((_, seen)) if at <= *seen => {}
-            None if self.is_open => self.meanwhile.push(change),
-            Some(_) | None => self.tree.turn(change.leaf, change.number),
+            Some((_, scanned_at)) if at <= *scanned_at => {}
+            None if self.is_scanning => self.deferred.push(change),
+            Some(_) | None => self.tree.toggle(change.leaf, change.number),
         }
         // Writes complete in log order, so no write older than the scan can still arrive.
-        if !self.is_open && last.is_some_and(|seen| at > seen) {
-            self.read = Vec::new();
+        if !self.is_scanning && last.is_some_and(|scanned_at| at > scanned_at) {
+            self.chunks = Vec::new();
         }
     }
 }
 
-impl Hashes {
+impl MerkleHashes {
     pub(crate) fn new(seed: u64, is_new: bool) -> Self {
         Self { seed, is_new, ..Self::default() }
     }
 
     /// Tracks a storage operation that has been issued.
-    pub(crate) fn issued(&mut self, token: StoreToken, op: &StoreOp) {
+    pub(crate) fn on_issued(&mut self, token: StoreToken, op: &StoreOp) {
         let StoreOp::Apply { steps } = op else { return };
         let (Step::Merge { row, .. } | Step::Mint { row, .. }) = &steps.first else { return };
         if row.range.kind == RowKind::Data {
-            let place = (row.range.group, row.range.partition);
-            self.writing.push_back(Writing { token, place, key: row.key.clone() });
+            let partition = (row.range.group, row.range.partition);
+            self.in_flight.push_back(InFlightWrite { token, partition, key: row.key.clone() });
         }
     }
 
     /// Updates the hashes for a completed storage operation.
-    pub(crate) fn ended(&mut self, token: StoreToken, outcome: &StoreOutcome) {
-        let at = match self.writing.front() {
+    pub(crate) fn on_completed(&mut self, token: StoreToken, outcome: &StoreOutcome) {
+        let at = match self.in_flight.front() {
             Some(first) if first.token == token => 0,
             // Most operations complete in order, but a write that changes nothing may complete early.
-            _ => match self.writing.binary_search_by_key(&token.number, |writing| writing.token.number) {
+            _ => match self.in_flight.binary_search_by_key(&token.number, |write| write.token.number) {
                 Ok(at) => at,
                 Err(_) => return,
             },
         };
-        let Writing { place, key, .. } = self.writing.remove(at).expect("the index was just found");
+        let InFlightWrite { partition, key, .. } = self.in_flight.remove(at).expect("the index was just found");
         let StoreOutcome::Applied { done, at } = outcome else { return };
         let minted;
         let (old, new) = match &done.first {
-            Done::Merged { old, new } => (old, new),
-            Done::Minted(done) => {
+            StepOutcome::Merged { old, new } => (old, new),
+            StepOutcome::Minted(done) => {
                 minted = done.record.summary();
                 (&done.old, &minted)
             }
-            Done::Written | Done::Expired { .. } | Done::Cleared { .. } => {
+            StepOutcome::Written | StepOutcome::Expired { .. } | StepOutcome::Cleared { .. } => {
                 unreachable!("a data write is a merge or a dot assignment")
             }
         };
         if old == new {
             return;
         }
-        if self.was_empty(place) {
-            self.trees.entry(place).or_default();
+        if self.was_empty(partition) {
+            self.trees.entry(partition).or_default();
         }
-        let Some(known) = self.trees.get_mut(&place) else { return };
+        let Some(state) = self.trees.get_mut(&partition) else { return };
         let hash = KeyHash::of(self.seed, &key);
-        let (leaf, number) = (hash.leaf(), hash.number(old) ^ hash.number(new));
-        known.change(Change { key, at: *at, leaf, number });
+        let (leaf, number) = (hash.leaf(), hash.entry_hash(old) ^ hash.entry_hash(new));
+        state.apply(LeafChange { key, at: *at, leaf, number });
     }
 
     /// Returns a partition's tree, or `None` if it is unreadable or not fully scanned.
-    pub(crate) fn tree(&self, place: Place) -> Option<&HashTree> {
+    pub(crate) fn tree(&self, partition: PartitionRef) -> Option<&HashTree> {
         static EMPTY: HashTree = HashTree { root: 0, leaves: Vec::new() };
-        match self.trees.get(&place) {
-            Some(known) => (!known.is_open).then_some(&known.tree),
-            None => self.was_empty(place).then_some(&EMPTY),
+        match self.trees.get(&partition) {
+            Some(state) => (!state.is_scanning).then_some(&state.tree),
+            None => self.was_empty(partition).then_some(&EMPTY),
         }
     }
 
     /// Returns whether the disk was empty at the start of this boot and nothing has since required a scan of the
     /// partition.
-    fn was_empty(&self, place: Place) -> bool {
-        self.is_new && !self.unknown.contains(&place) && !self.unreadable.contains(&place)
+    fn was_empty(&self, partition: PartitionRef) -> bool {
+        self.is_new && !self.unscanned.contains(&partition) && !self.unreadable.contains(&partition)
     }
 
     /// Returns whether a partition still has to be scanned.
-    pub(crate) fn is_open(&self, place: Place) -> bool {
-        self.tree(place).is_none() && !self.unreadable.contains(&place)
+    pub(crate) fn needs_scan(&self, partition: PartitionRef) -> bool {
+        self.tree(partition).is_none() && !self.unreadable.contains(&partition)
     }
 
     /// Discards a partition's tree, so that it is scanned again.
-    pub(crate) fn read_anew(&mut self, place: Place) {
-        self.unreadable.remove(&place);
-        self.trees.remove(&place);
-        self.unknown.insert(place);
+    pub(crate) fn invalidate(&mut self, partition: PartitionRef) {
+        self.unreadable.remove(&partition);
+        self.trees.remove(&partition);
+        self.unscanned.insert(partition);
     }
 
     /// Marks a partition as unreadable after a chunk failed to read.
-    pub(crate) fn give_up(&mut self, place: Place) {
-        self.trees.remove(&place);
-        self.unreadable.insert(place);
+    pub(crate) fn mark_unreadable(&mut self, partition: PartitionRef) {
+        self.trees.remove(&partition);
+        self.unreadable.insert(partition);
     }
 
     /// Returns the scan for the next chunk of a partition.
-    pub(crate) fn next_piece(&mut self, place @ (group, partition): Place, bytes_max: u32) -> StoreOp {
-        self.unknown.remove(&place);
-        let known = self.trees.entry(place).or_default();
-        known.is_open = true;
+    pub(crate) fn next_scan(&mut self, partition_ref @ (group, partition): PartitionRef, bytes_max: u32) -> StoreOp {
+        self.unscanned.remove(&partition_ref);
+        let state = self.trees.entry(partition_ref).or_default();
+        state.is_scanning = true;
         // A scan issued now includes every write that has completed so far.
-        known.meanwhile.clear();
-        let after = known.read.last().and_then(|(end, _)| end.clone());
+        state.deferred.clear();
+        let after = state.chunks.last().and_then(|(end, _)| end.clone());
         StoreOp::Scan { range: RowRange::data(group, partition), after, bytes_max }
     }
 
     /// Adds a scanned chunk to the partition's tree.
-    pub(crate) fn read(&mut self, place: Place, rows: &[(Bytes, RowValue)], resume: Option<Bytes>, at: LogPosition) {
-        let known = self.trees.entry(place).or_default();
+    pub(crate) fn on_scanned(
+        &mut self,
+        partition: PartitionRef,
+        rows: &[(Bytes, RowValue)],
+        resume: Option<Bytes>,
+        at: LogPosition,
+    ) {
+        let state = self.trees.entry(partition).or_default();
         for (key, value) in rows {
             let hash = KeyHash::of(self.seed, key);
-            let seen = value.record().map_or(Summary::ABSENT, Record::summary);
-            known.tree.turn(hash.leaf(), hash.number(&seen));
+            let summary = value.record().map_or(Summary::ABSENT, Record::summary);
+            state.tree.toggle(hash.leaf(), hash.entry_hash(&summary));
         }
-        known.is_open = resume.is_some();
-        known.read.push((resume, at));
-        core::mem::take(&mut known.meanwhile).into_iter().for_each(|change| known.change(change));
+        state.is_scanning = resume.is_some();
+        state.chunks.push((resume, at));
+        core::mem::take(&mut state.deferred).into_iter().for_each(|change| state.apply(change));
     }
 
     /// Returns the leaf index of a key.
@@ -283,15 +289,15 @@ impl Hashes {
     }
 
     /// Returns the leaf index and the entry hash of a row.
-    pub(crate) fn number(&self, key: &[u8], value: &RowValue) -> (usize, u64) {
+    pub(crate) fn leaf_and_entry_hash(&self, key: &[u8], value: &RowValue) -> (usize, u64) {
         let hash = KeyHash::of(self.seed, key);
-        (hash.leaf(), hash.number(&value.record().map_or(Summary::ABSENT, Record::summary)))
+        (hash.leaf(), hash.entry_hash(&value.record().map_or(Summary::ABSENT, Record::summary)))
     }
 
     /// Returns a partition's root hash, for checking against the disk contents. Returns `None` while a write is in
     /// flight.
-    pub(crate) fn settled_root(&self, place: Place) -> Option<u64> {
-        if self.writing.is_empty() { self.tree(place).map(HashTree::root) } else { None }
+    pub(crate) fn settled_root(&self, partition: PartitionRef) -> Option<u64> {
+        if self.in_flight.is_empty() { self.tree(partition).map(HashTree::root) } else { None }
     }
 }
 
@@ -299,80 +305,80 @@ impl Hashes {
 mod tests {
     use super::*;
     use crate::types::id::Owner;
-    use crate::types::non_empty::Several;
+    use crate::types::non_empty::NonEmpty;
     use crate::types::version::{Content, Version};
     use proptest::prelude::*;
 
-    const PLACE: Place = (GroupId(0), PartitionId(3));
+    const PARTITION: PartitionRef = (GroupId(0), PartitionId(3));
 
     fn record(ticks: u64) -> Record {
         let version: Version = alloc::format!("{ticks}.n1.i7.{ticks}").parse().unwrap();
-        Record::stamped(version, Content::Tombstone)
+        Record::versioned(version, Content::Tombstone)
     }
 
     /// The result of a scan: the rows, the resume key and the log position.
-    type Seen = (Vec<(Bytes, RowValue)>, Option<Bytes>, LogPosition);
+    type ScanResult = (Vec<(Bytes, RowValue)>, Option<Bytes>, LogPosition);
 
     /// A fake disk that applies writes immediately but reports them later, in order. Scan results are delayed too.
     #[derive(Default)]
-    struct Disk {
+    struct FakeDisk {
         rows: BTreeMap<Bytes, RowValue>,
         at: u64,
-        ended: VecDeque<(StoreToken, StoreOutcome)>,
-        piece: Option<Seen>,
+        completions: VecDeque<(StoreToken, StoreOutcome)>,
+        pending_chunk: Option<ScanResult>,
     }
 
-    impl Disk {
-        fn write(&mut self, hashes: &mut Hashes, key: u8) {
+    impl FakeDisk {
+        fn write(&mut self, hashes: &mut MerkleHashes, key: u8) {
             self.at += 1;
             let (key, new) = (Bytes::copy_from_slice(&[key]), record(self.at));
             let token = StoreToken { owner: Owner::Replica, number: self.at };
-            let row = RowRange::data(PLACE.0, PLACE.1).row(key.clone());
-            hashes.issued(token, &StoreOp::step(Step::Merge { row, record: new.clone() }));
+            let row = RowRange::data(PARTITION.0, PARTITION.1).row(key.clone());
+            hashes.on_issued(token, &StoreOp::step(Step::Merge { row, record: new.clone() }));
             let summary = new.summary();
             let old = self.rows.insert(key, RowValue::Record(new));
             let old = old.and_then(RowValue::into_record).map_or(Summary::ABSENT, |record| record.summary());
-            let done = Several::one(Done::Merged { old, new: summary });
-            self.ended.push_back((token, StoreOutcome::Applied { done, at: LogPosition(self.at) }));
+            let done = NonEmpty::one(StepOutcome::Merged { old, new: summary });
+            self.completions.push_back((token, StoreOutcome::Applied { done, at: LogPosition(self.at) }));
         }
 
-        fn end_one(&mut self, hashes: &mut Hashes) {
-            if let Some((token, outcome)) = self.ended.pop_front() {
-                hashes.ended(token, &outcome);
+        fn end_one(&mut self, hashes: &mut MerkleHashes) {
+            if let Some((token, outcome)) = self.completions.pop_front() {
+                hashes.on_completed(token, &outcome);
             }
         }
 
         /// Scans the next chunk now; the result is delivered later.
-        fn look(&mut self, hashes: &mut Hashes) {
-            if self.piece.is_some() || !hashes.is_open(PLACE) {
+        fn look(&mut self, hashes: &mut MerkleHashes) {
+            if self.pending_chunk.is_some() || !hashes.needs_scan(PARTITION) {
                 return;
             }
-            let StoreOp::Scan { after, .. } = hashes.next_piece(PLACE, 1) else { panic!("expected a scan") };
-            let mut behind = self.rows.iter().filter(|(key, _)| after.as_ref().is_none_or(|after| *key > after));
-            let rows: Vec<_> = behind.by_ref().take(2).map(|(key, value)| (key.clone(), value.clone())).collect();
+            let StoreOp::Scan { after, .. } = hashes.next_scan(PARTITION, 1) else { panic!("expected a scan") };
+            let mut remaining = self.rows.iter().filter(|(key, _)| after.as_ref().is_none_or(|after| *key > after));
+            let rows: Vec<_> = remaining.by_ref().take(2).map(|(key, value)| (key.clone(), value.clone())).collect();
             let resume = rows.last().map(|(key, _)| key.clone()).filter(|_| rows.len() == 2);
-            self.piece = Some((rows, resume, LogPosition(self.at)));
+            self.pending_chunk = Some((rows, resume, LogPosition(self.at)));
         }
 
-        fn arrive(&mut self, hashes: &mut Hashes) {
-            if let Some((rows, resume, at)) = self.piece.take() {
-                hashes.read(PLACE, &rows, resume, at);
+        fn arrive(&mut self, hashes: &mut MerkleHashes) {
+            if let Some((rows, resume, at)) = self.pending_chunk.take() {
+                hashes.on_scanned(PARTITION, &rows, resume, at);
             }
         }
     }
 
     #[test]
-    fn nothing_is_said_of_what_cannot_be_read() {
+    fn unreadable_partition_has_no_tree() {
         for is_new in [true, false] {
-            let mut hashes = Hashes::new(5, is_new);
-            assert_eq!(hashes.tree(PLACE).is_some(), is_new, "a new disk is empty");
-            hashes.read_anew(PLACE);
-            assert!(hashes.is_open(PLACE));
-            hashes.give_up(PLACE);
-            let mut disk = Disk::default();
+            let mut hashes = MerkleHashes::new(5, is_new);
+            assert_eq!(hashes.tree(PARTITION).is_some(), is_new, "a new disk is empty");
+            hashes.invalidate(PARTITION);
+            assert!(hashes.needs_scan(PARTITION));
+            hashes.mark_unreadable(PARTITION);
+            let mut disk = FakeDisk::default();
             disk.write(&mut hashes, 1);
             disk.end_one(&mut hashes);
-            assert!(hashes.tree(PLACE).is_none() && !hashes.is_open(PLACE));
+            assert!(hashes.tree(PARTITION).is_none() && !hashes.needs_scan(PARTITION));
         }
     }
 
@@ -380,15 +386,15 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2_000))]
 
         #[test]
-        fn sums_are_those_of_the_disk_however_reading_and_writing_meet(
+        fn root_matches_disk_for_any_interleaving_of_scans_and_writes(
             before in proptest::collection::vec(0u8..8, 0..8),
             steps in proptest::collection::vec((0u8..4, 0u8..8), 0..60),
         ) {
-            let mut disk = Disk::default();
+            let mut disk = FakeDisk::default();
             // Data written by an earlier boot is on the disk but not yet in the hashes.
-            before.into_iter().for_each(|key| disk.write(&mut Hashes::new(5, false), key));
-            disk.ended.clear();
-            let mut hashes = Hashes::new(5, false);
+            before.into_iter().for_each(|key| disk.write(&mut MerkleHashes::new(5, false), key));
+            disk.completions.clear();
+            let mut hashes = MerkleHashes::new(5, false);
             for (step, key) in steps {
                 match step {
                     0 => disk.write(&mut hashes, key),
@@ -397,15 +403,15 @@ mod tests {
                     _ => disk.arrive(&mut hashes),
                 }
             }
-            while !disk.ended.is_empty() {
+            while !disk.completions.is_empty() {
                 disk.end_one(&mut hashes);
             }
-            while disk.piece.is_some() || hashes.is_open(PLACE) {
+            while disk.pending_chunk.is_some() || hashes.needs_scan(PARTITION) {
                 disk.arrive(&mut hashes);
                 disk.look(&mut hashes);
             }
-            let held = disk.rows.iter().fold(0, |sum, (key, value)| sum ^ hashes.number(key, value).1);
-            prop_assert_eq!(hashes.settled_root(PLACE), Some(held));
+            let expected_root = disk.rows.iter().fold(0, |hash, (key, value)| hash ^ hashes.leaf_and_entry_hash(key, value).1);
+            prop_assert_eq!(hashes.settled_root(PARTITION), Some(expected_root));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::io::storage_op::{Step, StoreOp};
 use crate::io::timers::{ExpiryTimer, Timers};
-use crate::state::merkle::Place;
+use crate::state::merkle::PartitionRef;
 use crate::types::config::Config;
 use crate::types::row::RowKind;
 use crate::types::time::Now;
@@ -12,46 +12,49 @@ use serde::{Deserialize, Serialize};
 
 /// The earliest expiry time in each partition. It is a lower bound, and usually exact.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct FirstEnds(BTreeMap<Place, Hlc>);
+pub(crate) struct NextExpiry(BTreeMap<PartitionRef, Hlc>);
 
-impl FirstEnds {
+impl NextExpiry {
     /// Records the expiry time of an issued write, if it has one. Returns true if it is the partition's new earliest.
-    pub(crate) fn issued(&mut self, op: &StoreOp) -> bool {
+    pub(crate) fn on_issued(&mut self, op: &StoreOp) -> bool {
         let StoreOp::Apply { steps } = op else { return false };
-        let ends = match &steps.first {
-            Step::Merge { record, .. } => record.ends(),
+        let expires_at = match &steps.first {
+            Step::Merge { record, .. } => record.earliest_expiry(),
             Step::Mint { put, .. } if put.content != Content::Tombstone => put.ends,
             _ => None,
         };
         let range = steps.first.range();
-        let Some(ends) = ends.filter(|_| range.kind == RowKind::Data) else { return false };
-        let place = (range.group, range.partition);
-        let is_first = self.0.get(&place).is_none_or(|first| ends < *first);
-        self.note(place, ends);
-        is_first
+        let Some(expires_at) = expires_at.filter(|_| range.kind == RowKind::Data) else { return false };
+        let partition = (range.group, range.partition);
+        let is_earliest = self.0.get(&partition).is_none_or(|first| expires_at < *first);
+        self.record(partition, expires_at);
+        is_earliest
     }
 
     /// Records that a value in the partition expires at `expires_at`.
-    pub(crate) fn note(&mut self, place: Place, ends: Hlc) {
-        let first = self.0.entry(place).or_insert(ends);
-        *first = ends.min(*first);
+    pub(crate) fn record(&mut self, partition: PartitionRef, expires_at: Hlc) {
+        let first = self.0.entry(partition).or_insert(expires_at);
+        *first = expires_at.min(*first);
     }
 
     /// Returns the partition with the earliest expiry time, and that time.
-    pub(crate) fn first(&self) -> Option<(Place, Hlc)> {
-        self.0.iter().map(|(place, ends)| (*place, *ends)).min_by_key(|(place, ends)| (*ends, *place))
+    pub(crate) fn earliest(&self) -> Option<(PartitionRef, Hlc)> {
+        self.0
+            .iter()
+            .map(|(partition, expires_at)| (*partition, *expires_at))
+            .min_by_key(|(partition, expires_at)| (*expires_at, *partition))
     }
 
     /// Discards the expiry time recorded for a partition.
-    pub(crate) fn forget(&mut self, place: Place) {
-        self.0.remove(&place);
+    pub(crate) fn forget(&mut self, partition: PartitionRef) {
+        self.0.remove(&partition);
     }
 
     /// Sets the timer for the earliest time at which a value may be removed.
-    pub(crate) fn arm(&self, now: Now, config: &Config, timers: &mut Timers) {
-        let Some((_, ends)) = self.first() else { return };
-        let until = ends.ahead_of(now.wall) + config.clock_drift_max;
+    pub(crate) fn arm_timer(&self, now: Now, config: &Config, timers: &mut Timers) {
+        let Some((_, expires_at)) = self.earliest() else { return };
+        let delay = expires_at.ahead_of(now.wall) + config.clock_drift_max;
         // Wait at least `resend_interval`, so that values expiring in quick succession are removed together.
-        timers.set(ExpiryTimer::Look, now.monotonic + until.max(config.resend_interval));
+        timers.set(ExpiryTimer::Look, now.monotonic + delay.max(config.resend_interval));
     }
 }

@@ -22,83 +22,83 @@ use serde::{Deserialize, Serialize};
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Liveness {
+pub(crate) struct Reachability {
     silent: BTreeSet<NodeId>,
     /// Members that missed a request's deadline and have sent nothing since. They may be partitioned away, which the
     /// transport takes seconds to detect.
-    late: BTreeSet<NodeId>,
+    slow: BTreeSet<NodeId>,
     /// Members that the failure detector has declared down. They may be connected and still not respond.
     down: BTreeSet<NodeId>,
     /// The time of the last probe request to each partition with unreachable replicas.
-    probed: BTreeMap<(GroupId, PartitionId), Instant>,
-    last_word: Instant,
+    last_probe: BTreeMap<(GroupId, PartitionId), Instant>,
+    last_message_at: Instant,
 }
 
-impl Liveness {
+impl Reachability {
     /// Records that the transport has lost contact with a member.
-    pub(crate) fn lost(&mut self, member: NodeId) {
+    pub(crate) fn mark_unreachable(&mut self, member: NodeId) {
         self.silent.insert(member);
     }
 
     /// Records that a member did not respond in time.
-    pub(crate) fn late(&mut self, member: NodeId) {
-        self.late.insert(member);
+    pub(crate) fn slow(&mut self, member: NodeId) {
+        self.slow.insert(member);
     }
 
     /// Records a message from a member.
-    pub(crate) fn spoke(&mut self, member: NodeId, now: Instant) {
-        self.last_word = now;
-        self.heard(member);
+    pub(crate) fn on_message(&mut self, member: NodeId, now: Instant) {
+        self.last_message_at = now;
+        self.mark_reachable(member);
     }
 
     /// Returns the time of the last message from any peer. A node that receives nothing cannot tell which peers are up.
-    pub(crate) fn last_word(&self) -> Instant {
-        self.last_word
+    pub(crate) fn last_message_at(&self) -> Instant {
+        self.last_message_at
     }
 
     /// Records evidence that a member is reachable.
-    pub(crate) fn heard(&mut self, member: NodeId) {
-        if !self.late.is_empty() {
-            self.late.remove(&member);
+    pub(crate) fn mark_reachable(&mut self, member: NodeId) {
+        if !self.slow.is_empty() {
+            self.slow.remove(&member);
         }
         if !self.silent.is_empty() && self.silent.remove(&member) {
             // Partitions that were unreachable may be reachable now.
-            self.probed.clear();
+            self.last_probe.clear();
         }
     }
 
     /// Records that the failure detector has declared a member down, or alive again.
-    pub(crate) fn found(&mut self, member: NodeId, is_down: bool) {
+    pub(crate) fn on_member_state(&mut self, member: NodeId, is_down: bool) {
         if is_down {
-            self.lost(member);
+            self.mark_unreachable(member);
             self.down.insert(member);
         } else {
-            self.heard(member);
+            self.mark_reachable(member);
             self.down.remove(&member);
         }
     }
 
     /// Returns whether a member is reachable and not declared down, as a node chosen to hold data should be.
-    pub(crate) fn does_its_work(&self, member: NodeId) -> bool {
-        self.reachable(member) && !self.down.contains(&member)
+    pub(crate) fn is_healthy(&self, member: NodeId) -> bool {
+        self.is_reachable(member) && !self.down.contains(&member)
     }
 
     /// Returns 0 for a responsive member, 1 for a slow one and 2 for an unreachable one. Callers that must pick a
     /// member prefer the lowest.
-    pub(crate) fn doubt(&self, member: NodeId) -> u8 {
-        if !self.reachable(member) { 2 } else { u8::from(self.late.contains(&member)) }
+    pub(crate) fn suspicion(&self, member: NodeId) -> u8 {
+        if !self.is_reachable(member) { 2 } else { u8::from(self.slow.contains(&member)) }
     }
 
     /// Returns whether a member is assumed to be reachable.
-    pub(crate) fn reachable(&self, member: NodeId) -> bool {
+    pub(crate) fn is_reachable(&self, member: NodeId) -> bool {
         !self.silent.contains(&member)
     }
 
     /// Checks whether enough of a partition's replicas are reachable to send a request. If not, returns how many could
     /// respond and how many must. One request per `PROBE_INTERVAL` passes regardless.
-    pub(crate) fn worth_asking(
+    pub(crate) fn check_quorum_reachable(
         &mut self,
-        place: (GroupId, PartitionId),
+        partition: (GroupId, PartitionId),
         tally: impl FnOnce() -> Tally,
         now: Instant,
     ) -> Result<(), (u8, u8)> {
@@ -106,14 +106,14 @@ impl Liveness {
             return Ok(());
         }
         let mut tally = tally();
-        let there: Vec<NodeId> = tally.missing().filter(|&node| self.reachable(node)).collect();
-        if there.into_iter().fold(tally.verdict(), |_, home| tally.ack(home)) == Verdict::Reached {
+        let reachable_nodes: Vec<NodeId> = tally.missing().filter(|&node| self.is_reachable(node)).collect();
+        if reachable_nodes.into_iter().fold(tally.verdict(), |_, replica| tally.ack(replica)) == Verdict::Reached {
             return Ok(());
         }
-        match self.probed.get(&place) {
+        match self.last_probe.get(&partition) {
             Some(&last) if now < last + PROBE_INTERVAL => Err(tally.progress()),
             Some(_) | None => {
-                self.probed.insert(place, now);
+                self.last_probe.insert(partition, now);
                 Ok(())
             }
         }

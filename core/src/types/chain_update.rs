@@ -9,7 +9,7 @@
 //! Updates that have not been applied to the data rows are stored in rows of their own ([`RowKind::Chain`]), keyed by
 //! sequence number. An applied update is reduced to a *stub*: its request id and result, kept to recognize retries.
 
-use crate::types::id::{Boot, Epoch, Incarnation, Key, Named, RequestId};
+use crate::types::id::{Boot, Epoch, Incarnation, Key, NamedRequest, RequestId};
 use crate::types::row::{Row, RowKind, RowRange};
 use crate::types::version::{Content, Hlc, Record, Version};
 use alloc::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub struct Update {
     /// The coordinator's id for the request that produced the update.
     pub once: RequestId,
     /// The client's id for the request, if it has one.
-    pub named: Option<Named>,
+    pub named: Option<NamedRequest>,
     /// The key.
     pub key: Key,
     /// The key's new content. `None` if the condition failed, and in a stub.
@@ -41,20 +41,20 @@ pub struct Update {
 
 impl Update {
     /// Returns the update's sequence number, starting at 1.
-    pub fn place(&self) -> u64 {
+    pub fn sequence(&self) -> u64 {
         self.version.hlc.as_ticks()
     }
 
     /// Returns the version of the update with a given sequence number.
-    pub fn version_at(place: u64, actor: crate::types::version::Actor, epoch: Epoch) -> Version {
-        let hlc = Hlc::from_ticks(place)
+    pub fn version_at(sequence: u64, actor: crate::types::version::Actor, epoch: Epoch) -> Version {
+        let hlc = Hlc::from_ticks(sequence)
             .expect("sequence numbers do not overflow: that takes 290,000 years at a million updates per second");
         Version { hlc, dot: crate::types::version::Dot { actor, sequence: epoch.0 } }
     }
 
     /// Returns the record that the update writes to the data rows, if any.
     pub fn record(&self) -> Option<Record> {
-        self.content.clone().map(|content| Record::stamped(self.version, content))
+        self.content.clone().map(|content| Record::versioned(self.version, content))
     }
 
     /// Returns the size of the key and value in bytes.
@@ -80,18 +80,18 @@ impl Update {
 }
 
 /// Returns the row range of a partition's updates.
-pub fn updates(group: crate::types::id::GroupId, partition: crate::types::id::PartitionId) -> RowRange {
+pub fn update_range(group: crate::types::id::GroupId, partition: crate::types::id::PartitionId) -> RowRange {
     RowRange { kind: RowKind::Chain, group, partition }
 }
 
 /// Returns the row of the update with a given sequence number. Row 0 sorts first and holds the [`ChainCheckpoint`].
-pub fn row_at(range: RowRange, place: u64) -> Row {
-    range.row(Bytes::copy_from_slice(&place.to_be_bytes()))
+pub fn row_at(range: RowRange, sequence: u64) -> Row {
+    range.row(Bytes::copy_from_slice(&sequence.to_be_bytes()))
 }
 
 /// The durable progress of one chain replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Page {
+pub struct ChainCheckpoint {
     /// All updates up to this sequence number have been applied to the data rows, except as `lacks` indicates.
     pub settled: u64,
     /// Set if the replica was still incomplete: writes after this sequence number may be missing.
@@ -108,12 +108,12 @@ pub struct Page {
 pub type Forgotten = BTreeMap<Incarnation, (Boot, u64)>;
 
 /// Raises the watermark to cover a request.
-pub fn forget(forgotten: &mut Forgotten, once: &RequestId) {
-    let known = forgotten.entry(once.incarnation).or_default();
-    *known = (*known).max((once.boot, once.counter));
+pub fn forget(forgotten: &mut Forgotten, request: &RequestId) {
+    let watermark = forgotten.entry(request.incarnation).or_default();
+    *watermark = (*watermark).max((request.boot, request.counter));
 }
 
-impl Page {
+impl ChainCheckpoint {
     /// Encodes it as a row value.
     pub fn encode(&self) -> Bytes {
         crate::types::codec::encode(self)
@@ -167,12 +167,12 @@ pub enum Edit {
 
 impl Attempt {
     /// Creates an unconditional write that does not return the previous value.
-    pub const fn plain(then: Edit) -> Self {
+    pub const fn unconditional(then: Edit) -> Self {
         Self { when: Condition::Always, then, tells: false }
     }
 
     /// Returns whether the key's current state must be read first.
-    pub fn looks(&self) -> bool {
+    pub fn needs_read(&self) -> bool {
         self.tells || self.when != Condition::Always || matches!(self.then, Edit::Add(_) | Edit::Append(_))
     }
 
@@ -193,8 +193,8 @@ impl Attempt {
 
     /// Returns the key's new content, given its current state. Returns `None` if the condition fails or the result is
     /// not a valid value.
-    pub fn on(&self, held: Option<&(Version, Content)>, bytes_max: usize) -> Option<Content> {
-        let value = held.and_then(|(_, content)| match content {
+    pub fn evaluate(&self, current: Option<&(Version, Content)>, bytes_max: usize) -> Option<Content> {
+        let value = current.and_then(|(_, content)| match content {
             Content::Value(value) => Some(value),
             Content::Tombstone => None,
         });
@@ -202,15 +202,15 @@ impl Attempt {
             Condition::Always => true,
             Condition::Absent => value.is_none(),
             Condition::Present => value.is_some(),
-            Condition::Version(version) => held.map_or(Version::ABSENT, |(held, _)| *held) == *version,
-            Condition::Value(wanted) => value == Some(wanted),
+            Condition::Version(version) => current.map_or(Version::ABSENT, |(current, _)| *current) == *version,
+            Condition::Value(expected) => value == Some(expected),
         };
         let content = match &self.then {
             _ if !is_met => return None,
             Edit::Put(value) => Content::Value(value.clone()),
             Edit::Delete => Content::Tombstone,
             Edit::Add(by) => {
-                let number: i64 = value.map_or(Some(0), |value| number_of(value))?;
+                let number: i64 = value.map_or(Some(0), |value| parse_integer(value))?;
                 Content::Value(alloc::format!("{}", number.checked_add(*by)?).into())
             }
             Edit::Append(more) => {
@@ -223,7 +223,7 @@ impl Attempt {
 }
 
 /// Parses a value as an integer in canonical decimal form: no plus sign and no leading zeros.
-pub fn number_of(value: &[u8]) -> Option<i64> {
+pub fn parse_integer(value: &[u8]) -> Option<i64> {
     let text = core::str::from_utf8(value).ok()?;
     let number: i64 = text.parse().ok()?;
     (alloc::format!("{number}") == text).then_some(number)
@@ -233,7 +233,7 @@ pub fn number_of(value: &[u8]) -> Option<i64> {
 mod tests {
     use super::*;
 
-    fn held(value: Option<&'static str>) -> Option<(Version, Content)> {
+    fn current(value: Option<&'static str>) -> Option<(Version, Content)> {
         let version = "7.n1.i2.3".parse().unwrap();
         value.map(|value| (version, Content::Value(Bytes::from_static(value.as_bytes()))))
     }
@@ -242,10 +242,10 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_is_judged_by_what_is_there() {
-        let gone = Some(("8.n1.i2.3".parse().unwrap(), Content::Tombstone));
+    fn condition_is_evaluated_against_current_state() {
+        let tombstone = Some(("8.n1.i2.3".parse().unwrap(), Content::Tombstone));
         let version = |text: &str| Condition::Version(text.parse().unwrap());
-        for (when, empty, deleted, there) in [
+        for (when, empty, deleted, present) in [
             (Condition::Always, true, true, true),
             (Condition::Absent, true, true, false),
             (Condition::Present, false, false, true),
@@ -256,23 +256,25 @@ mod tests {
             (version("8.n1.i2.3"), false, true, false),
         ] {
             let attempt = Attempt { when, then: Edit::Delete, tells: true };
-            let met = |held: Option<&(Version, Content)>| attempt.on(held, 9).is_some();
+            let met = |held: Option<&(Version, Content)>| attempt.evaluate(held, 9).is_some();
             assert_eq!(
-                (met(None), met(gone.as_ref()), met(held(Some("v")).as_ref())),
-                (empty, deleted, there),
+                (met(None), met(tombstone.as_ref()), met(current(Some("v")).as_ref())),
+                (empty, deleted, present),
                 "{attempt:?}"
             );
         }
     }
 
     #[test]
-    fn what_comes_of_an_edit_has_to_be_a_value() {
-        let on = |then: Edit, before: Option<&'static str>| Attempt::plain(then).on(held(before).as_ref(), 4);
+    fn edit_fails_unless_result_is_a_valid_value() {
+        let on = |then: Edit, before: Option<&'static str>| {
+            Attempt::unconditional(then).evaluate(current(before).as_ref(), 4)
+        };
         let is = |text: &'static str| Some(Content::Value(value(text)));
         assert_eq!(on(Edit::Add(2), None), is("2"));
         assert_eq!(on(Edit::Add(-5), Some("3")), is("-2"));
-        for no_number in ["", "x", "+1", "01", " 1", "1.0", "9223372036854775808"] {
-            assert_eq!(on(Edit::Add(1), Some(no_number)), None, "{no_number}");
+        for invalid in ["", "x", "+1", "01", " 1", "1.0", "9223372036854775808"] {
+            assert_eq!(on(Edit::Add(1), Some(invalid)), None, "{invalid}");
         }
         assert_eq!(on(Edit::Add(1), Some("9223372036854775807")), None, "the sum overflows");
         assert_eq!(on(Edit::Append(value("cd")), Some("ab")), is("abcd"));
@@ -281,10 +283,10 @@ mod tests {
     }
 
     #[test]
-    fn rows_stand_in_the_order_of_places_and_the_page_first() {
-        let range = updates(crate::types::id::GroupId(1), crate::types::id::PartitionId(2));
-        let places = [0, 1, 255, 256, 1 << 40];
-        assert!(places.windows(2).all(|pair| row_at(range, pair[0]) < row_at(range, pair[1])));
-        assert_eq!(Update::decode(&Page::default().encode()), None);
+    fn rows_sort_by_sequence_with_checkpoint_first() {
+        let range = update_range(crate::types::id::GroupId(1), crate::types::id::PartitionId(2));
+        let sequences = [0, 1, 255, 256, 1 << 40];
+        assert!(sequences.windows(2).all(|pair| row_at(range, pair[0]) < row_at(range, pair[1])));
+        assert_eq!(Update::decode(&ChainCheckpoint::default().encode()), None);
     }
 }

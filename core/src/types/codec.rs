@@ -6,14 +6,14 @@ use postcard::ser_flavors::Size;
 use serde::Serialize;
 
 /// Returns the encoded size of a value in bytes.
-pub(crate) fn size(what: &impl Serialize) -> usize {
-    postcard::serialize_with_flavor(what, Size::default()).expect("the value always serializes")
+pub(crate) fn encoded_size(value: &impl Serialize) -> usize {
+    postcard::serialize_with_flavor(value, Size::default()).expect("the value always serializes")
 }
 
 /// Encodes a value. The size is computed first, because a growing buffer needs five allocations per chain update, and
 /// one more to become shared.
-pub(crate) fn encode(what: &impl Serialize) -> Bytes {
-    let mut bytes = vec![0; size(what)];
-    postcard::to_slice(what, &mut bytes).expect("the buffer has the measured size");
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    let mut bytes = vec![0; encoded_size(value)];
+    postcard::to_slice(value, &mut bytes).expect("the buffer has the measured size");
     bytes.into()
 }

@@ -149,14 +149,14 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] names the first field that is out of range.
     pub fn checked(self) -> Result<Self, ConfigError> {
-        let span = Duration::from_millis(1)..=Self::REQUEST_TIMEOUT_LIMIT;
+        let allowed = Duration::from_millis(1)..=Self::REQUEST_TIMEOUT_LIMIT;
         for (field, value) in [
             ("request_timeout", self.request_timeout),
             ("resend_interval", self.resend_interval),
             ("introduce_interval", self.introduce_interval),
             ("clock_drift_max", self.clock_drift_max),
         ] {
-            if !span.contains(&value) {
+            if !allowed.contains(&value) {
                 return Err(ConfigError::OutOfRange { field, range: "1 ms to 60 s" });
             }
         }
@@ -253,10 +253,10 @@ impl Member {
 /// can list thousands of members, so clones share one allocation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Founding(Shared<FoundingRecord>);
+pub struct BootstrapConfig(Shared<BootstrapRecord>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct FoundingRecord {
+struct BootstrapRecord {
     cluster: ClusterId,
     members: Vec<Member>,
     partitions: u16,
@@ -264,7 +264,7 @@ struct FoundingRecord {
     keyspaces: Vec<Keyspace>,
 }
 
-impl Founding {
+impl BootstrapConfig {
     /// Maximum replication factor.
     pub const RF_LIMIT: u8 = 15;
     /// Maximum number of members.
@@ -323,15 +323,17 @@ impl Founding {
                      majority of its replicas";
                 return Err(ConfigError::OutOfRange { field: "keyspace sloppy, level", range });
             }
-            let there = |region: &str| members.iter().filter(|member| member.region == region).count();
-            let has_room = |(region, &copies): (&String, &u8)| (1..=there(region)).contains(&usize::from(copies));
-            let copies = regions.values().fold(0u8, |sum, copies| sum.saturating_add(*copies));
-            if !regions.is_empty() && (copies != n || !regions.iter().all(has_room)) {
+            let members_in = |region: &str| members.iter().filter(|member| member.region == region).count();
+            let fits_region = |(region, &replica_count): (&String, &u8)| {
+                (1..=members_in(region)).contains(&usize::from(replica_count))
+            };
+            let replica_count = regions.values().fold(0u8, |sum, replica_count| sum.saturating_add(*replica_count));
+            if !regions.is_empty() && (replica_count != n || !regions.iter().all(fits_region)) {
                 let range = "1 to the number of members in each region, adding up to n";
                 return Err(ConfigError::OutOfRange { field: "keyspace regions", range });
             }
         }
-        Ok(Self(Shared::new(FoundingRecord { cluster, members, partitions, rf, keyspaces })))
+        Ok(Self(Shared::new(BootstrapRecord { cluster, members, partitions, rf, keyspaces })))
     }
 
     /// Returns the cluster id.
@@ -343,7 +345,7 @@ impl Founding {
         &self.0.members
     }
     /// Returns whether `node` is one of the bootstrap members.
-    pub fn names(&self, node: NodeId) -> bool {
+    pub fn has_member(&self, node: NodeId) -> bool {
         self.0.members.binary_search_by_key(&node, |member| member.id).is_ok()
     }
     /// Returns Q, the number of partitions that the slot space is divided into.
@@ -360,11 +362,11 @@ impl Founding {
     }
     /// Returns the keyspace of a key, or `None` if no prefix matches.
     pub fn keyspace(&self, key: &[u8]) -> Option<&Keyspace> {
-        self.0.keyspaces.iter().find(|keyspace| keyspace.takes(key))
+        self.0.keyspaces.iter().find(|keyspace| keyspace.matches_key(key))
     }
     /// Returns the index of a key's keyspace in [`Self::keyspaces`].
     pub fn keyspace_number(&self, key: &[u8]) -> Option<usize> {
-        self.0.keyspaces.iter().position(|keyspace| keyspace.takes(key))
+        self.0.keyspaces.iter().position(|keyspace| keyspace.matches_key(key))
     }
     /// Returns a hash of the whole configuration. Peers compare it to verify that they were bootstrapped identically.
     pub fn fingerprint(&self) -> u64 {

@@ -2,7 +2,7 @@
 //!
 //! A test says nothing about a branch that it never enters. Each branch of interest therefore calls
 //! `sometimes!(cx, "..")`, or `sometimes!(cx, condition, "..")` if the code does not itself branch on the condition.
-//! The name is repeated in the [`marks!`] table at the end of the file. The macro looks it up at compile time, so a
+//! The name is repeated in the [`coverage_points!`] table at the end of the file. The macro looks it up at compile time, so a
 //! name that is missing from the table does not compile. One crate-wide list collects all tables.
 //!
 //! Protocols report a coverage point with a `Notice`. The log and the store emit no effects, so they keep a bit set
@@ -16,28 +16,28 @@
 use serde::{Deserialize, Serialize};
 
 /// The coverage points of one file.
-pub(crate) struct Marks {
-    pub(crate) words: &'static [&'static str],
+pub(crate) struct CoverageTable {
+    pub(crate) names: &'static [&'static str],
     /// The bit of the first point. Set only for files that record into a [`Reached`].
-    pub(crate) first: Option<usize>,
+    pub(crate) first_bit: Option<usize>,
 }
 
-impl Marks {
+impl CoverageTable {
     /// Returns the bit after the table's last one.
-    pub(crate) const fn end(&self) -> usize {
-        self.first.expect("only a table with bits can be followed by another") + self.words.len()
+    pub(crate) const fn end_bit(&self) -> usize {
+        self.first_bit.expect("only a table with bits can be followed by another") + self.names.len()
     }
 
     /// Returns the point with this name. For const contexts only, where an unknown name is a compile error.
-    pub(crate) const fn named(&self, words: &str) -> Mark {
+    pub(crate) const fn point(&self, name: &str) -> CoveragePoint {
         let mut at = 0;
-        while at < self.words.len() {
-            if is_equal(self.words[at].as_bytes(), words.as_bytes()) {
-                let bit = match self.first {
+        while at < self.names.len() {
+            if is_equal(self.names[at].as_bytes(), name.as_bytes()) {
+                let bit = match self.first_bit {
                     Some(first) => Some(first + at),
                     None => None,
                 };
-                return Mark { words: self.words[at], bit };
+                return CoveragePoint { name: self.names[at], bit };
             }
             at += 1;
         }
@@ -47,8 +47,8 @@ impl Marks {
 
 /// A coverage point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
-    pub(crate) words: &'static str,
+pub(crate) struct CoveragePoint {
+    pub(crate) name: &'static str,
     bit: Option<usize>,
 }
 
@@ -67,28 +67,28 @@ const fn is_equal(a: &[u8], b: &[u8]) -> bool {
 }
 
 /// Declares a file's table of coverage points. For a file that records into a [`Reached`], start with `from 0;`, or
-/// with `behind` and the preceding file's table.
-macro_rules! marks {
-    (from 0; $($words:literal,)*) => { $crate::types::coverage::marks!(@ Some(0); $($words,)*); };
-    (behind $table:path; $($words:literal,)*) => { $crate::types::coverage::marks!(@ Some($table.end()); $($words,)*); };
-    ($($words:literal,)*) => { $crate::types::coverage::marks!(@ None; $($words,)*); };
-    (@ $first:expr; $($words:literal,)*) => {
+/// with `after` and the preceding file's table.
+macro_rules! coverage_points {
+    (from 0; $($name:literal,)*) => { $crate::types::coverage::coverage_points!(@ Some(0); $($name,)*); };
+    (after $table:path; $($name:literal,)*) => { $crate::types::coverage::coverage_points!(@ Some($table.end_bit()); $($name,)*); };
+    ($($name:literal,)*) => { $crate::types::coverage::coverage_points!(@ None; $($name,)*); };
+    (@ $first:expr; $($name:literal,)*) => {
         /// The coverage points of this file.
-        pub(crate) const MARKS: $crate::types::coverage::Marks =
-            $crate::types::coverage::Marks { words: &[$($words,)*], first: $first };
+        pub(crate) const COVERAGE_POINTS: $crate::types::coverage::CoverageTable =
+            $crate::types::coverage::CoverageTable { names: &[$($name,)*], first_bit: $first };
     };
 }
-pub(crate) use marks;
+pub(crate) use coverage_points;
 
 /// Records that a rare branch was taken: `sometimes!(cx, "..")` or `sometimes!(cx, condition, "..")`. A [`Reached`] can
 /// be passed in place of the context.
 macro_rules! sometimes {
-    ($place:expr, $words:literal) => {
-        $place.sometimes(const { MARKS.named($words) })
+    ($sink:expr, $name:literal) => {
+        $sink.sometimes(const { COVERAGE_POINTS.point($name) })
     };
-    ($place:expr, $condition:expr, $words:literal) => {
+    ($sink:expr, $condition:expr, $name:literal) => {
         if $condition {
-            $place.sometimes(const { MARKS.named($words) })
+            $sink.sometimes(const { COVERAGE_POINTS.point($name) })
         }
     };
 }
@@ -102,17 +102,17 @@ const BITS: usize = 64 * 3;
 pub struct Reached([u64; BITS / 64]);
 
 impl Reached {
-    pub(crate) const fn has_room_for(marks: &Marks) -> bool {
-        marks.end() <= BITS
+    pub(crate) const fn can_hold(table: &CoverageTable) -> bool {
+        table.end_bit() <= BITS
     }
 
-    pub(crate) fn sometimes(&mut self, mark: Mark) {
-        let bit = mark.bit.expect("the point's table must have bits assigned");
+    pub(crate) fn sometimes(&mut self, point: CoveragePoint) {
+        let bit = point.bit.expect("the point's table must have bits assigned");
         self.0[bit / 64] |= 1 << (bit % 64);
     }
 
     pub(crate) fn join(&mut self, other: Self) {
-        self.0.iter_mut().zip(other.0).for_each(|(mine, theirs)| *mine |= theirs);
+        self.0.iter_mut().zip(other.0).for_each(|(bits, other_bits)| *bits |= other_bits);
     }
 
     /// Returns the points reached and clears the set.
@@ -127,10 +127,10 @@ impl Reached {
 
     /// Returns the indexes of the set bits, in order.
     pub(crate) fn bits(self) -> impl Iterator<Item = usize> {
-        let bits = |mut left: u64| {
+        let bits = |mut remaining: u64| {
             core::iter::from_fn(move || {
-                let lowest = left.trailing_zeros() as usize;
-                left &= left.checked_sub(1)?;
+                let lowest = remaining.trailing_zeros() as usize;
+                remaining &= remaining.checked_sub(1)?;
                 Some(lowest)
             })
         };

@@ -10,7 +10,7 @@
 //! Source: Ongaro's thesis, section 6.3.
 
 use crate::types::chain_update::{Forgotten, Update};
-use crate::types::id::{Boot, ClientId, Incarnation, Named};
+use crate::types::id::{Boot, ClientId, Incarnation, NamedRequest};
 use crate::types::row::{Row, RowRange};
 use crate::types::version::Version;
 use alloc::collections::BTreeMap;
@@ -87,39 +87,43 @@ pub type ClientChanges = BTreeMap<ClientId, Option<Results>>;
 
 impl Clients {
     /// Looks up a request id. `forgotten` identifies the clients that have been evicted entirely.
-    pub fn recall(&self, named: &Named, forgotten: &Forgotten) -> Remembered {
+    pub fn recall(&self, named: &NamedRequest, forgotten: &Forgotten) -> Remembered {
         match self.0.get(&named.client) {
             Some(results) => match results.last.get(&named.sequence) {
                 Some(verdict) => Remembered::Done(*verdict),
                 None if named.sequence <= results.forgotten => Remembered::Forgotten,
                 None => Remembered::New,
             },
-            None if is_forgotten(forgotten, &named.client) => Remembered::Forgotten,
+            None if is_evicted(forgotten, &named.client) => Remembered::Forgotten,
             None => Remembered::New,
         }
     }
 
     /// Returns the changes that result from applying `updates` in order.
-    pub fn after<'a>(&self, updates: impl Iterator<Item = &'a Update>, forgotten: &mut Forgotten) -> ClientChanges {
+    pub fn changes_for<'a>(
+        &self,
+        updates: impl Iterator<Item = &'a Update>,
+        forgotten: &mut Forgotten,
+    ) -> ClientChanges {
         let mut changes = ClientChanges::new();
         for update in updates {
-            let Some(Named { client, sequence }) = update.named else { continue };
-            let held = changes.get(&client).cloned().unwrap_or_else(|| self.0.get(&client).cloned());
-            if held.is_none() && is_forgotten(forgotten, &client) {
+            let Some(NamedRequest { client, sequence }) = update.named else { continue };
+            let current = changes.get(&client).cloned().unwrap_or_else(|| self.0.get(&client).cloned());
+            if current.is_none() && is_evicted(forgotten, &client) {
                 continue;
             }
-            let mut results = held.unwrap_or_default();
+            let mut results = current.unwrap_or_default();
             results.add(sequence, Verdict::of(update));
             changes.insert(client, Some(results));
             if self.0.len() + changes.len() > CLIENTS_MAX {
-                self.forget_one(&mut changes, forgotten);
+                self.evict_one(&mut changes, forgotten);
             }
         }
         changes
     }
 
     /// Evicts the least recently active client if there are too many.
-    fn forget_one(&self, changes: &mut ClientChanges, forgotten: &mut Forgotten) {
+    fn evict_one(&self, changes: &mut ClientChanges, forgotten: &mut Forgotten) {
         let unchanged = self.0.iter().filter(|(client, _)| !changes.contains_key(client));
         let changed = changes.iter().filter_map(|(client, results)| Some((client, results.as_ref()?)));
         let all: Vec<(u64, ClientId)> =
@@ -129,12 +133,12 @@ impl Clients {
         }
         let (_, client) = all.into_iter().min().expect("the list is over its limit, so it is not empty");
         changes.insert(client, None);
-        let last = forgotten.entry(client.incarnation).or_default();
-        *last = (*last).max((client.boot, client.number));
+        let evicted_up_to = forgotten.entry(client.incarnation).or_default();
+        *evicted_up_to = (*evicted_up_to).max((client.boot, client.number));
     }
 
     /// Applies changes that have become durable.
-    pub fn take(&mut self, changes: ClientChanges) {
+    pub fn apply(&mut self, changes: ClientChanges) {
         for (client, results) in changes {
             match results {
                 Some(results) => drop(self.0.insert(client, results)),
@@ -149,8 +153,8 @@ impl Clients {
     }
 
     /// Loads a stored row. Returns false if it is not a valid client row.
-    pub fn read(&mut self, name: &[u8], value: &[u8]) -> bool {
-        let numbers: Vec<u64> = name
+    pub fn load_row(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let numbers: Vec<u64> = key
             .chunks_exact(8)
             .map(|chunk| u64::from_be_bytes(chunk.try_into().expect("each chunk has 8 bytes")))
             .collect();
@@ -163,12 +167,12 @@ impl Clients {
     }
 }
 
-fn is_forgotten(forgotten: &Forgotten, client: &ClientId) -> bool {
+fn is_evicted(forgotten: &Forgotten, client: &ClientId) -> bool {
     forgotten.get(&client.incarnation).is_some_and(|last| (client.boot, client.number) <= *last)
 }
 
 /// Length of the key of a client row.
-pub const NAME_BYTES: usize = 32;
+pub const CLIENT_KEY_BYTES: usize = 32;
 
 /// Returns a client's row. It lies in the partition's update range, after the checkpoint row and before the first
 /// update.
@@ -180,52 +184,56 @@ pub fn row_of(range: RowRange, client: &ClientId) -> Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::chain_update::{row_at, updates};
+    use crate::types::chain_update::{row_at, update_range};
     use crate::types::id::{Epoch, GroupId, Key, PartitionId, RequestId};
     use crate::types::version::Actor;
 
     fn client(number: u64) -> ClientId {
         ClientId { incarnation: Incarnation(7), boot: Boot(1), number }
     }
-    fn update(place: u64, named: Option<Named>) -> Update {
+    fn update(sequence_number: u64, named: Option<NamedRequest>) -> Update {
         let actor = Actor { node: crate::types::id::NodeId(1), incarnation: Incarnation(1) };
-        let once = RequestId { incarnation: Incarnation(1), boot: Boot(1), counter: place, slot: 0 };
+        let once = RequestId { incarnation: Incarnation(1), boot: Boot(1), counter: sequence_number, slot: 0 };
         let key = Key::new(Bytes::from_static(b"k")).unwrap();
-        let version = Update::version_at(place, actor, Epoch(1));
+        let version = Update::version_at(sequence_number, actor, Epoch(1));
         Update { version, once, named, key, content: None, is_met: true }
     }
 
     /// The table is the same however the updates are batched.
     #[test]
-    fn steps_do_not_matter() {
-        let of = |place: u64| Named { client: client(place * 7919 % 700), sequence: place / 3 };
-        let all: Vec<Update> = (1..=4_000).map(|place| update(place, Some(of(place)))).collect();
-        let run = |piece: usize| {
+    fn table_is_independent_of_batch_size() {
+        let of = |sequence_number: u64| NamedRequest {
+            client: client(sequence_number * 7919 % 700),
+            sequence: sequence_number / 3,
+        };
+        let all: Vec<Update> =
+            (1..=4_000).map(|sequence_number| update(sequence_number, Some(of(sequence_number)))).collect();
+        let run = |batch_size: usize| {
             let (mut clients, mut forgotten) = (Clients::default(), Forgotten::new());
-            for updates in all.chunks(piece) {
-                let changes = clients.after(updates.iter(), &mut forgotten);
-                clients.take(changes);
+            for updates in all.chunks(batch_size) {
+                let changes = clients.changes_for(updates.iter(), &mut forgotten);
+                clients.apply(changes);
             }
             (clients.all(), forgotten)
         };
         let one = run(1);
         assert_eq!(one.0.len(), CLIENTS_MAX);
-        assert!([2, 17, 1_000, 4_000].into_iter().all(|piece| run(piece) == one));
+        assert!([2, 17, 1_000, 4_000].into_iter().all(|batch_size| run(batch_size) == one));
     }
 
     #[test]
-    fn what_is_forgotten_is_not_taken_for_new() {
+    fn evicted_request_is_not_treated_as_new() {
         let (mut clients, mut forgotten) = (Clients::default(), Forgotten::new());
-        let mut add = |clients: &mut Clients, place, named: Named| {
-            let changes = clients.after([update(place, Some(named))].iter(), &mut forgotten);
-            clients.take(changes);
+        let mut add = |clients: &mut Clients, sequence_number, named: NamedRequest| {
+            let changes = clients.changes_for([update(sequence_number, Some(named))].iter(), &mut forgotten);
+            clients.apply(changes);
             forgotten.clone()
         };
         for sequence in 1..=RESULTS_MAX as u64 + 1 {
-            add(&mut clients, sequence, Named { client: client(5), sequence });
+            add(&mut clients, sequence, NamedRequest { client: client(5), sequence });
         }
         let recall = |clients: &Clients, forgotten: &Forgotten, number, sequence| {
-            clients.recall(&Named { client: client(number), sequence }, forgotten)
+            clients.recall(&NamedRequest { client: client(number), sequence }, forgotten)
         };
         let none = Forgotten::new();
         assert_eq!(recall(&clients, &none, 5, 1), Remembered::Forgotten);
@@ -234,7 +242,7 @@ mod tests {
         );
         assert_eq!((recall(&clients, &none, 5, 18), recall(&clients, &none, 4, 1)), (Remembered::New, Remembered::New));
         let last = (0..CLIENTS_MAX as u64)
-            .map(|at| add(&mut clients, 100 + at, Named { client: client(100 + at), sequence: 1 }));
+            .map(|at| add(&mut clients, 100 + at, NamedRequest { client: client(100 + at), sequence: 1 }));
         let forgotten = last.last().unwrap();
         assert_eq!(
             recall(&clients, &forgotten, 5, 18),
@@ -250,17 +258,17 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_clients_stand_between_the_page_and_the_first_update() {
-        let range = updates(GroupId(1), PartitionId(2));
+    fn client_rows_sort_between_checkpoint_and_first_update() {
+        let range = update_range(GroupId(1), PartitionId(2));
         let row = row_of(range, &client(9));
-        assert!(row_at(range, 0) < row && row < row_at(range, 1) && row.key.len() == NAME_BYTES);
+        assert!(row_at(range, 0) < row && row < row_at(range, 1) && row.key.len() == CLIENT_KEY_BYTES);
         let mut read = Clients::default();
-        assert!(read.read(&row.key, &Results::default().encode()) && !read.read(&row.key[8..], b""));
+        assert!(read.load_row(&row.key, &Results::default().encode()) && !read.load_row(&row.key[8..], b""));
         assert_eq!(read.all(), [(client(9), Results::default())]);
     }
 
     #[test]
-    fn a_name_is_written_in_one_way() {
+    fn client_id_parses_only_its_canonical_form() {
         assert_eq!(ClientId::parse(alloc::format!("{}", client(9)).as_bytes()), Some(client(9)));
         for text in ["", "i7", "i7.b1", "i7.b1.", "i07.b1.9", "i7.b1.+9", "7.1.9", "i7.b1.9.1"] {
             assert_eq!(ClientId::parse(text.as_bytes()), None, "{text}");

@@ -214,7 +214,7 @@ impl fmt::Display for ClientId {
 
 /// A client-chosen id for a write that a chain applies at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Named {
+pub struct NamedRequest {
     /// The client.
     pub client: ClientId,
     /// The client's sequence number. A client must not use one number for two writes.

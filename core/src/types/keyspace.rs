@@ -207,7 +207,7 @@ impl Need {
     /// Returns a lower bound on the number of responses needed.
     pub const fn at_least(self) -> u8 {
         match self {
-            Self::Homes(homes) => homes,
+            Self::Homes(replicas) => replicas,
             Self::Regional(_) => 1,
         }
     }
@@ -216,7 +216,7 @@ impl Need {
     #[must_use]
     pub fn max(self, other: Self) -> Self {
         match (self, other) {
-            (Self::Homes(some), Self::Homes(others)) => Self::Homes(some.max(others)),
+            (Self::Homes(left), Self::Homes(right)) => Self::Homes(left.max(right)),
             // A request has a single level, and regional levels are the same for reads and writes.
             (Self::Regional(_), _) => self,
             (_, Self::Regional(_)) => other,
@@ -269,7 +269,7 @@ pub enum NoSuchLevel {
 
 impl Keyspace {
     /// Returns whether a key starts with this keyspace's prefix. If several keyspaces match, the longest prefix wins.
-    pub fn takes(&self, key: &[u8]) -> bool {
+    pub fn matches_key(&self, key: &[u8]) -> bool {
         key.starts_with(&self.prefix)
     }
 
@@ -299,19 +299,21 @@ impl Keyspace {
             (Levels::Majority, Consistency::Regional(_), _) => Err(NoSuchLevel::LevelFixed),
             (Levels::PerRequest, Consistency::Regional(level), _)
             | (Levels::PerRequest, Consistency::Keyspace, Some(level)) => Ok(Need::Regional(level)),
-            _ => self.homes(consistency, is_read).map(Need::Homes),
+            _ => self.required_replicas(consistency, is_read).map(Need::Homes),
         }
     }
 
-    fn homes(&self, consistency: Consistency, is_read: bool) -> Result<u8, NoSuchLevel> {
+    fn required_replicas(&self, consistency: Consistency, is_read: bool) -> Result<u8, NoSuchLevel> {
         let n = self.n;
-        let homes = match (self.rules().levels, consistency) {
+        let replicas = match (self.rules().levels, consistency) {
             // `Quorum` is another name for the fixed level.
             (Levels::Majority, Consistency::Keyspace | Consistency::Linearizable | Consistency::Quorum) => {
                 self.majority()
             }
-            (Levels::Majority, Consistency::Homes(homes) | Consistency::Nodes(homes)) if homes == self.majority() => {
-                homes
+            (Levels::Majority, Consistency::Homes(replicas) | Consistency::Nodes(replicas))
+                if replicas == self.majority() =>
+            {
+                replicas
             }
             (Levels::Majority, _) | (_, Consistency::Regional(_) | Consistency::Own) => {
                 return Err(NoSuchLevel::LevelFixed);
@@ -323,12 +325,12 @@ impl Keyspace {
             (Levels::PerRequest, Consistency::Two) => 2,
             (Levels::PerRequest, Consistency::Quorum) => self.majority(),
             (Levels::PerRequest, Consistency::All) => n,
-            (Levels::PerRequest, Consistency::Homes(homes) | Consistency::Nodes(homes)) => homes,
+            (Levels::PerRequest, Consistency::Homes(replicas) | Consistency::Nodes(replicas)) => replicas,
         };
-        if homes == 0 || homes > n {
-            return Err(NoSuchLevel::HomesOutOfRange { asked: homes, n });
+        if replicas == 0 || replicas > n {
+            return Err(NoSuchLevel::HomesOutOfRange { asked: replicas, n });
         }
-        Ok(homes)
+        Ok(replicas)
     }
 
     /// Returns whether a request at this level may use fallback replicas.
@@ -338,15 +340,15 @@ impl Keyspace {
             (C::Keyspace, Some(level)) => C::Regional(level),
             _ => consistency,
         };
-        let is_loose = matches!(level, C::Keyspace | C::One | C::Two | C::Quorum | C::Nodes(_));
-        self.sloppy && (is_loose || matches!(level, C::Regional(regional) if regional.is_local()))
+        let allows_fallbacks = matches!(level, C::Keyspace | C::One | C::Two | C::Quorum | C::Nodes(_));
+        self.sloppy && (allows_fallbacks || matches!(level, C::Regional(regional) if regional.is_local()))
     }
 
     /// Returns whether a read with this requirement blocks until as many replicas hold its result.
     pub fn read_blocks_on_repair(&self, need: Need) -> bool {
         match (self.rules().repair, need) {
             (Repair::Always, _) => true,
-            (Repair::FromMajority, Need::Homes(homes)) => homes >= self.majority(),
+            (Repair::FromMajority, Need::Homes(replicas)) => replicas >= self.majority(),
             (Repair::FromMajority, Need::Regional(regional)) => regional != Regional::LocalOne,
         }
     }
@@ -361,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn each_level_needs_its_number_of_homes() {
+    fn each_level_requires_the_expected_replica_count() {
         let lww = |n, r, w| keyspace(Mode::Lww, n, r, w);
         let register = |n| keyspace(Mode::Register, n, 1, 1);
         for (keyspace, consistency, is_read, expected) in [
@@ -391,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_of_a_majority_repair_before_they_answer() {
+    fn majority_reads_block_on_read_repair() {
         for (n, needed, lww_blocks) in
             [(1, 1, true), (3, 1, false), (3, 2, true), (4, 2, false), (4, 3, true), (5, 5, true)]
         {
@@ -402,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn regions_are_counted_where_the_request_or_the_keyspace_says_so() {
+    fn regional_level_comes_from_request_or_keyspace_default() {
         let mut lww = keyspace(Mode::Lww, 3, 1, 2);
         for level in Regional::ALL {
             assert_eq!(lww.need(Consistency::Regional(level), true), Ok(Need::Regional(level)));
@@ -417,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mode_is_found_by_its_name() {
+    fn mode_names_round_trip() {
         for &mode in Mode::ALL {
             assert_eq!(Mode::from_name(mode.rules().name), Some(mode));
         }

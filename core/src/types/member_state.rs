@@ -18,7 +18,7 @@ pub struct Rank {
 
 /// A member's state according to the failure detector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Presence {
+pub enum MemberState {
     /// The member responds.
     #[default]
     Alive,
@@ -36,7 +36,7 @@ pub struct Rumour {
     /// The member's rank when the update was created.
     pub rank: Rank,
     /// The claimed state.
-    pub presence: Presence,
+    pub presence: MemberState,
     /// The node that made the observation. Independent suspicions count for more than one suspicion relayed by many
     /// nodes.
     pub by: NodeId,

@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 
 /// A list with at least one element.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Several<T> {
+pub struct NonEmpty<T> {
     /// The first element.
     pub first: T,
     /// The remaining elements, in order.
     pub more: Vec<T>,
 }
 
-impl<T> Several<T> {
+impl<T> NonEmpty<T> {
     /// Creates a list with one element.
     pub const fn one(first: T) -> Self {
         Self { first, more: Vec::new() }

@@ -93,8 +93,9 @@ pub struct RowRange {
 impl Ord for RowRange {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        let number = |of: &Self| (of.kind as u32) << 24 | u32::from(of.group.0) << 16 | u32::from(of.partition.0);
-        number(self).cmp(&number(other))
+        let packed =
+            |range: &Self| (range.kind as u32) << 24 | u32::from(range.group.0) << 16 | u32::from(range.partition.0);
+        packed(self).cmp(&packed(other))
     }
 }
 
@@ -268,20 +269,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn encoded_rows_sort_as_rows_do_and_come_back(a in row(), b in row()) {
+        fn row_encoding_preserves_order_and_round_trips(a in row(), b in row()) {
             prop_assert_eq!(a.encode().cmp(&b.encode()), a.cmp(&b));
             prop_assert_eq!(Row::decode(&a.encode()), Some(a.clone()));
-            let starts = a.encode().starts_with(&b.range.encode());
-            prop_assert_eq!(starts, a.range == b.range, "a row is in a range exactly if it starts with the range's prefix");
+            let has_prefix = a.encode().starts_with(&b.range.encode());
+            prop_assert_eq!(has_prefix, a.range == b.range, "a row is in a range exactly if it starts with the range's prefix");
         }
         #[test]
-        fn a_label_names_its_range(range in range()) {
+        fn label_round_trips(range in range()) {
             prop_assert_eq!(Label::of(Label(range).number()), Some(Label(range)));
         }
     }
 
     #[test]
-    fn what_is_no_row_is_refused() {
+    fn invalid_encodings_are_rejected() {
         let good = RowRange::own(RowKind::Fact).row(Bytes::from_static(b"k")).encode();
         for length in 0..RowRange::ENCODED_BYTES {
             assert_eq!(Row::decode(&good.slice(..length)), None);

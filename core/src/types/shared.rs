@@ -18,7 +18,7 @@ impl<T> Shared<T> {
 
 impl<T: Clone> Shared<T> {
     /// Returns a mutable reference, first copying the value if it is shared, so that clones never see the change.
-    pub fn change(&mut self) -> &mut T {
+    pub fn make_mut(&mut self) -> &mut T {
         Arc::make_mut(&mut self.0)
     }
 
@@ -42,14 +42,14 @@ impl<T: fmt::Debug> fmt::Debug for Shared<T> {
 }
 
 impl<T: Serialize> Serialize for Shared<T> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        (**self).serialize(to)
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (**self).serialize(serializer)
     }
 }
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        T::deserialize(from).map(Self::new)
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        T::deserialize(deserializer).map(Self::new)
     }
 }
 
@@ -58,10 +58,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clone_sees_no_change_and_the_bytes_are_those_of_the_value() {
+    fn clone_is_unaffected_by_mutation_and_serialization_is_transparent() {
         let mut numbers = Shared::new([1u8, 2]);
         let before = numbers.clone();
-        numbers.change()[0] = 9;
+        numbers.make_mut()[0] = 9;
         assert_eq!((*before, *numbers), ([1, 2], [9, 2]));
         let bytes = postcard::to_allocvec(&numbers).unwrap();
         assert_eq!(bytes, postcard::to_allocvec(&[9u8, 2]).unwrap());

@@ -84,8 +84,8 @@ impl WallTime {
 impl Add<Duration> for Instant {
     type Output = Self;
     /// Saturates, so that an overflowing deadline never fires, as the caller intends.
-    fn add(self, span: Duration) -> Self {
-        Self(self.0.saturating_add(span.0))
+    fn add(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(duration.0))
     }
 }
 impl Add for Duration {

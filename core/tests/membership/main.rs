@@ -8,21 +8,25 @@ mod member;
 #[path = "../../examples/membership/runs.rs"]
 mod runs;
 
-use host::Weather;
-use member::{Detector, config, settled};
+use host::Conditions;
+use member::{Detector, bootstrapped, config};
 
 const SEEDS: std::ops::Range<u64> = 0..4;
 
 fn members(count: usize) -> Vec<Detector> {
-    settled(count, &config(true), 7)
+    bootstrapped(count, &config(true), 7)
 }
 
 #[test]
-fn nobody_who_is_there_is_called_down_while_the_network_is_quiet() {
+fn no_false_positives_on_healthy_network() {
     for count in [3, 20] {
         let members = members(count);
         for seed in SEEDS {
-            assert_eq!(runs::live(members.clone(), Weather::default(), 3, seed), 0, "{count} members, seed {seed}");
+            assert_eq!(
+                runs::count_false_positives(members.clone(), Conditions::default(), 3, seed),
+                0,
+                "{count} members, seed {seed}"
+            );
         }
     }
 }
@@ -31,20 +35,20 @@ fn nobody_who_is_there_is_called_down_while_the_network_is_quiet() {
 /// probed within 7 s. It is suspected 0.67 s later and then has 4 s to refute. Another 2 s allow for confirmations from
 /// other members and for dissemination.
 #[test]
-fn who_has_crashed_is_called_down_by_everybody_in_time() {
+fn crashed_member_is_declared_down_by_all_within_bound() {
     let bound = 7.0 + 0.67 + 4.0 + 2.0;
     for count in [5, 20] {
         let members = members(count);
-        let [_, _, down] = runs::crash(|| members.clone(), 10, 0);
+        let [_, _, down] = runs::measure_detection_times(|| members.clone(), 10, 0);
         let slowest = runs::percentile(&down, 100);
         assert!(slowest <= bound, "{count} members took {slowest} s");
     }
 }
 
 #[test]
-fn a_member_at_rest_says_as_much_however_many_there_are() {
-    let said = [5, 40].map(|count| runs::rest(members(count), 60, 7));
-    for (messages, bytes) in said {
+fn idle_traffic_per_member_is_independent_of_cluster_size() {
+    let traffic = [5, 40].map(|count| runs::measure_idle_traffic(members(count), 60, 7));
+    for (messages, bytes) in traffic {
         assert!(messages <= 2.0, "expected one ping and one ack per second, got {messages} messages");
         assert!(bytes <= 130.0, "{bytes} bytes per second");
     }

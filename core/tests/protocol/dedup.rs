@@ -1,7 +1,7 @@
 //! Request deduplication in chains: a write with a request ID takes effect once, however often and through whichever
 //! node it is retried.
 
-use crate::harness::{Cluster, get, put, value};
+use crate::harness::{TestCluster, get, put, value};
 use bytes::Bytes;
 use quorate_core::io::effect::{Outcome, RequestRefusal};
 use quorate_core::io::input::{ClientRequest, Command};
@@ -20,45 +20,45 @@ fn add(number: u64, sequence: u64) -> ClientRequest {
     ClientRequest { id, command, ..get(KEY) }
 }
 
-fn started() -> Cluster {
-    let mut cluster = Cluster::deciding(3);
+fn started() -> TestCluster {
+    let mut cluster = TestCluster::with_raft(3);
     cluster.run_for(Duration::from_secs(1));
     cluster
 }
 
-fn ask(cluster: &mut Cluster, on: u32, request: ClientRequest) -> Outcome {
-    let call = cluster.ask(on, request);
+fn ask(cluster: &mut TestCluster, on: u32, request: ClientRequest) -> Outcome {
+    let call = cluster.submit(on, request);
     cluster.run_for(Duration::from_millis(900));
-    cluster.answers[&call].outcome.clone()
+    cluster.responses[&call].outcome.clone()
 }
 
 #[test]
-fn whoever_is_asked_again_knows_what_came_of_it() {
+fn retry_on_any_node_returns_original_result() {
     let mut cluster = started();
     for on in [1, 2, 3, 1] {
-        assert_eq!(cluster.answer(on, add(1, 1)).unwrap().outcome, Outcome::Stored);
+        assert_eq!(cluster.execute(on, add(1, 1)).unwrap().outcome, Outcome::Stored);
     }
     assert_eq!(value(&cluster.get(1, KEY)), "1");
     // Send the same request to all nodes concurrently, plus one from another client.
-    let mut calls: Vec<u64> = (1..=3).map(|on| cluster.ask(on, add(1, 2))).collect();
-    calls.push(cluster.ask(2, add(2, 2)));
+    let mut calls: Vec<u64> = (1..=3).map(|on| cluster.submit(on, add(1, 2))).collect();
+    calls.push(cluster.submit(2, add(2, 2)));
     cluster.run_for(Duration::from_millis(900));
-    assert!(calls.iter().all(|call| cluster.answers[call].outcome == Outcome::Stored));
+    assert!(calls.iter().all(|call| cluster.responses[call].outcome == Outcome::Stored));
     assert_eq!(value(&cluster.get(1, KEY)), "3");
 }
 
 #[test]
-fn whoever_comes_after_the_head_knows_as_well() {
+fn deduplication_survives_failover_and_restart() {
     let mut cluster = started();
-    assert_eq!(cluster.answer(1, add(1, 1)).unwrap().outcome, Outcome::Stored);
-    for dies in 1..=3 {
-        cluster.crash(dies);
-        let others: Vec<u32> = (1..=3).filter(|id| *id != dies).collect();
-        others.iter().for_each(|other| cluster.lose(*other, dies));
+    assert_eq!(cluster.execute(1, add(1, 1)).unwrap().outcome, Outcome::Stored);
+    for victim in 1..=3 {
+        cluster.crash(victim);
+        let others: Vec<u32> = (1..=3).filter(|id| *id != victim).collect();
+        others.iter().for_each(|other| cluster.lose_connection(*other, victim));
         cluster.run_for(Duration::from_secs(1));
         assert_eq!(ask(&mut cluster, others[0], add(1, 1)), Outcome::Stored);
-        assert_eq!(ask(&mut cluster, others[1], add(1, 1 + u64::from(dies))), Outcome::Stored);
-        cluster.restart(dies);
+        assert_eq!(ask(&mut cluster, others[1], add(1, 1 + u64::from(victim))), Outcome::Stored);
+        cluster.restart(victim);
         cluster.heal();
         cluster.run_for(Duration::from_secs(3));
     }
@@ -77,15 +77,15 @@ fn whoever_comes_after_the_head_knows_as_well() {
 }
 
 #[test]
-fn what_is_forgotten_is_not_done_again() {
+fn retry_of_evicted_request_is_not_executed() {
     let mut cluster = started();
     for sequence in 1..=RESULTS_MAX as u64 + 1 {
-        assert_eq!(cluster.answer(1, add(1, sequence)).unwrap().outcome, Outcome::Stored);
+        assert_eq!(cluster.execute(1, add(1, sequence)).unwrap().outcome, Outcome::Stored);
     }
     cluster.run_for(Duration::from_secs(1));
     assert_eq!(ask(&mut cluster, 2, add(1, 1)), Outcome::Unknown, "the result was evicted by newer requests");
     for number in 2..=CLIENTS_MAX as u64 + 1 {
-        assert_eq!(cluster.answer(1, add(number, 1)).unwrap().outcome, Outcome::Stored);
+        assert_eq!(cluster.execute(1, add(number, 1)).unwrap().outcome, Outcome::Stored);
     }
     cluster.run_for(Duration::from_secs(1));
     assert_eq!(ask(&mut cluster, 2, add(1, 17)), Outcome::Unknown, "the client was evicted by newer clients");
@@ -95,10 +95,10 @@ fn what_is_forgotten_is_not_done_again() {
 }
 
 #[test]
-fn a_name_that_no_node_gave_is_refused() {
+fn unregistered_client_id_is_rejected() {
     let mut cluster = started();
-    let own = ClientRequest { id: OperationId::checked(Bytes::from_static(b"me"), 1), ..put(KEY, "v") };
+    let unregistered = ClientRequest { id: OperationId::checked(Bytes::from_static(b"me"), 1), ..put(KEY, "v") };
     let refused = Outcome::Refused(RequestRefusal::NotRegistered);
-    assert_eq!(cluster.answer(1, own).unwrap().outcome, refused);
+    assert_eq!(cluster.execute(1, unregistered).unwrap().outcome, refused);
     assert_eq!(value(&cluster.get(1, KEY)), "(missing)");
 }

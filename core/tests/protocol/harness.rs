@@ -10,107 +10,107 @@ use quorate_core::io::input::{ClientRequest, Command, Lifetime};
 use quorate_core::io::message::{Body, ConfigurationMessage, HintMessage, Kind, Message};
 use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use quorate_core::storage::store::{self, MapTree};
-use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::{CallId, ClusterId, Epoch, Key, LogPosition, NodeId, OperationId, StoreToken};
 use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
 use quorate_core::types::row::{Row, RowKind};
 use quorate_core::types::time::{Duration, Instant, Now, WallTime};
 use quorate_core::types::version::{CausalContext, Hlc, Record, Version};
-use quorate_core::{Effect, Effects, Input, Node, Standing};
+use quorate_core::{Effect, Effects, IdentityStatus, Input, Node};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(crate) struct Host {
     pub(crate) node: Node,
     /// The node's durable state.
     pub(crate) disk: MapTree,
-    held_back: VecDeque<(StoreToken, StoreOp)>,
+    pending_storage: VecDeque<(StoreToken, StoreOp)>,
     pub(crate) notices: Vec<Notice>,
-    pub(crate) holds_back: bool,
+    pub(crate) is_storage_stalled: bool,
     /// Stalled storage operations complete on the next tick.
     pub(crate) is_slow: bool,
     /// Hint deletions fail with a full-disk error.
-    pub(crate) keeps_notes: bool,
-    pub(crate) wall_ahead: i64,
+    pub(crate) fails_hint_deletes: bool,
+    pub(crate) wall_clock_offset_micros: i64,
     /// The inputs queued while the process is paused, or `None` if it is running.
-    unheard: Option<Vec<Input>>,
+    queued_inputs: Option<Vec<Input>>,
     up: bool,
     starts: u64,
 }
 
 impl Host {
     fn new(node: Node) -> Self {
-        let (held_back, notices) = (VecDeque::new(), Vec::new());
+        let (pending_storage, notices) = (VecDeque::new(), Vec::new());
         Self {
             node,
             disk: MapTree::default(),
-            held_back,
+            pending_storage,
             notices,
-            holds_back: false,
+            is_storage_stalled: false,
             is_slow: false,
-            keeps_notes: false,
-            wall_ahead: 0,
-            unheard: None,
+            fails_hint_deletes: false,
+            wall_clock_offset_micros: 0,
+            queued_inputs: None,
             up: true,
             starts: 0,
         }
     }
 }
 
-pub(crate) struct Cluster {
+pub(crate) struct TestCluster {
     pub(crate) hosts: BTreeMap<u32, Host>,
-    pub(crate) founding: Founding,
+    pub(crate) bootstrap: BootstrapConfig,
     config: Config,
     now: Instant,
-    waiting: VecDeque<(u32, u32, Message)>,
-    cut: BTreeSet<(u32, u32)>,
-    lost: BTreeSet<(u32, u32)>,
+    in_flight: VecDeque<(u32, u32, Message)>,
+    partition: BTreeSet<(u32, u32)>,
+    lost_connections: BTreeSet<(u32, u32)>,
     /// Replay messages for this key are dropped.
-    pub(crate) cannot_be_brought: Option<Key>,
+    pub(crate) blocked_replay_key: Option<Key>,
     /// Messages of the kind with this name are dropped.
-    pub(crate) lost_kind: Option<&'static str>,
+    pub(crate) dropped_kind: Option<&'static str>,
     /// The kinds of all delivered messages.
-    pub(crate) heard: Vec<Kind>,
+    pub(crate) delivered: Vec<Kind>,
     /// The kind, sender and receiver of all delivered messages.
-    pub(crate) ways: Vec<(Kind, u32, u32)>,
-    pub(crate) answers: BTreeMap<u64, ClientResponse>,
+    pub(crate) delivered_routes: Vec<(Kind, u32, u32)>,
+    pub(crate) responses: BTreeMap<u64, ClientResponse>,
     calls: u64,
 }
 
-const START_OF_WALLS: u64 = 1_700_000_000_000_000;
+const WALL_CLOCK_START_MICROS: u64 = 1_700_000_000_000_000;
 
 /// Returns a configuration without Raft elections or failure detection, for tests that commit changes themselves.
-pub(crate) fn told_of_changes() -> Config {
+pub(crate) fn scripted_config() -> Config {
     Config { election_timeout: Duration::ZERO, probe_interval: Duration::ZERO, ..Config::default() }
 }
 
-impl Cluster {
+impl TestCluster {
     /// Creates a cluster of `n` nodes with N = 3 and R = W = 2.
     ///
     /// Keys under `reg/` are registers, `sib/` keeps siblings, `cas/` uses chains, and all others are `lww`. `any/` and
     /// `anysib/` use sloppy quorums.
     pub(crate) fn new(n: u32) -> Self {
-        Self::with(n, told_of_changes())
+        Self::with(n, scripted_config())
     }
 
     pub(crate) fn with(n: u32, config: Config) -> Self {
-        let mut cluster = Self::founded_with(n, config);
+        let mut cluster = Self::starting_with(n, config);
         cluster.settle();
         for host in cluster.hosts.values() {
-            assert_eq!(host.node.standing(), Standing::Member);
+            assert_eq!(host.node.standing(), IdentityStatus::Member);
         }
         cluster
     }
 
     /// Creates a cluster that commits configuration changes through Raft. With `new`, the test commits them.
-    pub(crate) fn deciding(n: u32) -> Self {
+    pub(crate) fn with_raft(n: u32) -> Self {
         Self::with(n, Config::default())
     }
 
-    pub(crate) fn unfounded(n: u32) -> Self {
-        Self::founded_with(n, told_of_changes())
+    pub(crate) fn starting(n: u32) -> Self {
+        Self::starting_with(n, scripted_config())
     }
 
-    fn founded_with(n: u32, config: Config) -> Self {
+    fn starting_with(n: u32, config: Config) -> Self {
         let members = (1..=n).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
         let copies = n.min(3) as u8;
         let keyspace = |prefix: &'static str, mode| {
@@ -125,15 +125,18 @@ impl Cluster {
             sloppy("anysib/", Mode::Siblings),
             keyspace("cas/", Mode::Chain),
         ];
-        Self::founded_by(Founding::checked(ClusterId(7), members, 16, copies, keyspaces).unwrap(), config)
+        Self::from_bootstrap_config(
+            BootstrapConfig::checked(ClusterId(7), members, 16, copies, keyspaces).unwrap(),
+            config,
+        )
     }
 
     /// Creates a three-node Raft cluster with 256 chain partitions.
-    pub(crate) fn finely_divided() -> Self {
+    pub(crate) fn with_many_partitions() -> Self {
         let members = (1..=3).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
         let chains = Keyspace::new(Bytes::new(), Mode::Chain, [3, 2, 2]);
-        let founding = Founding::checked(ClusterId(7), members, 256, 3, vec![chains]).unwrap();
-        let mut cluster = Self::founded_by(founding, Config::default());
+        let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 256, 3, vec![chains]).unwrap();
+        let mut cluster = Self::from_bootstrap_config(bootstrap, Config::default());
         cluster.settle();
         cluster
     }
@@ -161,30 +164,31 @@ impl Cluster {
             keyspace("two/", Mode::Lww, [2, 2, 0], false),
             keyspace("any/", Mode::Lww, [1, 1, 1], true),
         ];
-        let founding = Founding::checked(ClusterId(7), (1..=9).map(member).collect(), 16, 8, keyspaces).unwrap();
-        let mut cluster = Self::founded_by(founding, told_of_changes());
+        let bootstrap =
+            BootstrapConfig::checked(ClusterId(7), (1..=9).map(member).collect(), 16, 8, keyspaces).unwrap();
+        let mut cluster = Self::from_bootstrap_config(bootstrap, scripted_config());
         cluster.settle();
         cluster
     }
 
-    fn founded_by(founding: Founding, config: Config) -> Self {
+    fn from_bootstrap_config(bootstrap: BootstrapConfig, config: Config) -> Self {
         let config = config.checked().unwrap();
-        let found = |id: u32| Node::found(NodeId(id), founding.clone(), config.clone(), 40 + u64::from(id));
-        let ids = founding.members().iter().map(|member| member.id.0);
-        let hosts = ids.map(|id| (id, Host::new(found(id)))).collect();
+        let new_node = |id: u32| Node::bootstrap(NodeId(id), bootstrap.clone(), config.clone(), 40 + u64::from(id));
+        let ids = bootstrap.members().iter().map(|member| member.id.0);
+        let hosts = ids.map(|id| (id, Host::new(new_node(id)))).collect();
         Self {
             hosts,
-            founding,
+            bootstrap,
             config,
             now: Instant::ZERO,
-            waiting: VecDeque::new(),
-            cut: BTreeSet::new(),
-            lost: BTreeSet::new(),
-            cannot_be_brought: None,
-            lost_kind: None,
-            heard: Vec::new(),
-            ways: Vec::new(),
-            answers: BTreeMap::new(),
+            in_flight: VecDeque::new(),
+            partition: BTreeSet::new(),
+            lost_connections: BTreeSet::new(),
+            blocked_replay_key: None,
+            dropped_kind: None,
+            delivered: Vec::new(),
+            delivered_routes: Vec::new(),
+            responses: BTreeMap::new(),
             calls: 0,
         }
     }
@@ -193,77 +197,76 @@ impl Cluster {
         if !self.hosts[&id].up {
             return;
         }
-        let now = Now { monotonic: self.now, wall: self.wall(id) };
+        let now = Now { monotonic: self.now, wall: self.wall_clock(id) };
         let host = self.hosts.get_mut(&id).unwrap();
-        if let Some(unheard) = &mut host.unheard {
+        if let Some(queued_inputs) = &mut host.queued_inputs {
             return if !matches!(input, Input::Tick) {
-                unheard.push(input)
+                queued_inputs.push(input)
             };
         }
         let (mut effects, mut scans) = (Effects::default(), Vec::new());
         host.node.handle(now, input, &mut effects);
         for effect in effects.drain() {
             match effect {
-                Effect::Send { to, message } => self.waiting.push_back((id, to.0, message)),
+                Effect::Send { to, message } => self.in_flight.push_back((id, to.0, message)),
                 Effect::Reply { call, response } => {
-                    assert!(self.answers.insert(call.sequence, response).is_none(), "a call completes only once");
+                    assert!(self.responses.insert(call.sequence, response).is_none(), "a call completes only once");
                 }
                 // As on a real disk, a scan sees what is durable now, regardless of pending writes.
                 Effect::Store { token, op: op @ StoreOp::Scan { .. } } => scans.push((token, op)),
-                Effect::Store { token, op } => self.hosts.get_mut(&id).unwrap().held_back.push_back((token, op)),
+                Effect::Store { token, op } => self.hosts.get_mut(&id).unwrap().pending_storage.push_back((token, op)),
                 Effect::Notice(notice) => self.hosts.get_mut(&id).unwrap().notices.push(notice),
             }
         }
         for (token, op) in scans {
             let disk = &mut self.hosts.get_mut(&id).unwrap().disk;
-            let (outcome, synced) = (disk.carry_out(op), LogPosition(disk.applied().0));
+            let (outcome, synced) = (disk.execute(op), LogPosition(disk.applied().0));
             self.handle(id, Input::Stored { token, outcome, synced });
         }
-        if !self.hosts[&id].holds_back {
+        if !self.hosts[&id].is_storage_stalled {
             self.release_storage(id);
         }
     }
 
     /// Pauses a process: time passes, but it handles no input.
-    pub(crate) fn stand_still(&mut self, id: u32) {
-        self.hosts.get_mut(&id).unwrap().unheard = Some(Vec::new());
+    pub(crate) fn pause(&mut self, id: u32) {
+        self.hosts.get_mut(&id).unwrap().queued_inputs = Some(Vec::new());
     }
 
     /// Returns the inputs queued for a paused process.
-    pub(crate) fn unheard(&self, id: u32) -> &[Input] {
-        self.hosts[&id].unheard.as_deref().expect("the process is paused")
+    pub(crate) fn queued_inputs(&self, id: u32) -> &[Input] {
+        self.hosts[&id].queued_inputs.as_deref().expect("the process is paused")
     }
 
     /// Resumes a paused process. It handles a tick first, and then the queued inputs.
-    pub(crate) fn proceed(&mut self, id: u32) {
-        let unheard = self.hosts.get_mut(&id).unwrap().unheard.take().expect("the process is paused");
+    pub(crate) fn resume(&mut self, id: u32) {
+        let queued_inputs = self.hosts.get_mut(&id).unwrap().queued_inputs.take().expect("the process is paused");
         self.handle(id, Input::Tick);
-        unheard.into_iter().for_each(|input| self.handle(id, input));
+        queued_inputs.into_iter().for_each(|input| self.handle(id, input));
     }
 
     /// Returns the wall-clock time of node `id`.
-    pub(crate) fn wall(&self, id: u32) -> WallTime {
-        let ahead = self.hosts[&id].wall_ahead;
-        WallTime::from_micros(START_OF_WALLS.wrapping_add_signed(ahead) + self.now.as_micros())
+    pub(crate) fn wall_clock(&self, id: u32) -> WallTime {
+        let ahead = self.hosts[&id].wall_clock_offset_micros;
+        WallTime::from_micros(WALL_CLOCK_START_MICROS.wrapping_add_signed(ahead) + self.now.as_micros())
     }
 
     /// Sets the wall-clock offset of these nodes in microseconds, and runs until all nodes have noticed.
-    pub(crate) fn set_walls(&mut self, ids: &[u32], ahead: i64) {
+    pub(crate) fn set_wall_clock_offsets(&mut self, ids: &[u32], ahead: i64) {
         for id in ids {
-            self.hosts.get_mut(id).unwrap().wall_ahead = ahead;
+            self.hosts.get_mut(id).unwrap().wall_clock_offset_micros = ahead;
         }
         self.run_for(Duration::from_secs(10));
     }
 
     /// Completes all pending storage operations of node `id`, in order.
     pub(crate) fn release_storage(&mut self, id: u32) {
-        while let Some((token, op)) = self.hosts.get_mut(&id).unwrap().held_back.pop_front() {
-            let deletes_note = |step: &Step| matches!(step, Step::Delete { row } if row.range.kind == RowKind::Missed);
-            let is_refused = self.hosts[&id].keeps_notes
-                && matches!(&op, StoreOp::Apply { steps } if steps.iter().any(deletes_note));
+        while let Some((token, op)) = self.hosts.get_mut(&id).unwrap().pending_storage.pop_front() {
+            let deletes_hint = |step: &Step| matches!(step, Step::Delete { row } if row.range.kind == RowKind::Missed);
+            let is_rejected = self.hosts[&id].fails_hint_deletes
+                && matches!(&op, StoreOp::Apply { steps } if steps.iter().any(deletes_hint));
             let disk = &mut self.hosts.get_mut(&id).unwrap().disk;
-            let outcome =
-                if is_refused { StoreOutcome::Failed { error: StoreError::Full } } else { disk.carry_out(op) };
+            let outcome = if is_rejected { StoreOutcome::Failed { error: StoreError::Full } } else { disk.execute(op) };
             let synced = LogPosition(disk.applied().0);
             self.handle(id, Input::Stored { token, outcome, synced });
         }
@@ -271,15 +274,15 @@ impl Cluster {
 
     /// Delivers messages until none is left, without advancing time.
     pub(crate) fn deliver(&mut self) {
-        let heard = self.heard.len();
-        while let Some((from, to, message)) = self.waiting.pop_front() {
+        let delivered_before = self.delivered.len();
+        while let Some((from, to, message)) = self.in_flight.pop_front() {
             let is_lost = matches!(&message.body, Body::Hint(HintMessage::Bring { key, .. })
-                if Some(key) == self.cannot_be_brought.as_ref());
-            let is_lost = is_lost || self.lost_kind == Some(message.body.kind().name());
-            if !self.cut.contains(&(from, to)) && !is_lost && self.hosts.contains_key(&to) {
-                self.heard.push(message.body.kind());
-                self.ways.push((message.body.kind(), from, to));
-                assert!(self.heard.len() < heard + 100_000, "endless message loop");
+                if Some(key) == self.blocked_replay_key.as_ref());
+            let is_lost = is_lost || self.dropped_kind == Some(message.body.kind().name());
+            if !self.partition.contains(&(from, to)) && !is_lost && self.hosts.contains_key(&to) {
+                self.delivered.push(message.body.kind());
+                self.delivered_routes.push((message.body.kind(), from, to));
+                assert!(self.delivered.len() < delivered_before + 100_000, "endless message loop");
                 self.handle(to, Input::Message { from: NodeId(from), message });
             }
         }
@@ -287,67 +290,67 @@ impl Cluster {
 
     /// Delivers only the messages from one node to another.
     pub(crate) fn deliver_between(&mut self, from: u32, to: u32) {
-        let waiting = std::mem::take(&mut self.waiting);
+        let waiting = std::mem::take(&mut self.in_flight);
         let (chosen, rest): (VecDeque<_>, VecDeque<_>) = waiting.into_iter().partition(|m| (m.0, m.1) == (from, to));
-        self.waiting = rest;
+        self.in_flight = rest;
         for (from, to, message) in chosen {
             self.handle(to, Input::Message { from: NodeId(from), message });
         }
     }
 
     /// Removes and returns the messages in flight from one node to another.
-    pub(crate) fn take_waiting(&mut self, from: u32, to: u32) -> Vec<Message> {
-        let waiting = std::mem::take(&mut self.waiting);
+    pub(crate) fn take_in_flight(&mut self, from: u32, to: u32) -> Vec<Message> {
+        let waiting = std::mem::take(&mut self.in_flight);
         let (taken, rest): (VecDeque<_>, VecDeque<_>) = waiting.into_iter().partition(|m| (m.0, m.1) == (from, to));
-        self.waiting = rest;
+        self.in_flight = rest;
         taken.into_iter().map(|(.., message)| message).collect()
     }
 
     /// Notifies node `id` that its connection to `peer` is lost.
-    pub(crate) fn lose(&mut self, id: u32, peer: u32) {
-        self.lost.insert((id, peer));
+    pub(crate) fn lose_connection(&mut self, id: u32, peer: u32) {
+        self.lost_connections.insert((id, peer));
         self.handle(id, Input::PeerLost { peer: NodeId(peer) });
     }
 
     /// Requests an immediate anti-entropy comparison on node `id`.
-    pub(crate) fn compare(&mut self, id: u32) {
+    pub(crate) fn start_anti_entropy(&mut self, id: u32) {
         self.handle(id, Input::Compare);
     }
 
     /// Delivers the given message, whenever it was sent.
-    pub(crate) fn hear(&mut self, id: u32, from: u32, message: Message) {
+    pub(crate) fn receive(&mut self, id: u32, from: u32, message: Message) {
         self.handle(id, Input::Message { from: NodeId(from), message });
     }
 
     /// Injects a message from `from` to `to`, and delivers all resulting messages.
-    pub(crate) fn say(&mut self, from: u32, to: u32, body: Body) {
+    pub(crate) fn inject(&mut self, from: u32, to: u32, body: Body) {
         let sender = self.hosts[&from].node.sender().unwrap();
-        self.hear(to, from, Message { sender, clock: Hlc::ZERO, epoch: Epoch(1), body });
+        self.receive(to, from, Message { sender, clock: Hlc::ZERO, epoch: Epoch(1), body });
         self.deliver();
     }
 
     /// Sends node `id` a partition configuration from node `from`.
-    pub(crate) fn tell(&mut self, id: u32, from: u32, config: PartitionConfig) {
+    pub(crate) fn send_partition_config(&mut self, id: u32, from: u32, config: PartitionConfig) {
         let sender = self.hosts[&from].node.sender().unwrap();
         let body = Body::Configuration(ConfigurationMessage::Newer { config });
-        self.hear(id, from, Message { sender, clock: Hlc::ZERO, epoch: Epoch(1), body });
+        self.receive(id, from, Message { sender, clock: Hlc::ZERO, epoch: Epoch(1), body });
     }
 
     /// Adds a node that is not in the bootstrap configuration.
     pub(crate) fn add(&mut self, id: u32, seed: u64) {
-        let node = Node::blank(NodeId(id), self.founding.clone(), self.config.clone(), seed);
+        let node = Node::join(NodeId(id), self.bootstrap.clone(), self.config.clone(), seed);
         self.hosts.insert(id, Host::new(node));
         self.handle(id, Input::Tick);
     }
 
     /// Returns the sender and receiver of each in-flight message of this kind.
-    pub(crate) fn on_the_way(&self, kind: Kind) -> Vec<(u32, u32)> {
-        let waiting = self.waiting.iter().filter(|(.., message)| message.body.kind() == kind);
+    pub(crate) fn routes_in_flight(&self, kind: Kind) -> Vec<(u32, u32)> {
+        let waiting = self.in_flight.iter().filter(|(.., message)| message.body.kind() == kind);
         waiting.map(|(from, to, _)| (*from, *to)).collect()
     }
 
-    pub(crate) fn drop_waiting(&mut self) {
-        self.waiting.clear();
+    pub(crate) fn drop_in_flight(&mut self) {
+        self.in_flight.clear();
     }
 
     /// Ticks and delivers until the cluster is quiescent.
@@ -358,16 +361,16 @@ impl Cluster {
             }
             self.deliver();
         }
-        self.tell_walls();
+        self.exchange_wall_clocks();
     }
 
     /// Reports the wall clock of each reachable peer to every node, as the transport would.
-    fn tell_walls(&mut self) {
+    fn exchange_wall_clocks(&mut self) {
         let ids = self.ids();
         for (id, peer) in ids.iter().flat_map(|&id| ids.iter().map(move |&peer| (id, peer))) {
-            if id != peer && self.hosts[&peer].up && !self.cut.contains(&(peer, id)) {
-                let (within, wall) = (Duration::from_millis(1), self.wall(peer));
-                self.handle(id, Input::PeerWall { peer: NodeId(peer), within, wall });
+            if id != peer && self.hosts[&peer].up && !self.partition.contains(&(peer, id)) {
+                let (within, wall_clock) = (Duration::from_millis(1), self.wall_clock(peer));
+                self.handle(id, Input::PeerWall { peer: NodeId(peer), within, wall: wall_clock });
             }
         }
     }
@@ -384,7 +387,7 @@ impl Cluster {
             }
             self.deliver();
             if self.now.as_micros().is_multiple_of(1_000_000) {
-                self.tell_walls();
+                self.exchange_wall_clocks();
             }
         }
     }
@@ -393,24 +396,24 @@ impl Cluster {
         self.hosts.keys().copied().collect()
     }
 
-    pub(crate) fn cut(&mut self, a: &[u32], b: &[u32]) {
+    pub(crate) fn partition(&mut self, a: &[u32], b: &[u32]) {
         for &a in a {
             for &b in b {
-                self.cut.insert((a, b));
-                self.cut.insert((b, a));
+                self.partition.insert((a, b));
+                self.partition.insert((b, a));
             }
         }
     }
 
     /// Drops all messages to node `id`, but not those from it.
-    pub(crate) fn deafen(&mut self, id: u32) {
+    pub(crate) fn block_incoming(&mut self, id: u32) {
         let others = self.ids().into_iter().filter(|other| *other != id);
-        self.cut.extend(others.map(|other| (other, id)));
+        self.partition.extend(others.map(|other| (other, id)));
     }
 
     pub(crate) fn heal(&mut self) {
-        self.cut.clear();
-        for (id, peer) in std::mem::take(&mut self.lost) {
+        self.partition.clear();
+        for (id, peer) in std::mem::take(&mut self.lost_connections) {
             self.handle(id, Input::PeerBack { peer: NodeId(peer) });
         }
     }
@@ -418,8 +421,8 @@ impl Cluster {
     pub(crate) fn crash(&mut self, id: u32) {
         let host = self.hosts.get_mut(&id).unwrap();
         host.up = false;
-        host.holds_back = false;
-        host.held_back.clear();
+        host.is_storage_stalled = false;
+        host.pending_storage.clear();
     }
 
     pub(crate) fn restart(&mut self, id: u32) {
@@ -434,37 +437,37 @@ impl Cluster {
         host.node = Node::recover(config, 40 + u64::from(id) + 100 * host.starts, &facts, position);
         host.up = true;
         // All processes share one monotonic clock, which a restart does not reset.
-        self.begin(id);
+        self.start(id);
     }
 
     /// Starts a process and exchanges wall-clock readings with its peers.
-    fn begin(&mut self, id: u32) {
+    fn start(&mut self, id: u32) {
         self.handle(id, Input::Tick);
-        self.tell_walls();
+        self.exchange_wall_clocks();
     }
 
     /// Starts the node that the test has installed, without recovering it from disk.
     pub(crate) fn restart_as_is(&mut self, id: u32) {
         self.hosts.get_mut(&id).unwrap().up = true;
-        self.begin(id);
+        self.start(id);
     }
 
     /// Bootstraps a node again on an empty disk, as an operator might by mistake.
-    pub(crate) fn found_again(&mut self, id: u32) {
+    pub(crate) fn bootstrap_again(&mut self, id: u32) {
         let host = self.hosts.get_mut(&id).unwrap();
         host.disk = MapTree::default();
-        host.node = Node::found(NodeId(id), self.founding.clone(), self.config.clone(), 4_000 + u64::from(id));
+        host.node = Node::bootstrap(NodeId(id), self.bootstrap.clone(), self.config.clone(), 4_000 + u64::from(id));
         host.up = true;
-        self.begin(id);
+        self.start(id);
     }
 
     /// Restarts a node on an empty disk, without bootstrapping.
-    pub(crate) fn come_back_blank(&mut self, id: u32, seed: u64) {
+    pub(crate) fn restart_wiped(&mut self, id: u32, seed: u64) {
         let host = self.hosts.get_mut(&id).unwrap();
         host.disk = MapTree::default();
-        host.node = Node::blank(NodeId(id), self.founding.clone(), self.config.clone(), seed);
+        host.node = Node::join(NodeId(id), self.bootstrap.clone(), self.config.clone(), seed);
         host.up = true;
-        self.begin(id);
+        self.start(id);
     }
 
     /// Delivers a committed change to the given nodes.
@@ -480,7 +483,7 @@ impl Cluster {
         self.deliver();
     }
 
-    pub(crate) fn ask(&mut self, on: u32, request: ClientRequest) -> u64 {
+    pub(crate) fn submit(&mut self, on: u32, request: ClientRequest) -> u64 {
         self.calls += 1;
         let call = CallId { connection: u64::from(on), sequence: self.calls };
         self.handle(on, Input::Client { call, request });
@@ -488,30 +491,30 @@ impl Cluster {
     }
 
     /// Submits a request and delivers messages. Returns the response if it arrives without time advancing.
-    pub(crate) fn answer(&mut self, on: u32, request: ClientRequest) -> Option<ClientResponse> {
-        let call = self.ask(on, request);
+    pub(crate) fn execute(&mut self, on: u32, request: ClientRequest) -> Option<ClientResponse> {
+        let call = self.submit(on, request);
         self.deliver();
-        self.answers.get(&call).cloned()
+        self.responses.get(&call).cloned()
     }
 
     pub(crate) fn put(&mut self, on: u32, k: &str, value: &str) -> ClientResponse {
-        self.answer(on, put(k, value)).expect("the put completes without time advancing")
+        self.execute(on, put(k, value)).expect("the put completes without time advancing")
     }
 
     pub(crate) fn get(&mut self, on: u32, k: &str) -> ClientResponse {
-        self.answer(on, get(k)).expect("the get completes without time advancing")
+        self.execute(on, get(k)).expect("the get completes without time advancing")
     }
 
-    pub(crate) fn homes(&self, k: &str) -> Vec<u32> {
-        let cluster = ClusterState::founded(self.founding.clone());
+    pub(crate) fn replicas(&self, k: &str) -> Vec<u32> {
+        let cluster = ClusterState::bootstrapped(self.bootstrap.clone());
         let key = key(k);
-        let place = cluster.place(&key).unwrap();
-        cluster.replicas(place.group, place.partition).homes().map(|home| home.node.0).collect()
+        let place = cluster.locate(&key).unwrap();
+        cluster.replicas(place.group, place.partition).replicas().map(|replica| replica.node.0).collect()
     }
 
-    pub(crate) fn held(&self, id: u32, k: &str) -> Option<&Record> {
-        let cluster = ClusterState::founded(self.founding.clone());
-        let place = cluster.place(&key(k)).unwrap();
+    pub(crate) fn stored_record(&self, id: u32, k: &str) -> Option<&Record> {
+        let cluster = ClusterState::bootstrapped(self.bootstrap.clone());
+        let place = cluster.locate(&key(k)).unwrap();
         let row = Row::data(place.group, place.partition, key(k));
         self.hosts[&id].disk.value(&row)?.record()
     }
@@ -541,9 +544,9 @@ pub(crate) fn put(k: &str, value: &str) -> ClientRequest {
 }
 
 /// Sets the TTL of a put.
-pub(crate) fn lasting(mut request: ClientRequest, lifetime: Lifetime) -> ClientRequest {
-    let Command::Put { lasts, .. } = &mut request.command else { panic!("only a put has a TTL") };
-    *lasts = lifetime;
+pub(crate) fn with_ttl(mut request: ClientRequest, lifetime: Lifetime) -> ClientRequest {
+    let Command::Put { lasts: ttl, .. } = &mut request.command else { panic!("only a put has a TTL") };
+    *ttl = lifetime;
     request
 }
 
@@ -557,7 +560,7 @@ pub(crate) fn delete(k: &str) -> ClientRequest {
 }
 
 /// Turns a write into a retry that presents `version`.
-pub(crate) fn presenting(mut request: ClientRequest, version: Version) -> ClientRequest {
+pub(crate) fn with_version(mut request: ClientRequest, version: Version) -> ClientRequest {
     match &mut request.command {
         Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) => panic!("only writes have a version"),
         Command::Put { presented, .. } | Command::Delete { presented, .. } => *presented = Some(version),
@@ -577,7 +580,7 @@ pub(crate) fn with_context(mut request: ClientRequest, seen: CausalContext) -> C
 }
 
 /// Adds a client request ID to a request.
-pub(crate) fn named(request: ClientRequest, sequence: u64) -> ClientRequest {
+pub(crate) fn with_request_id(request: ClientRequest, sequence: u64) -> ClientRequest {
     ClientRequest { id: OperationId::checked(Bytes::from_static(b"client"), sequence), ..request }
 }
 

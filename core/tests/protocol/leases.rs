@@ -1,6 +1,6 @@
 //! Tests of read leases when nodes have different `lease` and `election_timeout` settings.
 
-use crate::harness::{Cluster, get, put, value};
+use crate::harness::{TestCluster, get, put, value};
 use quorate_core::Input;
 use quorate_core::cluster::Change;
 use quorate_core::io::message::{Body, ConfigLogMessage};
@@ -19,48 +19,48 @@ fn settings(lease_millis: u64, election_millis: u64) -> Config {
 }
 
 /// Starts three nodes with equal settings and writes `KEY`. Returns the cluster and the node IDs, leader first.
-fn started(config: Config) -> (Cluster, [u32; 3]) {
-    let mut cluster = Cluster::with(3, config);
+fn started(config: Config) -> (TestCluster, [u32; 3]) {
+    let mut cluster = TestCluster::with(3, config);
     cluster.run_for(millis(10_000));
     cluster.put(1, KEY, "old");
     let first = leader(&cluster, 1);
     (cluster, [first, first % 3 + 1, (first + 1) % 3 + 1])
 }
 
-fn leader(cluster: &Cluster, seen_by: u32) -> u32 {
+fn leader(cluster: &TestCluster, seen_by: u32) -> u32 {
     cluster.hosts[&seen_by].node.leader().1.expect("there is a leader").0
 }
 
-fn reconfigure(cluster: &mut Cluster, id: u32, config: Config) {
+fn reconfigure(cluster: &mut TestCluster, id: u32, config: Config) {
     cluster.crash(id);
     cluster.restart_with(id, config);
     cluster.run_for(millis(100));
 }
 
 /// Reads until the node would have a lease. Returns whether the last read was answered without asking other replicas.
-fn reads_under_lease(cluster: &mut Cluster, id: u32) -> bool {
+fn reads_under_lease(cluster: &mut TestCluster, id: u32) -> bool {
     for _ in 0..5 {
-        cluster.ask(id, get(KEY));
+        cluster.submit(id, get(KEY));
         cluster.run_for(millis(100));
     }
-    cluster.heard.clear();
+    cluster.delivered.clear();
     assert_eq!(value(&cluster.get(id, KEY)), "old");
-    cluster.heard.iter().all(|kind| kind.name() != "Confirm")
+    cluster.delivered.iter().all(|kind| kind.name() != "Confirm")
 }
 
 /// Isolates `reader`, overwrites the key through `writer`, and checks that `reader` does not return the old value.
-fn assert_no_stale_read(cluster: &mut Cluster, reader: u32, writer: u32) {
+fn assert_no_stale_read(cluster: &mut TestCluster, reader: u32, writer: u32) {
     for other in cluster.ids().into_iter().filter(|other| *other != reader) {
-        cluster.cut(&[reader], &[other]);
-        cluster.lose(other, reader);
+        cluster.partition(&[reader], &[other]);
+        cluster.lose_connection(other, reader);
     }
     let is_written = (0..400).any(|_| {
-        let call = cluster.ask(writer, put(KEY, "new"));
+        let call = cluster.submit(writer, put(KEY, "new"));
         cluster.run_for(millis(100));
-        cluster.answers.get(&call).is_some_and(|answer| value(answer) == "Stored")
+        cluster.responses.get(&call).is_some_and(|answer| value(answer) == "Stored")
     });
     assert!(is_written, "the other replicas continue without the reader");
-    assert_ne!(cluster.answer(reader, get(KEY)).as_ref().map(value).as_deref(), Some("old"));
+    assert_ne!(cluster.execute(reader, get(KEY)).as_ref().map(value).as_deref(), Some("old"));
 }
 
 #[test]
@@ -87,17 +87,17 @@ fn voters_with_a_shorter_election_timeout_give_no_stale_read() {
     reads_under_lease(&mut cluster, leader);
     // The leader still relies on their last heartbeat replies.
     [second, third].into_iter().for_each(|id| reconfigure(&mut cluster, id, settings(250, 300)));
-    cluster.cut(&[leader], &[second, third]);
+    cluster.partition(&[leader], &[second, third]);
     // Reads keep asking for a lease while the others elect a leader and evict this one.
-    [second, third].into_iter().for_each(|id| cluster.lose(id, leader));
+    [second, third].into_iter().for_each(|id| cluster.lose_connection(id, leader));
     let is_written = (0..100).any(|_| {
-        cluster.ask(leader, get(KEY));
-        let call = cluster.ask(second, put(KEY, "new"));
+        cluster.submit(leader, get(KEY));
+        let call = cluster.submit(second, put(KEY, "new"));
         cluster.run_for(millis(50));
-        cluster.answers.get(&call).is_some_and(|answer| value(answer) == "Stored")
+        cluster.responses.get(&call).is_some_and(|answer| value(answer) == "Stored")
     });
     assert!(is_written);
-    assert_ne!(cluster.answer(leader, get(KEY)).as_ref().map(value).as_deref(), Some("old"));
+    assert_ne!(cluster.execute(leader, get(KEY)).as_ref().map(value).as_deref(), Some("old"));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn candidate_with_a_shorter_lease_is_not_elected_while_a_lease_is_valid() {
     let (mut cluster, [leader, voter, candidate]) = started(config.clone());
     // The leader never learns of the new settings.
     cluster.crash(candidate);
-    cluster.cut(&[leader], &[candidate]);
+    cluster.partition(&[leader], &[candidate]);
     cluster.run_for(config.lease_horizon());
     cluster.restart_with(candidate, settings(50, 50));
     assert!(reads_under_lease(&mut cluster, leader));
@@ -152,9 +152,9 @@ fn lease_from_a_leader_that_does_not_compare_settings_is_ignored() {
     let (mut cluster, [leader, reader, _]) = started(Config::default());
     reconfigure(&mut cluster, reader, settings(30_000, 300));
     cluster.get(reader, KEY);
-    cluster.stand_still(leader);
+    cluster.pause(leader);
     cluster.run_for(millis(100));
-    let request = cluster.unheard(leader).iter().find_map(|input| match input {
+    let request = cluster.queued_inputs(leader).iter().find_map(|input| match input {
         Input::Message { message, .. } => match message.body {
             Body::ConfigLog(ConfigLogMessage::AskLease { name }) => Some(name),
             _ => None,
@@ -162,8 +162,8 @@ fn lease_from_a_leader_that_does_not_compare_settings_is_ignored() {
         _ => None,
     });
     let name = request.expect("the reader asks for a lease");
-    cluster.proceed(leader);
-    cluster.say(leader, reader, Body::ConfigLog(ConfigLogMessage::Lease { name, since: Epoch(0) }));
+    cluster.resume(leader);
+    cluster.inject(leader, reader, Body::ConfigLog(ConfigLogMessage::Lease { name, since: Epoch(0) }));
     assert!(!reads_under_lease(&mut cluster, reader));
 }
 

@@ -1,6 +1,6 @@
 //! Sibling tests: a value is superseded only by a write whose causal context covers it.
 
-use crate::harness::{Cluster, delete, get, named, presenting, put, told_of_changes, with_context};
+use crate::harness::{TestCluster, delete, get, put, scripted_config, with_context, with_request_id, with_version};
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use quorate_core::io::input::{ClientRequest, Command};
 use quorate_core::types::config::Config;
@@ -8,7 +8,7 @@ use quorate_core::types::keyspace::Consistency;
 use quorate_core::types::time::Duration;
 use quorate_core::types::version::CausalContext;
 
-const K: &str = "sib/k";
+const KEY: &str = "sib/k";
 
 /// Returns the values in a response, sorted.
 fn values(answer: &ClientResponse) -> Vec<String> {
@@ -19,228 +19,233 @@ fn values(answer: &ClientResponse) -> Vec<String> {
 }
 
 /// Returns the key's replicas and the two other nodes of a five-node cluster.
-fn homes(cluster: &Cluster) -> (Vec<u32>, Vec<u32>) {
-    let homes = cluster.homes(K);
-    let others = (1..=5).filter(|id| !homes.contains(id)).collect();
-    (homes, others)
+fn replicas(cluster: &TestCluster) -> (Vec<u32>, Vec<u32>) {
+    let replicas = cluster.replicas(KEY);
+    let others = (1..=5).filter(|id| !replicas.contains(id)).collect();
+    (replicas, others)
 }
 
 #[test]
-fn two_who_know_nothing_of_each_other_both_keep_their_value_and_a_third_merges_them() {
-    let mut cluster = Cluster::new(5);
+fn concurrent_writes_become_siblings_until_merged() {
+    let mut cluster = TestCluster::new(5);
     for (coordinator, text) in [(1, "a"), (4, "b")] {
-        assert_eq!(cluster.put(coordinator, K, text).outcome, Outcome::Stored);
+        assert_eq!(cluster.put(coordinator, KEY, text).outcome, Outcome::Stored);
     }
-    let read = cluster.get(2, K);
+    let read = cluster.get(2, KEY);
     assert_eq!(values(&read), ["a", "b"]);
-    let merged = cluster.answer(3, with_context(put(K, "ab"), read.context.clone())).unwrap();
+    let merged = cluster.execute(3, with_context(put(KEY, "ab"), read.context.clone())).unwrap();
     assert_eq!(merged.outcome, Outcome::Stored);
     assert!(merged.version > read.version, "the merged version is higher than all that it supersedes");
-    assert_eq!(values(&cluster.get(5, K)), ["ab"]);
+    assert_eq!(values(&cluster.get(5, KEY)), ["ab"]);
 }
 
 #[test]
-fn what_a_writer_has_not_seen_outlives_its_write() {
-    let mut cluster = Cluster::new(5);
-    cluster.put(1, K, "a");
-    let read = cluster.get(1, K);
-    cluster.put(2, K, "b");
-    cluster.answer(3, with_context(put(K, "c"), read.context.clone())).unwrap();
-    assert_eq!(values(&cluster.get(4, K)), ["b", "c"]);
+fn value_outside_context_survives_write() {
+    let mut cluster = TestCluster::new(5);
+    cluster.put(1, KEY, "a");
+    let read = cluster.get(1, KEY);
+    cluster.put(2, KEY, "b");
+    cluster.execute(3, with_context(put(KEY, "c"), read.context.clone())).unwrap();
+    assert_eq!(values(&cluster.get(4, KEY)), ["b", "c"]);
     // Each of one client's successive writes supersedes only the previous one.
     let mut seen = CausalContext::EMPTY;
     for number in 0..20 {
-        let written = cluster.answer(1 + number % 5, with_context(put(K, "mine"), seen.clone())).unwrap();
+        let written = cluster.execute(1 + number % 5, with_context(put(KEY, "mine"), seen.clone())).unwrap();
         seen = written.context;
     }
-    assert_eq!(values(&cluster.get(1, K)), ["b", "c", "mine"]);
+    assert_eq!(values(&cluster.get(1, KEY)), ["b", "c", "mine"]);
 }
 
 #[test]
-fn who_was_shown_the_newest_value_alone_leaves_the_others_standing() {
-    let mut cluster = Cluster::new(5);
-    ["a", "b", "c"].into_iter().for_each(|text| drop(cluster.put(1, K, text)));
-    let read = |context| ClientRequest { command: Command::Get { context, newest_only: true }, ..get(K) };
-    let shown = cluster.answer(2, read(None)).unwrap();
-    let all = values(&shown);
-    let Outcome::Values(found) = &shown.outcome else { panic!("expected three values") };
+fn context_of_newest_only_read_supersedes_only_that_value() {
+    let mut cluster = TestCluster::new(5);
+    ["a", "b", "c"].into_iter().for_each(|text| drop(cluster.put(1, KEY, text)));
+    let read = |context| ClientRequest { command: Command::Get { context, newest_only: true }, ..get(KEY) };
+    let response = cluster.execute(2, read(None)).unwrap();
+    let all = values(&response);
+    let Outcome::Values(found) = &response.outcome else { panic!("expected three values") };
     let newest = String::from_utf8(found.first.to_vec()).unwrap();
-    cluster.answer(3, with_context(put(K, "d"), shown.context.clone())).unwrap();
-    let mut left: Vec<String> = all.into_iter().filter(|text| *text != newest).collect();
-    left.push("d".to_owned());
-    assert_eq!(values(&cluster.get(4, K)), left);
+    cluster.execute(3, with_context(put(KEY, "d"), response.context.clone())).unwrap();
+    let mut remaining: Vec<String> = all.into_iter().filter(|text| *text != newest).collect();
+    remaining.push("d".to_owned());
+    assert_eq!(values(&cluster.get(4, KEY)), remaining);
     // A read with that context succeeds and returns all current values.
-    assert_eq!(cluster.answer(5, read(Some(shown.context))).unwrap().outcome.clone(), cluster.get(5, K).outcome);
+    assert_eq!(cluster.execute(5, read(Some(response.context))).unwrap().outcome.clone(), cluster.get(5, KEY).outcome);
 }
 
 #[test]
-fn only_the_first_writes_wait_for_a_home_that_has_been_cut_off() {
-    let mut cluster = Cluster::new(5);
-    (1..=5).for_each(|via| drop(cluster.put(via, K, "a")));
-    let (homes, others) = homes(&cluster);
+fn only_first_writes_wait_for_unreachable_replica() {
+    let mut cluster = TestCluster::new(5);
+    (1..=5).for_each(|via| drop(cluster.put(via, KEY, "a")));
+    let (replicas, others) = replicas(&cluster);
     // Do not notify the other nodes of the partition.
-    let rest: Vec<u32> = (1..=5).filter(|&id| id != homes[0]).collect();
-    cluster.cut(&[homes[0]], &rest);
+    let rest: Vec<u32> = (1..=5).filter(|&id| id != replicas[0]).collect();
+    cluster.partition(&[replicas[0]], &rest);
     let via = others[0];
-    let began: Vec<_> = (0..8).map(|_| cluster.ask(via, put(K, "b"))).collect();
+    let first_calls: Vec<_> = (0..8).map(|_| cluster.submit(via, put(KEY, "b"))).collect();
     cluster.run_for(Duration::from_secs(2));
-    assert!(began.iter().all(|call| cluster.answers.contains_key(call)));
+    assert!(first_calls.iter().all(|call| cluster.responses.contains_key(call)));
     for _ in 0..8 {
-        let call = cluster.ask(via, put(K, "c"));
+        let call = cluster.submit(via, put(KEY, "c"));
         cluster.run_for(Duration::from_millis(20));
-        assert_eq!(cluster.answers[&call].outcome, Outcome::Stored);
+        assert_eq!(cluster.responses[&call].outcome, Outcome::Stored);
     }
 }
 
 #[test]
-fn a_deletion_takes_what_it_has_seen_or_else_what_a_quorum_holds() {
-    let mut cluster = Cluster::new(5);
-    cluster.put(1, K, "a");
-    let read = cluster.get(1, K);
-    cluster.put(2, K, "b");
-    cluster.answer(3, with_context(delete(K), read.context.clone())).unwrap();
-    assert_eq!(values(&cluster.get(4, K)), ["b"]);
-    cluster.put(1, K, "c");
-    cluster.answer(5, delete(K)).unwrap();
-    assert_eq!(cluster.get(4, K).outcome, Outcome::Missing);
-    cluster.put(3, K, "d");
-    assert_eq!(values(&cluster.get(2, K)), ["d"]);
+fn delete_removes_its_context_or_else_all_values_on_quorum() {
+    let mut cluster = TestCluster::new(5);
+    cluster.put(1, KEY, "a");
+    let read = cluster.get(1, KEY);
+    cluster.put(2, KEY, "b");
+    cluster.execute(3, with_context(delete(KEY), read.context.clone())).unwrap();
+    assert_eq!(values(&cluster.get(4, KEY)), ["b"]);
+    cluster.put(1, KEY, "c");
+    cluster.execute(5, delete(KEY)).unwrap();
+    assert_eq!(cluster.get(4, KEY).outcome, Outcome::Missing);
+    cluster.put(3, KEY, "d");
+    assert_eq!(values(&cluster.get(2, KEY)), ["d"]);
 }
 
 #[test]
-fn a_put_is_told_to_nobody_before_it_is_durable_where_it_was_minted() {
-    let mut cluster = Cluster::new(5);
-    let home = homes(&cluster).0[0];
+fn put_is_not_replicated_before_its_dot_is_durable() {
+    let mut cluster = TestCluster::new(5);
+    let replica = replicas(&cluster).0[0];
     // Write once first, so that the next write does not wait for a reservation of sequence numbers.
-    cluster.put(home, K, "a");
-    cluster.hosts.get_mut(&home).unwrap().holds_back = true;
-    let call = cluster.ask(home, ClientRequest { consistency: Consistency::One, ..put(K, "b") });
+    cluster.put(replica, KEY, "a");
+    cluster.hosts.get_mut(&replica).unwrap().is_storage_stalled = true;
+    let call = cluster.submit(replica, ClientRequest { consistency: Consistency::One, ..put(KEY, "b") });
     cluster.deliver();
-    assert!(!cluster.answers.contains_key(&call));
-    assert_eq!(values(&cluster.answer(home % 5 + 1, get(K)).unwrap()), ["a"]);
+    assert!(!cluster.responses.contains_key(&call));
+    assert_eq!(values(&cluster.execute(replica % 5 + 1, get(KEY)).unwrap()), ["a"]);
     // The client gets an unknown outcome, without a version.
     cluster.run_for(Duration::from_secs(2));
-    let answer = &cluster.answers[&call];
+    let answer = &cluster.responses[&call];
     assert_eq!((&answer.outcome, answer.version.is_absent()), (&Outcome::Unknown, true));
-    cluster.hosts.get_mut(&home).unwrap().holds_back = false;
-    cluster.release_storage(home);
+    cluster.hosts.get_mut(&replica).unwrap().is_storage_stalled = false;
+    cluster.release_storage(replica);
     cluster.run_for(Duration::from_secs(1));
-    assert_eq!(values(&cluster.get(home % 5 + 1, K)), ["a", "b"], "the write completes after its client has timed out");
+    assert_eq!(
+        values(&cluster.get(replica % 5 + 1, KEY)),
+        ["a", "b"],
+        "the write completes after its client has timed out"
+    );
 }
 
 #[test]
-fn a_retry_with_its_id_is_one_sibling() {
-    let mut cluster = Cluster::new(5);
-    let (homes, others) = homes(&cluster);
-    for coordinator in [homes[0], others[0]] {
-        let request = named(put(K, "once"), u64::from(coordinator));
-        let first = cluster.answer(coordinator, request.clone()).unwrap();
-        let again = cluster.answer(coordinator, request).unwrap();
-        assert_eq!((again.outcome, again.version), (Outcome::Stored, first.version));
+fn retry_with_request_id_creates_one_sibling() {
+    let mut cluster = TestCluster::new(5);
+    let (replicas, others) = replicas(&cluster);
+    for coordinator in [replicas[0], others[0]] {
+        let request = with_request_id(put(KEY, "once"), u64::from(coordinator));
+        let first = cluster.execute(coordinator, request.clone()).unwrap();
+        let retry = cluster.execute(coordinator, request).unwrap();
+        assert_eq!((retry.outcome, retry.version), (Outcome::Stored, first.version));
     }
-    assert_eq!(values(&cluster.get(1, K)), ["once", "once"], "one sibling per coordinator");
+    assert_eq!(values(&cluster.get(1, KEY)), ["once", "once"], "one sibling per coordinator");
 }
 
 #[test]
-fn a_retry_replaces_what_the_put_had_seen_though_its_client_does_not_say_so_again() {
-    let mut cluster = Cluster::new(5);
-    cluster.put(1, K, "a");
-    let read = cluster.get(1, K);
-    let first = cluster.answer(2, with_context(put(K, "b"), read.context.clone())).unwrap();
-    let again = cluster.answer(4, presenting(put(K, "b"), first.version)).unwrap();
-    assert_eq!((again.outcome, again.version), (Outcome::Stored, first.version));
-    assert_eq!(values(&cluster.get(3, K)), ["b"]);
+fn retry_without_context_supersedes_same_values() {
+    let mut cluster = TestCluster::new(5);
+    cluster.put(1, KEY, "a");
+    let read = cluster.get(1, KEY);
+    let first = cluster.execute(2, with_context(put(KEY, "b"), read.context.clone())).unwrap();
+    let retry = cluster.execute(4, with_version(put(KEY, "b"), first.version)).unwrap();
+    assert_eq!((retry.outcome, retry.version), (Outcome::Stored, first.version));
+    assert_eq!(values(&cluster.get(3, KEY)), ["b"]);
 }
 
 /// A retry need not repeat the original context. The context returned by the retry must still cover what the write
 /// superseded.
 #[test]
-fn what_a_retried_write_had_replaced_stays_replaced_wherever_its_writer_writes_next() {
-    let mut cluster = Cluster::new(5);
-    let (homes, others) = homes(&cluster);
-    cluster.put(homes[0], K, "a");
-    let (behind, rest) = (homes[2], [homes[0], homes[1], others[0], others[1]]);
-    cluster.cut(&[behind], &rest);
-    let gone = named(delete(K), 7);
-    assert_eq!(cluster.answer(homes[0], gone.clone()).unwrap().outcome, Outcome::Stored);
-    let again = cluster.answer(homes[0], gone).unwrap();
+fn context_from_retry_covers_superseded_values() {
+    let mut cluster = TestCluster::new(5);
+    let (replicas, others) = replicas(&cluster);
+    cluster.put(replicas[0], KEY, "a");
+    let (stale, rest) = (replicas[2], [replicas[0], replicas[1], others[0], others[1]]);
+    cluster.partition(&[stale], &rest);
+    let deletion = with_request_id(delete(KEY), 7);
+    assert_eq!(cluster.execute(replicas[0], deletion.clone()).unwrap().outcome, Outcome::Stored);
+    let retry = cluster.execute(replicas[0], deletion).unwrap();
     // The replica that missed the deletion assigns the next dot, and cannot send its record to any other node.
-    let next = ClientRequest { consistency: Consistency::One, ..with_context(put(K, "b"), again.context) };
-    assert_eq!(cluster.answer(behind, next).unwrap().outcome, Outcome::Stored);
+    let next = ClientRequest { consistency: Consistency::One, ..with_context(put(KEY, "b"), retry.context) };
+    assert_eq!(cluster.execute(stale, next).unwrap().outcome, Outcome::Stored);
     cluster.heal();
     cluster.run_for(Duration::from_secs(30));
-    let held = |home: &u32| cluster.held(*home, K).cloned();
-    assert_eq!(held(&homes[0]), held(&behind));
-    assert_eq!(values(&cluster.get(others[0], K)), ["b"]);
+    let held = |replica: &u32| cluster.stored_record(*replica, KEY).cloned();
+    assert_eq!(held(&replicas[0]), held(&stale));
+    assert_eq!(values(&cluster.get(others[0], KEY)), ["b"]);
 }
 
 #[test]
-fn a_retry_is_done_once_the_home_that_minted_the_put_is_heard_again() {
-    let mut cluster = Cluster::new(5);
-    let (homes, others) = homes(&cluster);
-    let rest: Vec<u32> = cluster.ids().into_iter().filter(|&id| id != homes[0]).collect();
+fn retry_succeeds_once_originating_replica_is_reachable() {
+    let mut cluster = TestCluster::new(5);
+    let (replicas, others) = replicas(&cluster);
+    let rest: Vec<u32> = cluster.ids().into_iter().filter(|&id| id != replicas[0]).collect();
     // Write once before the partition, so that the next write needs no reservation or extra round trip.
-    cluster.put(homes[0], K, "a");
-    let call = cluster.ask(homes[0], put(K, "b"));
-    cluster.cut(&[homes[0]], &rest);
+    cluster.put(replicas[0], KEY, "a");
+    let call = cluster.submit(replicas[0], put(KEY, "b"));
+    cluster.partition(&[replicas[0]], &rest);
     cluster.run_for(Duration::from_secs(3));
-    let first = cluster.answers[&call].clone();
+    let first = cluster.responses[&call].clone();
     assert_eq!(first.outcome, Outcome::Unknown);
-    let again = presenting(put(K, "b"), first.version);
+    let retry = with_version(put(KEY, "b"), first.version);
     // No reachable replica has the write, so its outcome is still unknown.
-    let call = cluster.ask(others[0], again.clone());
+    let call = cluster.submit(others[0], retry.clone());
     cluster.run_for(Duration::from_secs(3));
-    let in_the_cut = &cluster.answers[&call];
-    assert_eq!((&in_the_cut.outcome, in_the_cut.version), (&Outcome::Unknown, first.version));
+    let during_partition = &cluster.responses[&call];
+    assert_eq!((&during_partition.outcome, during_partition.version), (&Outcome::Unknown, first.version));
     cluster.heal();
-    let healed = cluster.answer(others[0], again).unwrap();
+    let healed = cluster.execute(others[0], retry).unwrap();
     assert_eq!((healed.outcome, healed.version), (Outcome::Stored, first.version));
-    assert_eq!(values(&cluster.get(others[1], K)), ["a", "b"]);
+    assert_eq!(values(&cluster.get(others[1], KEY)), ["a", "b"]);
 }
 
 #[test]
-fn a_context_stays_short_however_often_its_client_writes_without_reading() {
-    let mut cluster = Cluster::new(5);
-    let other = homes(&cluster).1[0];
+fn context_stays_small_under_writes_without_reads() {
+    let mut cluster = TestCluster::new(5);
+    let other = replicas(&cluster).1[0];
     let mut seen = [CausalContext::EMPTY, CausalContext::EMPTY];
     for number in 0..6_000 {
         // Two clients alternate, so each has seen only every other write.
-        let mine = &mut seen[number % 2];
-        let written = cluster.answer(other, with_context(put(K, &format!("v{}", number % 2)), mine.clone())).unwrap();
+        let context = &mut seen[number % 2];
+        let written =
+            cluster.execute(other, with_context(put(KEY, &format!("v{}", number % 2)), context.clone())).unwrap();
         assert_eq!(written.outcome, Outcome::Stored);
-        *mine = written.context;
+        *context = written.context;
     }
     assert!(seen[0].to_bytes().len() < 300, "{} bytes", seen[0].to_bytes().len());
-    assert_eq!(values(&cluster.get(1, K)), ["v0", "v1"]);
+    assert_eq!(values(&cluster.get(1, KEY)), ["v0", "v1"]);
 }
 
 #[test]
-fn a_key_that_nobody_merges_takes_no_more_values_until_somebody_does() {
-    let mut cluster = Cluster::with(5, Config { siblings_max: 2, ..told_of_changes() });
-    let other = homes(&cluster).1[0];
+fn sibling_limit_rejects_puts_until_merge() {
+    let mut cluster = TestCluster::with(5, Config { siblings_max: 2, ..scripted_config() });
+    let other = replicas(&cluster).1[0];
     for text in ["a", "b"] {
-        assert_eq!(cluster.put(other, K, text).outcome, Outcome::Stored);
+        assert_eq!(cluster.put(other, KEY, text).outcome, Outcome::Stored);
     }
     // A forwarding coordinator returns the same details as a replica.
-    for via in [homes(&cluster).0[0], other] {
-        let refused = cluster.answer(via, put(K, "c")).unwrap();
+    for via in [replicas(&cluster).0[0], other] {
+        let refused = cluster.execute(via, put(KEY, "c")).unwrap();
         assert_eq!(refused.outcome, Outcome::Refused(RequestRefusal::TooManySiblings { values: 2 }), "via n{via}");
     }
-    let read = cluster.get(1, K);
+    let read = cluster.get(1, KEY);
     assert_eq!(values(&read), ["a", "b"]);
     assert_eq!(
-        cluster.answer(other, with_context(put(K, "ab"), read.context.clone())).unwrap().outcome,
+        cluster.execute(other, with_context(put(KEY, "ab"), read.context.clone())).unwrap().outcome,
         Outcome::Stored
     );
-    assert_eq!(cluster.put(other, K, "c").outcome, Outcome::Stored);
-    assert_eq!(values(&cluster.get(1, K)), ["ab", "c"]);
+    assert_eq!(cluster.put(other, KEY, "c").outcome, Outcome::Stored);
+    assert_eq!(values(&cluster.get(1, KEY)), ["ab", "c"]);
 }
 
 #[test]
-fn a_context_of_another_kind_of_key_says_nothing() {
-    let mut cluster = Cluster::new(3);
-    cluster.put(1, K, "a");
+fn context_from_other_keyspace_mode_supersedes_nothing() {
+    let mut cluster = TestCluster::new(3);
+    cluster.put(1, KEY, "a");
     let other = cluster.put(1, "plain", "x");
-    cluster.answer(2, with_context(put(K, "b"), other.context.clone())).unwrap();
-    assert_eq!(values(&cluster.get(3, K)), ["a", "b"]);
+    cluster.execute(2, with_context(put(KEY, "b"), other.context.clone())).unwrap();
+    assert_eq!(values(&cluster.get(3, KEY)), ["a", "b"]);
 }

@@ -3,24 +3,24 @@
 mod conformance;
 mod updates;
 
-use conformance::{Subject, scan_while_writes_go_on, story, tell};
+use conformance::{StoreUnderTest, action_sequences, check_actions, scan_with_concurrent_writes};
 use proptest::prelude::*;
 use proptest::test_runner::{TestError, TestRunner};
 use quorate_core::io::storage_op::{Step, StoreOp, StoreOutcome};
 use quorate_core::storage::store::MapTree;
-use quorate_core::types::non_empty::Several;
+use quorate_core::types::non_empty::NonEmpty;
 use quorate_core::types::row::RowKind;
 use std::collections::VecDeque;
 
 /// A store without persistence, whose operations complete immediately.
 #[derive(Default)]
-struct Instant(MapTree);
+struct ImmediateStore(MapTree);
 
-impl Subject for Instant {
+impl StoreUnderTest for ImmediateStore {
     fn submit(&mut self, _: u64, op: StoreOp) -> Option<StoreOutcome> {
-        Some(self.0.carry_out(op))
+        Some(self.0.execute(op))
     }
-    fn settle(&mut self) -> Vec<(u64, StoreOutcome)> {
+    fn complete_pending(&mut self) -> Vec<(u64, StoreOutcome)> {
         Vec::new()
     }
     fn crash(&mut self, _: u64) -> bool {
@@ -36,77 +36,78 @@ impl Subject for Instant {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Bug {
     None,
-    ScanSkipsTheLastKeyOfAPiece,
-    ScanReadsAnOlderCut,
-    DeleteRangeBeginsAnew,
+    ScanSkipsLastKeyOfPage,
+    ScanReadsStaleSnapshot,
+    DeleteRangeIgnoresResumeKey,
     ApplyIsHalfReplayed,
-    DeleteIsForgotten,
+    DeleteIsIgnored,
     DeletedKeysAreCounted,
 }
 
 /// A store whose writes wait in a queue that stands for the log. A crash keeps a random prefix of them.
-struct Queued {
+struct QueuedStore {
     bug: Bug,
     tree: MapTree,
-    older: MapTree,
+    stale_tree: MapTree,
     waiting: VecDeque<(u64, StoreOp)>,
 }
 
-impl Queued {
+impl QueuedStore {
     fn with(bug: Bug) -> Self {
-        Self { bug, tree: MapTree::default(), older: MapTree::default(), waiting: VecDeque::new() }
+        Self { bug, tree: MapTree::default(), stale_tree: MapTree::default(), waiting: VecDeque::new() }
     }
 
-    fn carry_out(&mut self, mut op: StoreOp) -> StoreOutcome {
+    fn execute(&mut self, mut op: StoreOp) -> StoreOutcome {
         if let StoreOp::Apply { steps } = &mut op {
             let (bug, first) = (self.bug, &mut steps.first);
             match first {
-                Step::DeleteRange { after, .. } if bug == Bug::DeleteRangeBeginsAnew => *after = None,
-                Step::Delete { row } if bug == Bug::DeleteIsForgotten => {
+                Step::DeleteRange { after, .. } if bug == Bug::DeleteRangeIgnoresResumeKey => *after = None,
+                Step::Delete { row } if bug == Bug::DeleteIsIgnored => {
                     *first = Step::Delete { row: row.range.row(b"elsewhere"[..].into()) };
                 }
                 _ => {}
             }
         }
-        self.tree.carry_out(op)
+        self.tree.execute(op)
     }
 }
 
-impl Subject for Queued {
+impl StoreUnderTest for QueuedStore {
     fn submit(&mut self, number: u64, op: StoreOp) -> Option<StoreOutcome> {
         if matches!(op, StoreOp::Apply { .. }) {
             self.waiting.push_back((number, op));
             return None;
         }
         let is_scan = matches!(op, StoreOp::Scan { .. });
-        let tree = if self.bug == Bug::ScanReadsAnOlderCut && is_scan { &mut self.older } else { &mut self.tree };
-        let mut outcome = tree.carry_out(op);
+        let tree =
+            if self.bug == Bug::ScanReadsStaleSnapshot && is_scan { &mut self.stale_tree } else { &mut self.tree };
+        let mut outcome = tree.execute(op);
         if let StoreOutcome::Scanned { rows, resume: Some(_), .. } = &mut outcome
-            && self.bug == Bug::ScanSkipsTheLastKeyOfAPiece
+            && self.bug == Bug::ScanSkipsLastKeyOfPage
         {
             rows.pop();
         }
         Some(outcome)
     }
 
-    fn settle(&mut self) -> Vec<(u64, StoreOutcome)> {
-        self.older = self.tree.clone();
+    fn complete_pending(&mut self) -> Vec<(u64, StoreOutcome)> {
+        self.stale_tree = self.tree.clone();
         let waiting = std::mem::take(&mut self.waiting);
-        waiting.into_iter().map(|(number, op)| (number, self.carry_out(op))).collect()
+        waiting.into_iter().map(|(number, op)| (number, self.execute(op))).collect()
     }
 
-    fn crash(&mut self, chance: u64) -> bool {
-        let kept = chance % (self.waiting.len() as u64 + 1);
+    fn crash(&mut self, seed: u64) -> bool {
+        let kept = seed % (self.waiting.len() as u64 + 1);
         for (at, (_, op)) in std::mem::take(&mut self.waiting).into_iter().enumerate().take(kept as usize) {
             let op = match op {
                 StoreOp::Apply { steps } if self.bug == Bug::ApplyIsHalfReplayed && at + 1 == kept as usize => {
-                    StoreOp::Apply { steps: Several::one(steps.first) }
+                    StoreOp::Apply { steps: NonEmpty::one(steps.first) }
                 }
                 op => op,
             };
-            self.carry_out(op);
+            self.execute(op);
         }
-        self.older = self.tree.clone();
+        self.stale_tree = self.tree.clone();
         true
     }
 
@@ -124,31 +125,31 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn a_store_in_memory_is_the_model(turns in story()) {
-        tell(Instant::default(), turns);
+    fn in_memory_store_matches_model(actions in action_sequences()) {
+        check_actions(ImmediateStore::default(), actions);
     }
 
     #[test]
-    fn a_store_behind_a_queue_is_the_model(turns in story()) {
-        tell(Queued::with(Bug::None), turns);
+    fn queued_store_matches_model(actions in action_sequences()) {
+        check_actions(QueuedStore::with(Bug::None), actions);
     }
 }
 
 #[test]
-fn the_story_finds_what_is_wrong_with_a_store() {
+fn conformance_suite_detects_injected_bugs() {
     for bug in [
-        Bug::ScanSkipsTheLastKeyOfAPiece,
-        Bug::ScanReadsAnOlderCut,
-        Bug::DeleteRangeBeginsAnew,
+        Bug::ScanSkipsLastKeyOfPage,
+        Bug::ScanReadsStaleSnapshot,
+        Bug::DeleteRangeIgnoresResumeKey,
         Bug::ApplyIsHalfReplayed,
-        Bug::DeleteIsForgotten,
+        Bug::DeleteIsIgnored,
         Bug::DeletedKeysAreCounted,
     ] {
         let config =
             ProptestConfig { cases: 512, max_shrink_iters: 0, failure_persistence: None, ..Default::default() };
         let mut runner = TestRunner::new(config);
-        let found = runner.run(&story(), |turns| {
-            tell(Queued::with(bug), turns);
+        let found = runner.run(&action_sequences(), |actions| {
+            check_actions(QueuedStore::with(bug), actions);
             Ok(())
         });
         assert!(matches!(found, Err(TestError::Fail(..))), "{bug:?} was not detected");
@@ -156,15 +157,15 @@ fn the_story_finds_what_is_wrong_with_a_store() {
 }
 
 #[test]
-fn a_large_partition_is_scanned_while_writes_go_on() {
-    scan_while_writes_go_on(Instant::default(), 100_000);
-    scan_while_writes_go_on(Queued::with(Bug::None), 100_000);
+fn large_partition_scan_is_correct_under_concurrent_writes() {
+    scan_with_concurrent_writes(ImmediateStore::default(), 100_000);
+    scan_with_concurrent_writes(QueuedStore::with(Bug::None), 100_000);
 }
 
 #[test]
-fn a_scan_that_skips_or_looks_back_is_seen_in_a_large_partition() {
-    for bug in [Bug::ScanSkipsTheLastKeyOfAPiece, Bug::ScanReadsAnOlderCut] {
-        let told = std::panic::catch_unwind(|| scan_while_writes_go_on(Queued::with(bug), 20_000));
-        assert!(told.is_err(), "{bug:?} was not detected");
+fn large_partition_scan_detects_skipped_keys_and_stale_snapshots() {
+    for bug in [Bug::ScanSkipsLastKeyOfPage, Bug::ScanReadsStaleSnapshot] {
+        let result = std::panic::catch_unwind(|| scan_with_concurrent_writes(QueuedStore::with(bug), 20_000));
+        assert!(result.is_err(), "{bug:?} was not detected");
     }
 }

@@ -1,17 +1,17 @@
 //! Tests how committed chain updates are applied to the data rows.
 
-use quorate_core::io::storage_op::{Done, Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use quorate_core::storage::store::MapTree;
-use quorate_core::types::chain_update::{STUBS, Update, row_at, updates};
+use quorate_core::types::chain_update::{STUBS, Update, row_at, update_range};
 use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, RequestId};
-use quorate_core::types::non_empty::Several;
+use quorate_core::types::non_empty::NonEmpty;
 use quorate_core::types::row::{Row, RowRange, RowValue};
 use quorate_core::types::version::{Actor, Content};
 
-const PLACE: (GroupId, PartitionId) = (GroupId(1), PartitionId(3));
+const PARTITION: (GroupId, PartitionId) = (GroupId(1), PartitionId(3));
 
 fn range() -> RowRange {
-    updates(PLACE.0, PLACE.1)
+    update_range(PARTITION.0, PARTITION.1)
 }
 
 fn update(at: u64, key: &'static str, value: Option<&'static str>) -> Update {
@@ -27,16 +27,16 @@ fn update(at: u64, key: &'static str, value: Option<&'static str>) -> Update {
 }
 
 fn write(tree: &mut MapTree, update: &Update) {
-    let step = Step::Put { row: row_at(range(), update.place()), value: update.encode() };
-    assert!(matches!(tree.carry_out(StoreOp::step(step)), StoreOutcome::Applied { .. }));
+    let step = Step::Put { row: row_at(range(), update.sequence()), value: update.encode() };
+    assert!(matches!(tree.execute(StoreOp::step(step)), StoreOutcome::Applied { .. }));
 }
 
-fn settle(tree: &mut MapTree, after: u64, up_to: u64) -> StoreOutcome {
-    tree.carry_out(StoreOp::step(Step::Settle { range: range(), after, up_to }))
+fn apply_updates(tree: &mut MapTree, after: u64, up_to: u64) -> StoreOutcome {
+    tree.execute(StoreOp::step(Step::Settle { range: range(), after, up_to }))
 }
 
-fn held(tree: &MapTree, key: &'static str) -> Option<String> {
-    let row = Row::data(PLACE.0, PLACE.1, Key::new(key.as_bytes().into()).unwrap());
+fn stored_version(tree: &MapTree, key: &'static str) -> Option<String> {
+    let row = Row::data(PARTITION.0, PARTITION.1, Key::new(key.as_bytes().into()).unwrap());
     let record = tree.value(&row)?.record()?.clone();
     Some(record.summary().newest().to_string())
 }
@@ -49,41 +49,44 @@ fn stub(tree: &MapTree, at: u64) -> Option<Update> {
 }
 
 #[test]
-fn updates_leave_the_last_write_of_each_key_and_stubs() {
+fn applied_updates_leave_last_write_per_key_and_stubs() {
     let mut tree = MapTree::default();
     let all = [update(1, "a", Some("1")), update(2, "b", Some("2")), update(3, "a", Some("3")), update(4, "b", None)];
     all.iter().for_each(|update| write(&mut tree, update));
-    assert_eq!((held(&tree, "a"), tree.keys()), (None, 0), "uncommitted updates are not visible");
-    let StoreOutcome::Applied { done, .. } = settle(&mut tree, 0, 2) else { panic!("both updates are stored") };
-    assert_eq!(done, Several::one(Done::Written));
-    assert_eq!((held(&tree, "a"), tree.keys()), (Some("1.n2.i7.4".to_owned()), 2));
+    assert_eq!((stored_version(&tree, "a"), tree.keys()), (None, 0), "uncommitted updates are not visible");
+    let StoreOutcome::Applied { done, .. } = apply_updates(&mut tree, 0, 2) else { panic!("both updates are stored") };
+    assert_eq!(done, NonEmpty::one(StepOutcome::Written));
+    assert_eq!((stored_version(&tree, "a"), tree.keys()), (Some("1.n2.i7.4".to_owned()), 2));
     assert_eq!(stub(&tree, 3).unwrap().content, all[2].content, "an uncommitted update is unchanged");
-    settle(&mut tree, 2, 4);
-    assert_eq!((held(&tree, "a"), held(&tree, "b")), (Some("3.n2.i7.4".to_owned()), Some("2.n2.i7.4".to_owned())));
+    apply_updates(&mut tree, 2, 4);
+    assert_eq!(
+        (stored_version(&tree, "a"), stored_version(&tree, "b")),
+        (Some("3.n2.i7.4".to_owned()), Some("2.n2.i7.4".to_owned()))
+    );
     assert_eq!(stub(&tree, 4), Some(all[3].clone()), "the request's outcome is retained");
     assert_eq!(stub(&tree, 1), Some(all[0].clone()), "a short update keeps its content");
     let long = Update { content: Some(Content::Value(vec![7; 300].into())), ..update(5, "a", Some("5")) };
     write(&mut tree, &long);
-    settle(&mut tree, 4, 5);
+    apply_updates(&mut tree, 4, 5);
     assert_eq!(stub(&tree, 5), Some(Update { content: None, ..long }));
 }
 
 #[test]
-fn so_many_stubs_are_kept_and_no_more() {
+fn number_of_stubs_is_bounded() {
     let mut tree = MapTree::default();
     let last = STUBS + 5;
     (1..=last).for_each(|at| write(&mut tree, &update(at, "a", Some("v"))));
-    settle(&mut tree, 0, 3);
-    settle(&mut tree, 3, last);
+    apply_updates(&mut tree, 0, 3);
+    apply_updates(&mut tree, 3, last);
     assert_eq!((stub(&tree, 5), tree.rows(range()).count() as u64), (None, STUBS));
 }
 
 #[test]
-fn where_one_is_missing_none_is_carried_out() {
+fn no_update_is_applied_if_one_is_missing() {
     let mut tree = MapTree::default();
     write(&mut tree, &update(1, "a", Some("1")));
     write(&mut tree, &update(3, "b", Some("3")));
     let before = tree.clone();
-    assert_eq!(settle(&mut tree, 0, 3), StoreOutcome::Failed { error: StoreError::Corrupt });
-    assert!(tree.rows(range()).eq(before.rows(range())) && held(&tree, "a").is_none());
+    assert_eq!(apply_updates(&mut tree, 0, 3), StoreOutcome::Failed { error: StoreError::Corrupt });
+    assert!(tree.rows(range()).eq(before.rows(range())) && stored_version(&tree, "a").is_none());
 }

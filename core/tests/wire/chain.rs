@@ -3,10 +3,10 @@
 use proptest::collection::vec;
 use proptest::option::of as perhaps;
 use proptest::prelude::*;
-use quorate_core::io::message::{Base, ChainAnswer, ChainId, ChainMessage, There};
+use quorate_core::io::message::{ChainAnswer, ChainId, ChainMessage, JoinBase, ObservedValue};
 use quorate_core::types::chain_update::{Attempt, Condition, Edit, Forgotten, Update};
 use quorate_core::types::dedup::{Clients, Results};
-use quorate_core::types::id::{Boot, ClientId, Epoch, GroupId, Incarnation, Key, Named, PartitionId, RequestId};
+use quorate_core::types::id::{Boot, ClientId, Epoch, GroupId, Incarnation, Key, NamedRequest, PartitionId, RequestId};
 use quorate_core::types::time::Duration;
 use quorate_core::types::version::{Content, Hlc, Record, Version};
 
@@ -26,15 +26,15 @@ fn request() -> impl Strategy<Value = RequestId> {
     })
 }
 
-fn named() -> impl Strategy<Value = Named> {
-    any::<[u64; 4]>().prop_map(|[incarnation, boot, number, sequence]| Named {
+fn named() -> impl Strategy<Value = NamedRequest> {
+    any::<[u64; 4]>().prop_map(|[incarnation, boot, number, sequence]| NamedRequest {
         client: ClientId { incarnation: Incarnation(incarnation), boot: Boot(boot), number },
         sequence,
     })
 }
 /// Returns the deduplication state of the update's client.
-fn remembered(update: &Update) -> Vec<(ClientId, Results)> {
-    let changes = Clients::default().after([update].into_iter(), &mut Default::default());
+fn dedup_state(update: &Update) -> Vec<(ClientId, Results)> {
+    let changes = Clients::default().changes_for([update].into_iter(), &mut Default::default());
     changes.into_iter().filter_map(|(client, results)| Some((client, results?))).collect()
 }
 
@@ -62,27 +62,29 @@ pub(crate) fn message(
         value.clone().prop_map(Edit::Append),
     ];
     let attempt = (when, then, any::<bool>()).prop_map(|(when, then, tells)| Attempt { when, then, tells });
-    let there = (version.clone(), perhaps(value.clone())).prop_map(|(version, value)| There { version, value });
-    let there = perhaps(there).boxed();
+    let current =
+        (version.clone(), perhaps(value.clone())).prop_map(|(version, value)| ObservedValue { version, value });
+    let current = perhaps(current).boxed();
     let answer = prop_oneof![
-        (version.clone(), there.clone()).prop_map(|(version, before)| ChainAnswer::Done { version, before }),
-        there.prop_map(|held| ChainAnswer::Unmet { held }),
+        (version.clone(), current.clone()).prop_map(|(version, before)| ChainAnswer::Done { version, before }),
+        current.prop_map(|held| ChainAnswer::Unmet { held }),
         (version.clone(), perhaps(value)).prop_map(|(version, value)| ChainAnswer::Found { version, value }),
         Just(ChainAnswer::Elsewhere),
         Just(ChainAnswer::Unknown),
     ];
-    let placed = version.clone().prop_filter("update positions start at 1", |version| version.hlc > Hlc::ZERO);
-    let update = (placed, request(), perhaps(named()), key.clone(), perhaps(content.clone()), any::<bool>())
+    let positioned = version.clone().prop_filter("update positions start at 1", |version| version.hlc > Hlc::ZERO);
+    let update = (positioned, request(), perhaps(named()), key.clone(), perhaps(content.clone()), any::<bool>())
         .prop_map(|(version, once, named, key, content, is_met)| Update { version, once, named, key, content, is_met })
         .boxed();
     let row =
-        (key.clone(), version, content).prop_map(|(key, version, content)| (key, Record::stamped(version, content)));
-    let forgotten = vec((any::<u64>(), any::<[u64; 2]>()), 0..4)
-        .prop_map(|all| all.into_iter().map(|(life, [boot, last])| (Incarnation(life), (Boot(boot), last))).collect());
-    let base = (any::<u64>(), forgotten, update.clone()).prop_map(|(settled, forgotten, update): (_, Forgotten, _)| {
-        Base { settled, stored: settled, strangers: forgotten.clone(), forgotten, clients: remembered(&update) }
+        (key.clone(), version, content).prop_map(|(key, version, content)| (key, Record::versioned(version, content)));
+    let forgotten = vec((any::<u64>(), any::<[u64; 2]>()), 0..4).prop_map(|all| {
+        all.into_iter().map(|(incarnation, [boot, last])| (Incarnation(incarnation), (Boot(boot), last))).collect()
     });
-    let some_key = perhaps(key.clone()).boxed();
+    let base = (any::<u64>(), forgotten, update.clone()).prop_map(|(settled, forgotten, update): (_, Forgotten, _)| {
+        JoinBase { settled, stored: settled, strangers: forgotten.clone(), forgotten, clients: dedup_state(&update) }
+    });
+    let optional_key = perhaps(key.clone()).boxed();
     prop_oneof![
         (chain(), request(), perhaps(named()), any::<u64>(), key.clone(), attempt).prop_map(
             |(of, once, named, within, key, attempt)| {
@@ -97,12 +99,12 @@ pub(crate) fn message(
         (chain(), any::<u64>()).prop_map(|(of, round)| ChainMessage::Confirm { of, round }),
         (chain(), any::<u64>()).prop_map(|(of, round)| ChainMessage::Confirmed { of, round }),
         chain().prop_map(|of| ChainMessage::Knock { of }),
-        (chain(), any::<u64>(), some_key.clone()).prop_map(|(of, above, after)| ChainMessage::Fetch {
+        (chain(), any::<u64>(), optional_key.clone()).prop_map(|(of, above, after)| ChainMessage::Fetch {
             of,
             above,
             after
         }),
-        (chain(), [some_key.clone(), some_key], vec(row, 0..3), base)
+        (chain(), [optional_key.clone(), optional_key], vec(row, 0..3), base)
             .prop_map(|(of, [after, resume], rows, base)| ChainMessage::Rows { of, after, rows, resume, base }),
         chain().prop_map(|of| ChainMessage::Behind { of }),
     ]
@@ -112,16 +114,16 @@ pub(crate) fn message(
 pub(crate) fn examples(key: &Key, version: Version, request: RequestId) -> Vec<ChainMessage> {
     let of = ChainId { group: GroupId(1), partition: PartitionId(12), epoch: Epoch(9) };
     let value = || bytes::Bytes::from_static(b"value");
-    let there = There { version, value: Some(value()) };
+    let current = ObservedValue { version, value: Some(value()) };
     let attempt = Attempt { when: Condition::Version(version), then: Edit::Put(value()), tells: true };
     let client = ClientId { incarnation: request.incarnation, boot: request.boot, number: 3 };
-    let named = Some(Named { client, sequence: 2 });
+    let named = Some(NamedRequest { client, sequence: 2 });
     let (key, update) =
         (|| key.clone(), |content| Update { version, once: request, named, key: key.clone(), content, is_met: true });
     vec![
         ChainMessage::Order { of, once: request, named, within: Duration::from_millis(900), key: key(), attempt },
         ChainMessage::Read { of, request, key: key() },
-        ChainMessage::Answer { request, answer: ChainAnswer::Done { version, before: Some(there) } },
+        ChainMessage::Answer { request, answer: ChainAnswer::Done { version, before: Some(current) } },
         ChainMessage::Append { of, update: update(Some(Content::Value(value()))) },
         ChainMessage::Committed { of, up_to: 300 },
         ChainMessage::Ready { of, up_to: 299, stored: 298 },
@@ -132,14 +134,14 @@ pub(crate) fn examples(key: &Key, version: Version, request: RequestId) -> Vec<C
         ChainMessage::Rows {
             of,
             after: None,
-            rows: vec![(key(), Record::stamped(version, Content::Tombstone))],
+            rows: vec![(key(), Record::versioned(version, Content::Tombstone))],
             resume: Some(key()),
-            base: Base {
+            base: JoinBase {
                 settled: 300,
                 stored: 302,
                 forgotten: [(request.incarnation, (request.boot, 4))].into(),
                 strangers: [(request.incarnation, (request.boot, 2))].into(),
-                clients: remembered(&update(None)),
+                clients: dedup_state(&update(None)),
             },
         },
         ChainMessage::Behind { of },

@@ -4,12 +4,13 @@ use proptest::collection::vec;
 use proptest::option::of as perhaps;
 use proptest::prelude::*;
 use quorate_core::cluster::{
-    Change, ClusterRow, Entry, Life, MemberRow, MemberStage, PartitionChange, PartitionConfig, Step, Voter, Voters,
+    AdmittedIncarnation, Change, ClusterRow, Entry, MemberRow, MemberStage, PartitionChange, PartitionConfig, Step,
+    Voter, Voters,
 };
 use quorate_core::io::message::{Body, ConfigLogMessage, MembershipMessage};
 use quorate_core::types::config::Member;
 use quorate_core::types::id::{Boot, EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
-use quorate_core::types::member_state::{Presence, Rank, Rumour};
+use quorate_core::types::member_state::{MemberState, Rank, Rumour};
 use quorate_core::types::time::{Duration, Instant};
 
 fn node() -> impl Strategy<Value = NodeId> {
@@ -28,7 +29,7 @@ fn entry_id() -> impl Strategy<Value = EntryId> {
     (term(), epoch()).prop_map(|(term, epoch)| EntryId { term, epoch })
 }
 fn voters() -> impl Strategy<Value = Vec<Voter>> {
-    vec((node(), epoch()).prop_map(|(node, life)| Voter { node, life }), 0..9)
+    vec((node(), epoch()).prop_map(|(node, incarnation)| Voter { node, life: incarnation }), 0..9)
 }
 fn member() -> impl Strategy<Value = Member> {
     (node(), "[a-z]{0,9}", "[a-z]{0,9}", "[a-z]{0,9}").prop_map(|(id, region, zone, rack)| Member {
@@ -40,10 +41,10 @@ fn member() -> impl Strategy<Value = Member> {
 }
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        vec(node(), 0..5).prop_map(|homes| Step::WriteBoth { homes }),
+        vec(node(), 0..5).prop_map(|replicas| Step::WriteBoth { homes: replicas }),
         Just(Step::UseNew),
         Just(Step::Abort),
-        (node(), epoch()).prop_map(|(node, life)| Step::Count { node, life }),
+        (node(), epoch()).prop_map(|(node, incarnation)| Step::Count { node, life: incarnation }),
         node().prop_map(|node| Step::Out { node }),
     ]
 }
@@ -71,19 +72,20 @@ fn entries() -> impl Strategy<Value = Vec<Entry>> {
     vec((term(), epoch(), change()).prop_map(|(term, known, change)| Entry { term, known, change }), 0..5)
 }
 fn row(config: impl Strategy<Value = PartitionConfig>) -> impl Strategy<Value = ClusterRow> {
-    let life = (epoch(), any::<u64>());
-    let life = life.prop_map(|(admitted, drawn)| Life { admitted, incarnation: Incarnation(drawn) });
+    let incarnation = (epoch(), any::<u64>());
+    let incarnation =
+        incarnation.prop_map(|(admitted, raw)| AdmittedIncarnation { admitted, incarnation: Incarnation(raw) });
     let stage = prop_oneof![Just(MemberStage::Left), Just(MemberStage::Here), Just(MemberStage::Leaving)];
-    let member = (member(), ".{0,20}", life, stage);
+    let member = (member(), ".{0,20}", incarnation, stage);
     prop_oneof![
         (config, any::<bool>()).prop_map(|(config, is_learned)| match is_learned {
             true => ClusterRow::Learned(config),
             false => ClusterRow::Partition(config),
         }),
-        member.prop_map(|(member, address, life, stage)| {
-            ClusterRow::Member(MemberRow { member, address, life, stage })
+        member.prop_map(|(member, address, incarnation, stage)| {
+            ClusterRow::Member(MemberRow { member, address, life: incarnation, stage })
         }),
-        any::<(u32, u64)>().prop_map(|(node, drawn)| ClusterRow::Replaced(NodeId(node), Incarnation(drawn))),
+        any::<(u32, u64)>().prop_map(|(node, raw)| ClusterRow::Replaced(NodeId(node), Incarnation(raw))),
         entry_id().prop_map(ClusterRow::Read),
         (epoch(), voters()).prop_map(|(epoch, all)| ClusterRow::Voters(Voters { epoch, all })),
     ]
@@ -94,16 +96,16 @@ pub(crate) fn config_log(
 ) -> impl Strategy<Value = ConfigLogMessage> {
     use ConfigLogMessage as Say;
     prop_oneof![
-        (term(), entry_id(), any::<[bool; 2]>()).prop_map(|(term, last, [is_trial, is_called])| Say::RequestVote {
+        (term(), entry_id(), any::<[bool; 2]>()).prop_map(|(term, last, [is_pre_vote, is_called])| Say::RequestVote {
             term,
             last,
-            is_trial,
+            is_trial: is_pre_vote,
             is_called
         }),
-        (term(), term(), any::<[bool; 2]>()).prop_map(|(term, asked, [is_trial, is_given])| Say::Vote {
+        (term(), term(), any::<[bool; 2]>()).prop_map(|(term, asked, [is_pre_vote, is_given])| Say::Vote {
             term,
             asked,
-            is_trial,
+            is_trial: is_pre_vote,
             is_given
         }),
         (term(), entry_id(), entries(), epoch()).prop_map(|(term, before, entries, committed)| Say::Append {
@@ -118,7 +120,7 @@ pub(crate) fn config_log(
             up_to
         }),
         (term(), epoch(), instant()).prop_map(|(term, committed, sent)| Say::Heartbeat { term, committed, sent }),
-        (term(), perhaps(instant())).prop_map(|(term, heard)| match heard {
+        (term(), perhaps(instant())).prop_map(|(term, sent_at)| match sent_at {
             Some(sent) => Say::Heard { term, sent },
             None => Say::TimeoutNow { term },
         }),
@@ -139,9 +141,13 @@ pub(crate) fn config_log(
 
 pub(crate) fn membership() -> impl Strategy<Value = MembershipMessage> {
     let rank = || {
-        (epoch(), any::<u64>(), any::<u32>()).prop_map(|(life, boot, denials)| Rank { life, boot: Boot(boot), denials })
+        (epoch(), any::<u64>(), any::<u32>()).prop_map(|(incarnation, boot, denials)| Rank {
+            life: incarnation,
+            boot: Boot(boot),
+            denials,
+        })
     };
-    let presence = || prop_oneof![Just(Presence::Alive), Just(Presence::Suspect), Just(Presence::Down)];
+    let presence = || prop_oneof![Just(MemberState::Alive), Just(MemberState::Suspect), Just(MemberState::Down)];
     let rumour = |(of, rank, presence, by)| Rumour { of, rank, presence, by };
     let rumours = || vec((node(), rank(), presence(), node()).prop_map(rumour), 0..9);
     prop_oneof![
@@ -156,12 +162,13 @@ pub(crate) fn membership() -> impl Strategy<Value = MembershipMessage> {
 pub(crate) fn examples(config: PartitionConfig) -> Vec<Body> {
     use ConfigLogMessage as Say;
     let (term, known, before) = (Term(4), Epoch(8), EntryId { term: Term(3), epoch: Epoch(8) });
-    let voter = |node, life| Voter { node: NodeId(node), life: Epoch(life) };
+    let voter = |node, incarnation| Voter { node: NodeId(node), life: Epoch(incarnation) };
     let voters = vec![voter(1, 1), voter(300, 6)];
     let member = Member { id: NodeId(300), region: "eu".into(), zone: "a".into(), rack: "r1".into() };
-    let life = Life { admitted: Epoch(6), incarnation: Incarnation(0x2222) };
+    let incarnation = AdmittedIncarnation { admitted: Epoch(6), incarnation: Incarnation(0x2222) };
     let address = "10.0.0.3:7400".to_owned();
-    let admit = Change::Admit { member: member.clone(), address: address.clone(), incarnation: life.incarnation };
+    let admit =
+        Change::Admit { member: member.clone(), address: address.clone(), incarnation: incarnation.incarnation };
     let steps = [Step::UseNew, Step::Abort, Step::WriteBoth { homes: vec![NodeId(1), NodeId(300)] }];
     let steps = steps.into_iter().chain([Step::Count { node: NodeId(300), life: Epoch(6) }]);
     let steps = steps.map(|step| PartitionChange { group: GroupId(1), partition: PartitionId(12), step });
@@ -171,12 +178,12 @@ pub(crate) fn examples(config: PartitionConfig) -> Vec<Body> {
     let entries: Vec<Entry> = changes.map(|change| Entry { term, known, change }).collect();
     let rows = vec![
         ClusterRow::Partition(config),
-        ClusterRow::Member(MemberRow { member, address, life, stage: MemberStage::Here }),
+        ClusterRow::Member(MemberRow { member, address, life: incarnation, stage: MemberStage::Here }),
         ClusterRow::Read(before),
         ClusterRow::Voters(Voters { epoch: Epoch(7), all: voters }),
     ];
     let rank = Rank { life: Epoch(6), boot: Boot(3), denials: 2 };
-    let rumours = vec![Rumour { of: NodeId(300), rank, presence: Presence::Suspect, by: NodeId(1) }];
+    let rumours = vec![Rumour { of: NodeId(300), rank, presence: MemberState::Suspect, by: NodeId(1) }];
     let sent = Instant::ZERO + Duration::from_millis(70);
     let config_log = [
         Say::RequestVote { term, last: before, is_trial: true, is_called: false },

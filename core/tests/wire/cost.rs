@@ -2,24 +2,24 @@
 
 use crate::*;
 use quorate_core::io::wire::Encoded;
-use quorate_core::types::version::Stamped;
+use quorate_core::types::version::VersionedValue;
 
 #[test]
-fn a_long_message_costs_one_buffer_and_only_once_it_has_begun_in_earnest() {
-    let bytes = whole(&store_of(1 << 20, 0));
+fn long_message_allocates_one_buffer_after_first_complete_frame() {
+    let bytes = encode_to_bytes(&store_of(1 << 20, 0));
     let (mut decoder, mut input) = (decoder(), BytesMut::from(&bytes[..wire::FRAME_BYTES_MAX - 1]));
     let waiting = allocation_counter::measure(|| assert_eq!(decoder.next(&mut input), Ok(None)));
     assert_eq!(waiting.bytes_max, 0, "a declared length alone allocates nothing");
     let mut input = BytesMut::from(&bytes[..]);
-    let gathered = allocation_counter::measure(|| assert!(decoder.next(&mut input).unwrap().is_some()));
-    assert!(gathered.bytes_total < bytes.len() as u64 + 4096, "{} bytes", gathered.bytes_total);
+    let reassembly = allocation_counter::measure(|| assert!(decoder.next(&mut input).unwrap().is_some()));
+    assert!(reassembly.bytes_total < bytes.len() as u64 + 4096, "{} bytes", reassembly.bytes_total);
 }
 
 #[test]
-fn a_short_message_is_written_with_one_allocation_and_read_without_a_copy() {
+fn short_message_encodes_with_one_allocation_and_decodes_without_copy() {
     let message = store_of(100, 0);
     let Body::Replica(ReplicaRequest::Store {
-        record: Record::Stamped(Stamped { content: Content::Value(sent), .. }),
+        record: Record::Stamped(VersionedValue { content: Content::Value(sent), .. }),
         ..
     }) = &message.body
     else {
@@ -42,20 +42,20 @@ fn a_short_message_is_written_with_one_allocation_and_read_without_a_copy() {
     assert_eq!(reading.count_total, 0);
     let Some(Body::Replica(ReplicaRequest::Store {
         key,
-        record: Record::Stamped(Stamped { content: Content::Value(came), .. }),
+        record: Record::Stamped(VersionedValue { content: Content::Value(received), .. }),
         ..
     })) = decoded.map(|message| message.body)
     else {
         unreachable!()
     };
     assert!(
-        range.contains(&came.as_ptr()) && range.contains(&key.bytes().as_ptr()),
+        range.contains(&received.as_ptr()) && range.contains(&key.bytes().as_ptr()),
         "key and value are slices of the input"
     );
 }
 
 #[test]
-fn a_long_value_is_not_copied_on_its_way_out() {
+fn long_value_is_not_copied_when_encoded() {
     let sent = value(1 << 20, 0);
     let encoded = wire::encode(CLUSTER, 0, &store(Content::Value(sent.clone())));
     let range = sent.as_ptr_range();

@@ -2,13 +2,13 @@
 
 use crate::{PAYLOAD_MAX, chain, control, value};
 use proptest::prelude::*;
-use quorate_core::cluster::{Home, PartitionConfig};
+use quorate_core::cluster::{PartitionConfig, ReplicaSlot};
 use quorate_core::io::message::{
-    Body, Compared, ConfigurationMessage, ForwardMessage, ForwardedEnd, Found, HintMessage, IdentityMessage,
-    IdentityRefusal, Message, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
+    Body, ConfigurationMessage, ForwardMessage, ForwardOutcome, Found, HintMessage, IdentityMessage, IdentityRefusal,
+    Message, PartitionAtEpoch, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
 };
-use quorate_core::io::message::{ReplicaRequest, Round, Route, Sender, StampRule, Wanted};
-use quorate_core::types::config::Founding;
+use quorate_core::io::message::{QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
+use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId};
 use quorate_core::types::keyspace::{Need, Regional};
 use quorate_core::types::time::Duration;
@@ -43,15 +43,15 @@ fn identity() -> impl Strategy<Value = IdentityMessage> {
     let reason = prop_oneof![
         any::<u64>().prop_map(|known| IdentityRefusal::OtherIncarnation { known: Incarnation(known) }),
         Just(IdentityRefusal::SeenTwice),
-        any::<u64>().prop_map(|heard| IdentityRefusal::StateLost { heard: LogPosition(heard) }),
+        any::<u64>().prop_map(|observed| IdentityRefusal::StateLost { heard: LogPosition(observed) }),
         Just(IdentityRefusal::OtherFounding),
     ];
     prop_oneof![
-        any::<[u64; 4]>().prop_map(|[nonce, lineage, recovered, founding]| IdentityMessage::Introduce {
+        any::<[u64; 4]>().prop_map(|[nonce, lineage, recovered, bootstrap]| IdentityMessage::Introduce {
             nonce,
             lineage,
             recovered: LogPosition(recovered),
-            founding
+            founding: bootstrap
         }),
         any::<[u64; 2]>().prop_map(|[boot, nonce]| IdentityMessage::Known { boot: Boot(boot), nonce }),
         (any::<[u64; 2]>(), reason).prop_map(|([boot, nonce], reason)| IdentityMessage::Refused {
@@ -59,7 +59,7 @@ fn identity() -> impl Strategy<Value = IdentityMessage> {
             nonce,
             reason
         }),
-        any::<u64>().prop_map(|founding| IdentityMessage::AskIn { founding }),
+        any::<u64>().prop_map(|bootstrap| IdentityMessage::AskIn { founding: bootstrap }),
         any::<u64>().prop_map(|boot| IdentityMessage::Stranger { boot: Boot(boot) }),
     ]
 }
@@ -69,14 +69,18 @@ fn round() -> impl Strategy<Value = Round> {
         Round { request, phase, epoch: Epoch(epoch) }
     })
 }
-fn within() -> impl Strategy<Value = Duration> {
+fn timeout() -> impl Strategy<Value = Duration> {
     any::<u64>().prop_map(Duration::from_micros)
 }
 fn partition() -> impl Strategy<Value = PartitionConfig> {
-    let home = (any::<u32>(), any::<u64>(), any::<bool>());
-    let home = home.prop_map(|(node, life, counted)| Home { node: NodeId(node), life: Epoch(life), counted });
-    let homes = || prop::collection::vec(home.clone(), 0..=usize::from(Founding::RF_LIMIT));
-    (any::<u8>(), any::<u16>(), any::<u64>(), homes(), homes()).prop_map(|(group, partition, epoch, old, new)| {
+    let replica = (any::<u32>(), any::<u64>(), any::<bool>());
+    let replica = replica.prop_map(|(node, generation, counted)| ReplicaSlot {
+        node: NodeId(node),
+        life: Epoch(generation),
+        counted,
+    });
+    let replicas = || prop::collection::vec(replica.clone(), 0..=usize::from(BootstrapConfig::RF_LIMIT));
+    (any::<u8>(), any::<u16>(), any::<u64>(), replicas(), replicas()).prop_map(|(group, partition, epoch, old, new)| {
         let (group, partition, epoch) = (GroupId(group), PartitionId(partition), Epoch(epoch));
         PartitionConfig { group, partition, epoch, old, new }
     })
@@ -91,15 +95,15 @@ fn configuration() -> impl Strategy<Value = ConfigurationMessage> {
     ]
 }
 fn replica() -> impl Strategy<Value = ReplicaRequest> {
-    let wanted = prop_oneof![Just(Wanted::Record), Just(Wanted::Summary)];
-    let stamp = prop_oneof![Just(StampRule::Fresh), Just(StampRule::Existing)];
+    let wanted = prop_oneof![Just(QueryDetail::Record), Just(QueryDetail::Summary)];
+    let timestamp = prop_oneof![Just(TimestampRule::Fresh), Just(TimestampRule::Existing)];
     prop_oneof![
-        (round(), within(), key(), wanted, any::<bool>()).prop_map(|(round, within, key, wanted, of_hints)| {
-            ReplicaRequest::Query { round, within, key, wanted, of_hints }
+        (round(), timeout(), key(), wanted, any::<bool>()).prop_map(|(round, timeout, key, wanted, of_hints)| {
+            ReplicaRequest::Query { round, within: timeout, key, wanted, of_hints }
         }),
-        (round(), within(), key(), record(), stamp, homes(), route()).prop_map(
-            |(round, within, key, record, stamp, keep_for, route)| {
-                ReplicaRequest::Store { round, within, key, record, stamp, keep_for, route }
+        (round(), timeout(), key(), record(), timestamp, replicas(), route()).prop_map(
+            |(round, timeout, key, record, timestamp, keep_for, route)| {
+                ReplicaRequest::Store { round, within: timeout, key, record, stamp: timestamp, keep_for, route }
             }
         ),
     ]
@@ -116,39 +120,50 @@ fn need() -> impl Strategy<Value = Need> {
     prop_oneof![any::<u8>().prop_map(Need::Homes), regional]
 }
 /// Generates a version whose dot a replica could have assigned: sequence numbers start at 1.
-fn minted() -> impl Strategy<Value = Version> {
+fn assigned_version() -> impl Strategy<Value = Version> {
     version().prop_map(|Version { hlc, dot }| Version { hlc, dot: Dot { sequence: dot.sequence.max(1), ..dot } })
 }
 fn summary() -> impl Strategy<Value = Summary> {
-    let events = proptest::collection::vec(minted(), 1..4).prop_map(|versions| {
+    let events = proptest::collection::vec(assigned_version(), 1..4).prop_map(|versions| {
         versions.into_iter().map(Summary::of_event).reduce(|mut all, one| {
             all.join(&one);
             all
         })
     });
-    let ending = (version(), expiry())
-        .prop_map(|(version, expiry)| Record::stamped(version, Content::Tombstone).ending(expiry).summary());
-    prop_oneof![ending, events.prop_map(|summary| summary.expect("the list is not empty"))]
+    let with_expiry = (version(), expiry())
+        .prop_map(|(version, expiry)| Record::versioned(version, Content::Tombstone).with_expiry(expiry).summary());
+    prop_oneof![with_expiry, events.prop_map(|summary| summary.expect("the list is not empty"))]
 }
 fn record() -> impl Strategy<Value = Record> {
-    let siblings = proptest::collection::vec((minted(), content(), ends()), 1..4).prop_map(|writes| {
-        let mint = |(version, content, ends)| {
-            let put =
-                Put { version, content, ends, seen: Summary::ABSENT, values_max: 9, bytes_max: 0, is_alone: false };
-            Siblings::mint(None, &put).expect("the first put of a key is accepted").record.into()
+    let siblings = proptest::collection::vec((assigned_version(), content(), expiry_time()), 1..4).prop_map(|writes| {
+        let apply_put = |(version, content, expiry_time)| {
+            let put = Put {
+                version,
+                content,
+                ends: expiry_time,
+                seen: Summary::ABSENT,
+                values_max: 9,
+                bytes_max: 0,
+                is_alone: false,
+            };
+            Siblings::apply_put(None, &put).expect("the first put of a key is accepted").record.into()
         };
-        writes.into_iter().map(mint).reduce(Record::join).expect("the list is not empty")
+        writes.into_iter().map(apply_put).reduce(Record::join).expect("the list is not empty")
     });
-    let stamped = (version(), content(), expiry());
-    let stamped = stamped.prop_map(|(version, content, expiry)| Record::stamped(version, content).ending(expiry));
-    prop_oneof![3 => stamped, 1 => siblings]
+    let versioned = (version(), content(), expiry());
+    let versioned =
+        versioned.prop_map(|(version, content, expiry)| Record::versioned(version, content).with_expiry(expiry));
+    prop_oneof![3 => versioned, 1 => siblings]
 }
 /// Generates an optional expiry time.
-fn ends() -> impl Strategy<Value = Option<Hlc>> {
+fn expiry_time() -> impl Strategy<Value = Option<Hlc>> {
     proptest::option::weighted(0.2, (1..=Hlc::MAX.as_ticks()).prop_map(|ticks| Hlc::from_ticks(ticks).unwrap()))
 }
 fn expiry() -> impl Strategy<Value = Option<Expiry>> {
-    proptest::option::weighted(0.2, (hlc(), ends()).prop_map(|(said, ends)| Expiry { said, ends }))
+    proptest::option::weighted(
+        0.2,
+        (hlc(), expiry_time()).prop_map(|(set_at, expiry_time)| Expiry { said: set_at, ends: expiry_time }),
+    )
 }
 fn reply() -> impl Strategy<Value = ReplicaReply> {
     let refusal = prop_oneof![
@@ -168,10 +183,10 @@ fn reply() -> impl Strategy<Value = ReplicaReply> {
 }
 fn forward() -> impl Strategy<Value = ForwardMessage> {
     let end = prop_oneof![
-        (summary(), any::<[u8; 2]>()).prop_map(|(held, [acks, hints])| ForwardedEnd::Stored { held, acks, hints }),
-        version().prop_map(|version| ForwardedEnd::Unknown { version }),
-        Just(ForwardedEnd::NotDone),
-        any::<u32>().prop_map(|values| ForwardedEnd::TooManySiblings { values }),
+        (summary(), any::<[u8; 2]>()).prop_map(|(held, [acks, hints])| ForwardOutcome::Stored { held, acks, hints }),
+        version().prop_map(|version| ForwardOutcome::Unknown { version }),
+        Just(ForwardOutcome::NotDone),
+        any::<u32>().prop_map(|values| ForwardOutcome::TooManySiblings { values }),
     ];
     let request = || round().prop_map(|round| round.request);
     prop_oneof![
@@ -179,25 +194,25 @@ fn forward() -> impl Strategy<Value = ForwardMessage> {
             request(),
             request(),
             any::<[u64; 2]>(),
-            within(),
+            timeout(),
             key(),
             content(),
             summary(),
             (need(), any::<bool>(), any::<Option<u64>>())
         )
             .prop_map(
-                |(request, once, [incarnation, boot], within, key, content, seen, (need, is_sloppy, lasts))| {
-                    let lasts = lasts.map(Duration::from_micros);
+                |(request, once, [incarnation, boot], timeout, key, content, seen, (need, is_sloppy, ttl))| {
+                    let ttl = ttl.map(Duration::from_micros);
                     let (incarnation, boot) = (Incarnation(incarnation), Boot(boot));
                     ForwardMessage::Write {
                         request,
                         once,
                         incarnation,
                         boot,
-                        within,
+                        within: timeout,
                         key,
                         content,
-                        lasts,
+                        lasts: ttl,
                         seen,
                         need,
                         is_sloppy,
@@ -207,12 +222,12 @@ fn forward() -> impl Strategy<Value = ForwardMessage> {
         (request(), end).prop_map(|(request, end)| ForwardMessage::Ended { request, end }),
     ]
 }
-fn homes() -> impl Strategy<Value = Vec<NodeId>> {
+fn replicas() -> impl Strategy<Value = Vec<NodeId>> {
     proptest::collection::vec(any::<u32>().prop_map(NodeId), 0..4)
 }
 fn hint() -> impl Strategy<Value = HintMessage> {
     prop_oneof![
-        (key(), homes()).prop_map(|(key, homes)| HintMessage::Keep { key, homes }),
+        (key(), replicas()).prop_map(|(key, replicas)| HintMessage::Keep { key, homes: replicas }),
         Just(HintMessage::Offer),
         any::<u32>().prop_map(|bytes| HintMessage::Grant { bytes }),
         (any::<[u64; 2]>(), key(), record(), route()).prop_map(|([number, epoch], key, record, route)| {
@@ -221,44 +236,44 @@ fn hint() -> impl Strategy<Value = HintMessage> {
         partition().prop_map(|config| HintMessage::Moved { config }),
         any::<u64>().prop_map(|number| HintMessage::Taken { number }),
         Just(HintMessage::Done),
-        (any::<(u8, u16, u64)>(), any::<bool>()).prop_map(|((group, partition, life), is_filled)| {
-            let (group, partition, life) = (GroupId(group), PartitionId(partition), Epoch(life));
+        (any::<(u8, u16, u64)>(), any::<bool>()).prop_map(|((group, partition, generation), is_filled)| {
+            let (group, partition, generation) = (GroupId(group), PartitionId(partition), Epoch(generation));
             match is_filled {
-                true => HintMessage::Filled { group, partition, life },
-                false => HintMessage::Fill { group, partition, life },
+                true => HintMessage::Filled { group, partition, life: generation },
+                false => HintMessage::Fill { group, partition, life: generation },
             }
         }),
         compared().prop_map(|of| HintMessage::Weigh { of }),
-        (compared(), any::<[u64; 4]>(), any::<Vec<u64>>()).prop_map(|(of, leaves, sums)| HintMessage::Weighed {
+        (compared(), any::<[u64; 4]>(), any::<Vec<u64>>()).prop_map(|(of, leaves, hashes)| HintMessage::Weighed {
             of,
             leaves,
-            sums
+            sums: hashes
         }),
     ]
 }
-fn compared() -> impl Strategy<Value = Compared> {
-    (any::<(u8, u16, u64)>()).prop_map(|(group, partition, epoch)| Compared {
+fn compared() -> impl Strategy<Value = PartitionAtEpoch> {
+    (any::<(u8, u16, u64)>()).prop_map(|(group, partition, epoch)| PartitionAtEpoch {
         group: GroupId(group),
         partition: PartitionId(partition),
         epoch: Epoch(epoch),
     })
 }
 fn repair() -> impl Strategy<Value = RepairMessage> {
-    let root = (compared(), any::<u64>()).prop_map(|(of, sum)| Root { of, sum });
+    let root = (compared(), any::<u64>()).prop_map(|(of, hash)| Root { of, sum: hash });
     let keys = proptest::collection::vec((key(), any::<u64>()), 0..9);
-    let some_key = || proptest::option::of(key());
+    let optional_key = || proptest::option::of(key());
     prop_oneof![
-        any::<Vec<u64>>().prop_map(|sums| RepairMessage::Compare { sums }),
+        any::<Vec<u64>>().prop_map(|hashes| RepairMessage::Compare { sums: hashes }),
         Just(RepairMessage::Equal),
         (proptest::collection::vec(root, 0..9), any::<bool>())
             .prop_map(|(roots, is_whole)| RepairMessage::Roots { roots, is_whole }),
-        (compared(), any::<Vec<u64>>()).prop_map(|(of, sums)| RepairMessage::Ask { of, sums }),
-        (compared(), any::<u16>(), any::<Vec<u64>>()).prop_map(|(of, branches, sums)| RepairMessage::Leaves {
+        (compared(), any::<Vec<u64>>()).prop_map(|(of, hashes)| RepairMessage::Ask { of, sums: hashes }),
+        (compared(), any::<u16>(), any::<Vec<u64>>()).prop_map(|(of, branches, hashes)| RepairMessage::Leaves {
             of,
             branches,
-            sums
+            sums: hashes
         }),
-        (compared(), any::<[u64; 4]>(), some_key(), some_key(), keys)
+        (compared(), any::<[u64; 4]>(), optional_key(), optional_key(), keys)
             .prop_map(|(of, leaves, after, until, keys)| { RepairMessage::List { of, leaves, after, until, keys } }),
         compared().prop_map(|of| RepairMessage::Listed { of }),
     ]

@@ -3,19 +3,19 @@
 use crate::refused::malformed;
 use crate::*;
 use quorate_core::io::wire::{Fault, Hello, HelloError, Names};
-use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 
-fn founding(cluster: u64, rf: u8) -> Founding {
+fn bootstrap(cluster: u64, rf: u8) -> BootstrapConfig {
     let member = |id| Member::new(NodeId(id), "z", "r");
     let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [rf, 1, 1]);
-    Founding::checked(ClusterId(cluster), (1..=3).map(member).collect(), 16, rf, vec![keyspace]).unwrap()
+    BootstrapConfig::checked(ClusterId(cluster), (1..=3).map(member).collect(), 16, rf, vec![keyspace]).unwrap()
 }
 const ME: NodeId = NodeId(1);
 
 #[test]
-fn it_comes_out_as_it_went_in_and_leaves_what_follows() {
-    let hello = Hello::new(&founding(7, 3), NodeId(2), ME);
+fn hello_round_trips_and_leaves_following_bytes() {
+    let hello = Hello::new(&bootstrap(7, 3), NodeId(2), ME);
     let mut input = BytesMut::new();
     for byte in hello.encode() {
         assert_eq!(Hello::take(&mut input), Ok(None));
@@ -27,7 +27,7 @@ fn it_comes_out_as_it_went_in_and_leaves_what_follows() {
 }
 
 #[test]
-fn its_bytes_are_pinned() {
+fn hello_encoding_matches_golden_bytes() {
     let hello = Hello { cluster: CLUSTER, from: NodeId(2), to: ME, founding: 0x3333 };
     let golden = concat!(
         "5152546d03010001efcdab8967452301000000000d0000000d000000000000000d000000771e0a5c",
@@ -37,30 +37,33 @@ fn its_bytes_are_pinned() {
 }
 
 #[test]
-fn names_travel_with_it_and_long_ones_are_cut() {
-    let hello = Hello::new(&founding(7, 3), NodeId(2), ME);
+fn names_round_trip_and_long_ones_are_truncated() {
+    let hello = Hello::new(&bootstrap(7, 3), NodeId(2), ME);
     let names =
         |cluster: &str, node: &str| Names { cluster: cluster.to_owned(), node: node.to_owned(), ..Names::default() };
-    for (said, heard) in [
+    for (sent, received) in [
         (names("prod", "n2"), names("prod", "n2")),
         (names(&"ä".repeat(100), &"x".repeat(500)), names(&"ä".repeat(32), &"x".repeat(64))),
     ] {
-        let mut input = BytesMut::from(&hello.encode_with(&said)[..]);
-        assert_eq!(Hello::take_with_names(&mut input), Ok(Some((hello, heard))));
+        let mut input = BytesMut::from(&hello.encode_with(&sent)[..]);
+        assert_eq!(Hello::take_with_names(&mut input), Ok(Some((hello, received))));
     }
     assert_eq!(names("a\nb", "n2").to_string(), "n2 of cluster \"a\\nb\"");
 }
 
 #[test]
-fn what_does_not_fit_is_refused_by_name() {
-    let ours = founding(7, 3);
-    let judge = |hello: Hello, called| hello.accept(&ours, ME, |id| ours.names(id), called);
+fn incompatible_hello_is_rejected_with_specific_error() {
+    let ours = bootstrap(7, 3);
+    let accept = |hello: Hello, dialed| hello.accept(&ours, ME, |id| ours.has_member(id), dialed);
     let hello = Hello::new(&ours, NodeId(2), ME);
-    assert_eq!(judge(hello, None), Ok(NodeId(2)));
-    assert_eq!(judge(hello, Some(NodeId(2))), Ok(NodeId(2)));
-    let (other, theirs) = (founding(7, 2), founding(8, 3));
+    assert_eq!(accept(hello, None), Ok(NodeId(2)));
+    assert_eq!(accept(hello, Some(NodeId(2))), Ok(NodeId(2)));
+    let (other, other_cluster) = (bootstrap(7, 2), bootstrap(8, 3));
     let cases = [
-        (Hello::new(&theirs, NodeId(2), ME), HelloError::OtherCluster { ours: ClusterId(7), theirs: ClusterId(8) }),
+        (
+            Hello::new(&other_cluster, NodeId(2), ME),
+            HelloError::OtherCluster { ours: ClusterId(7), theirs: ClusterId(8) },
+        ),
         (
             Hello::new(&other, NodeId(2), ME),
             HelloError::OtherFounding { ours: ours.fingerprint(), theirs: other.fingerprint() },
@@ -70,19 +73,19 @@ fn what_does_not_fit_is_refused_by_name() {
         (Hello { from: ME, ..hello }, HelloError::NotAMember { theirs: ME }),
     ];
     for (hello, expected) in cases {
-        assert_eq!(judge(hello, None), Err(expected));
+        assert_eq!(accept(hello, None), Err(expected));
     }
     let wrong = HelloError::WrongNode { called: NodeId(3), answered: NodeId(2) };
-    assert_eq!(judge(hello, Some(NodeId(3))), Err(wrong));
+    assert_eq!(accept(hello, Some(NodeId(3))), Err(wrong));
     assert_eq!(wrong.to_string(), "dialed node n3, but node n2 answered; check the configured addresses");
 }
 
 #[test]
-fn a_stranger_costs_almost_nothing() {
+fn invalid_hello_allocates_almost_nothing() {
     let cases = [
         (Raw::of(1, &vec![0; 1_025], &[]).bytes(), FrameError::TooLong { declared: 1_025, max: 1_024 }),
         (Raw::of(1, &[], b"a").bytes(), malformed("value", Fault::Unexpected)),
-        (whole(&stranger()), FrameError::UnexpectedKind { theirs: 19 }),
+        (encode_to_bytes(&unknown_peer_message()), FrameError::UnexpectedKind { theirs: 19 }),
         (Bytes::from_static(b"GET / HTTP/1.1\r\n"), FrameError::BadMagic { theirs: *b"GET " }),
     ];
     for (bytes, expected) in cases {

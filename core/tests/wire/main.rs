@@ -11,12 +11,12 @@ mod refused;
 use crate::raw::{Raw, field, meta_of, nested};
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
-use quorate_core::cluster::{Home, PartitionConfig};
+use quorate_core::cluster::{PartitionConfig, ReplicaSlot};
 use quorate_core::io::message::{
-    Body, Compared, ConfigurationMessage, ForwardMessage, ForwardedEnd, Found, HintMessage, IdentityMessage,
-    IdentityRefusal, Message, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
+    Body, ConfigurationMessage, ForwardMessage, ForwardOutcome, Found, HintMessage, IdentityMessage, IdentityRefusal,
+    Message, PartitionAtEpoch, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
 };
-use quorate_core::io::message::{ReplicaRequest, Round, Route, Sender, StampRule, Wanted};
+use quorate_core::io::message::{QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
 use quorate_core::io::wire::{self, Decoder, FrameError, Hello, Limits, Priority};
 use quorate_core::types::id::{
     Boot, ClusterId, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId,
@@ -26,7 +26,7 @@ use quorate_core::types::time::Duration;
 use quorate_core::types::version::{Actor, Content, Dot, Expiry, Hlc, Record, Summary, Version};
 
 const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef);
-const WITHIN: Duration = Duration::from_millis(800);
+const TIMEOUT: Duration = Duration::from_millis(800);
 const PAYLOAD_MAX: usize = 64 * 1024 - 40;
 const MESSAGE_MAX: usize = 16 * 1024 * 1024 + PAYLOAD_MAX;
 
@@ -44,8 +44,8 @@ fn round() -> Round {
     Round { request, phase: 1, epoch: Epoch(4) }
 }
 fn partition() -> PartitionConfig {
-    let home = |id| Home { node: NodeId(id), life: Epoch(id.into()), counted: id != 2 };
-    let (old, new) = ([1, 2, 3].map(home).into(), [2, 3, 4].map(home).into());
+    let replica = |id| ReplicaSlot { node: NodeId(id), life: Epoch(id.into()), counted: id != 2 };
+    let (old, new) = ([1, 2, 3].map(replica).into(), [2, 3, 4].map(replica).into());
     PartitionConfig { group: GroupId(1), partition: PartitionId(12), epoch: Epoch(9), old, new }
 }
 fn version() -> Version {
@@ -56,54 +56,54 @@ fn key() -> Key {
     Key::new(Bytes::from_static(b"apple")).unwrap()
 }
 fn store(content: Content) -> Message {
-    let record = Record::stamped(version(), content);
-    let stamp = StampRule::Fresh;
+    let record = Record::versioned(version(), content);
+    let timestamp = TimestampRule::Fresh;
     message(Body::Replica(ReplicaRequest::Store {
         round: round(),
-        within: WITHIN,
+        within: TIMEOUT,
         key: key(),
         record,
-        stamp,
+        stamp: timestamp,
         keep_for: vec![],
         route: Route::Direct,
     }))
 }
 /// Returns a store request with the given route.
-fn routed(way: Route) -> Message {
+fn routed(new_route: Route) -> Message {
     let mut message = store(Content::Tombstone);
     let Body::Replica(ReplicaRequest::Store { route, .. }) = &mut message.body else {
         unreachable!("the message is a store request")
     };
-    *route = way;
+    *route = new_route;
     message
 }
-fn forward(content: Content, lasts: Option<Duration>) -> Message {
+fn forward(content: Content, ttl: Option<Duration>) -> Message {
     let Round { request, .. } = round();
     message(Body::Forward(ForwardMessage::Write {
         request,
         once: RequestId { counter: 76, ..request },
         incarnation: Incarnation(0x2222),
         boot: Boot(3),
-        within: WITHIN,
+        within: TIMEOUT,
         key: key(),
         content,
-        lasts,
+        lasts: ttl,
         seen: Summary::of(version()),
         need: Need::Homes(2),
         is_sloppy: false,
     }))
 }
-fn forwarded(end: ForwardedEnd) -> Message {
+fn forwarded(end: ForwardOutcome) -> Message {
     message(Body::Forward(ForwardMessage::Ended { request: round().request, end }))
 }
 fn store_of(bytes: usize, salt: u8) -> Message {
     store(Content::Value(value(bytes, salt)))
 }
-fn stranger() -> Message {
+fn unknown_peer_message() -> Message {
     message(Body::Identity(IdentityMessage::Stranger { boot: Boot(8) }))
 }
 
-fn whole(message: &Message) -> Bytes {
+fn encode_to_bytes(message: &Message) -> Bytes {
     wire::encode(CLUSTER, 0, message).into_bytes()
 }
 fn decoder() -> Decoder {
@@ -119,26 +119,27 @@ fn decode_all(decoder: &mut Decoder, input: &mut BytesMut) -> Result<Vec<Message
 
 /// Returns one message of every kind.
 fn every_kind() -> Vec<Message> {
-    let (round, within) = (round(), WITHIN);
+    let (round, within) = (round(), TIMEOUT);
     let identity = |identity| message(Body::Identity(identity));
-    let configuration = |told| message(Body::Configuration(told));
+    let configuration = |inner| message(Body::Configuration(inner));
     let reply = |reply| message(Body::ReplicaReply(reply));
     let hint = |hint| message(Body::Hint(hint));
     let repair = |repair| message(Body::Repair(repair));
-    let of = Compared { group: GroupId(1), partition: PartitionId(12), epoch: Epoch(9) };
-    let record = Record::stamped(version(), Content::Value(Bytes::from_static(b"red")));
+    let of = PartitionAtEpoch { group: GroupId(1), partition: PartitionId(12), epoch: Epoch(9) };
+    let record = Record::versioned(version(), Content::Value(Bytes::from_static(b"red")));
     let reason = IdentityRefusal::StateLost { heard: LogPosition(900) };
-    let query = ReplicaRequest::Query { round, within, key: key(), wanted: Wanted::Summary, of_hints: false };
-    let found = Found::Record(Record::stamped(version(), Content::Value(Bytes::from_static(b"red"))));
+    let query = ReplicaRequest::Query { round, within, key: key(), wanted: QueryDetail::Summary, of_hints: false };
+    let found = Found::Record(Record::versioned(version(), Content::Value(Bytes::from_static(b"red"))));
     let refusal = ReplicaRefusal::ClockAhead { by_micros: 600_000 };
-    let expiry = Expiry { said: version().hlc, ends: Some(version().hlc.later_by(WITHIN)) };
-    let lasting = Record::stamped(version(), Content::Value(Bytes::from_static(b"red"))).ending(Some(expiry));
-    let (group, lost, life) = (GroupId(1), PartitionId(12), Epoch(9));
+    let expiry = Expiry { said: version().hlc, ends: Some(version().hlc.later_by(TIMEOUT)) };
+    let expiring_record =
+        Record::versioned(version(), Content::Value(Bytes::from_static(b"red"))).with_expiry(Some(expiry));
+    let (group, rebuilt_partition, generation) = (GroupId(1), PartitionId(12), Epoch(9));
     let others = vec![
         identity(IdentityMessage::Introduce { nonce: 6, lineage: 5, recovered: LogPosition(280), founding: 7 }),
         identity(IdentityMessage::Known { boot: Boot(2), nonce: 6 }),
         identity(IdentityMessage::Refused { boot: Boot(2), nonce: 6, reason }),
-        stranger(),
+        unknown_peer_message(),
         identity(IdentityMessage::AskIn { founding: 7 }),
         configuration(ConfigurationMessage::Newer { config: partition() }),
         configuration(ConfigurationMessage::Configured {
@@ -151,17 +152,17 @@ fn every_kind() -> Vec<Message> {
         store(Content::Tombstone),
         routed(Route::HandOn(vec![NodeId(2), NodeId(300)])),
         routed(Route::HandedOn { coordinator: NodeId(4) }),
-        reply(ReplicaReply::Found { round, found: Found::Record(lasting) }),
+        reply(ReplicaReply::Found { round, found: Found::Record(expiring_record) }),
         reply(ReplicaReply::Found { round, found }),
         reply(ReplicaReply::Stored { round, held: Summary::of(version()) }),
         reply(ReplicaReply::Refused { round, refusal }),
         reply(ReplicaReply::Refused { round, refusal: ReplicaRefusal::StaleEpoch { config: partition() } }),
         forward(Content::Value(Bytes::from_static(b"red")), None),
-        forward(Content::Value(Bytes::from_static(b"red")), Some(WITHIN)),
+        forward(Content::Value(Bytes::from_static(b"red")), Some(TIMEOUT)),
         forward(Content::Tombstone, None),
-        forwarded(ForwardedEnd::Stored { held: Summary::of(version()), acks: 2, hints: 0 }),
-        forwarded(ForwardedEnd::NotDone),
-        forwarded(ForwardedEnd::TooManySiblings { values: 64 }),
+        forwarded(ForwardOutcome::Stored { held: Summary::of(version()), acks: 2, hints: 0 }),
+        forwarded(ForwardOutcome::NotDone),
+        forwarded(ForwardOutcome::TooManySiblings { values: 64 }),
         hint(HintMessage::Keep { key: key(), homes: vec![NodeId(2), NodeId(300)] }),
         hint(HintMessage::Offer),
         hint(HintMessage::Grant { bytes: 4_096 }),
@@ -169,8 +170,8 @@ fn every_kind() -> Vec<Message> {
         hint(HintMessage::Taken { number: 7 }),
         hint(HintMessage::Done),
         hint(HintMessage::Moved { config: partition() }),
-        hint(HintMessage::Fill { group, partition: lost, life }),
-        hint(HintMessage::Filled { group, partition: lost, life }),
+        hint(HintMessage::Fill { group, partition: rebuilt_partition, life: generation }),
+        hint(HintMessage::Filled { group, partition: rebuilt_partition, life: generation }),
         hint(HintMessage::Weigh { of }),
         hint(HintMessage::Weighed { of, leaves: [1, 0, 0, 2], sums: vec![5, 6] }),
         repair(RepairMessage::Compare { sums: vec![5, 6] }),
@@ -197,16 +198,16 @@ fn hex(bytes: &[u8]) -> String {
 
 /// The format is a contract between builds. If this test fails, revert the change or increase the version.
 #[test]
-fn the_bytes_of_every_kind_are_pinned() {
-    let line = |message: Message| format!("{} {}\n", message.body.kind().name(), hex(&whole(&message)));
+fn encoding_of_every_kind_matches_golden_file() {
+    let line = |message: Message| format!("{} {}\n", message.body.kind().name(), hex(&encode_to_bytes(&message)));
     let lines: String = every_kind().into_iter().map(line).collect();
     assert_eq!(lines, include_str!("golden.txt"));
 }
 
 #[test]
-fn the_frame_is_as_its_table_says() {
+fn frame_matches_documented_layout() {
     let message = store_of(100, 1);
-    let expected = Raw::of(33, &meta_of(&message), &value(100, 1)).but(|raw| raw.stream = 5).bytes();
+    let expected = Raw::of(33, &meta_of(&message), &value(100, 1)).with(|raw| raw.stream = 5).bytes();
     assert_eq!(wire::encode(CLUSTER, 5, &message).into_bytes(), expected);
 }
 
@@ -214,7 +215,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn every_message_comes_out_as_it_went_in(message in draw::message(), stream: u32) {
+    fn every_message_round_trips(message in draw::message(), stream: u32) {
         let encoded = wire::encode(CLUSTER, stream, &message);
         let bytes = encoded.clone().into_bytes();
         prop_assert_eq!(encoded.len(), bytes.len());
@@ -235,7 +236,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn frames_of_several_streams_may_interleave(
+    fn interleaved_streams_are_reassembled(
         messages in proptest::collection::vec(draw::message(), 1..8),
         choices in proptest::collection::vec(any::<prop::sample::Index>(), 200),
     ) {
@@ -259,24 +260,24 @@ proptest! {
     }
 
     #[test]
-    fn whatever_the_pieces_the_messages_are_the_same(
+    fn decoding_is_independent_of_read_boundaries(
         messages in proptest::collection::vec(draw::message(), 1..5),
-        pieces in proptest::collection::vec(1usize..100_000, 1..20),
+        chunk_sizes in proptest::collection::vec(1usize..100_000, 1..20),
     ) {
-        let mut bytes = Bytes::from(messages.iter().flat_map(whole).collect::<Vec<_>>());
+        let mut bytes = Bytes::from(messages.iter().flat_map(encode_to_bytes).collect::<Vec<_>>());
         let (mut decoder, mut input, mut decoded) = (decoder(), BytesMut::new(), Vec::new());
-        for piece in pieces.iter().cycle() {
+        for chunk_size in chunk_sizes.iter().cycle() {
             if bytes.is_empty() {
                 break;
             }
-            input.extend_from_slice(&bytes.split_to(bytes.len().min(*piece)));
+            input.extend_from_slice(&bytes.split_to(bytes.len().min(*chunk_size)));
             decoded.extend(decode_all(&mut decoder, &mut input).unwrap());
         }
         prop_assert_eq!(decoded, messages);
     }
 
     #[test]
-    fn random_bytes_are_refused_or_wait_for_more(bytes: Vec<u8>, framed: bool, kind: u8) {
+    fn random_bytes_never_panic(bytes: Vec<u8>, framed: bool, kind: u8) {
         let bytes = if framed { Raw::of(kind, &bytes, &[]).bytes() } else { bytes.into() };
         let _anything_but_a_panic = wire::decode_whole(CLUSTER, bytes.clone());
         let _anything_but_a_panic = decoder().next(&mut BytesMut::from(&bytes[..]));
@@ -285,23 +286,29 @@ proptest! {
 
     /// The frame has a valid checksum, so the corruption reaches prost and field validation.
     #[test]
-    fn a_damaged_meta_never_panics(at: prop::sample::Index, byte: u8, tail in 0usize..4) {
+    fn corrupt_meta_never_panics(at: prop::sample::Index, byte: u8, tail in 0usize..4) {
         for message in every_kind() {
             let mut meta = meta_of(&message);
-            let kind = whole(&message)[5];
+            let kind = encode_to_bytes(&message)[5];
             *at.get_mut(&mut meta) = byte;
             if let Ok(decoded) = wire::decode_whole(CLUSTER, Raw::of(kind, &meta, &value(tail, 0)).bytes()) {
-                prop_assert_eq!(wire::decode_whole(CLUSTER, whole(&decoded)), Ok(decoded));
+                prop_assert_eq!(wire::decode_whole(CLUSTER, encode_to_bytes(&decoded)), Ok(decoded));
             }
         }
     }
 }
 
 #[test]
-fn a_decoder_that_is_fed_byte_by_byte_gives_the_same_messages() {
-    let messages = [stranger(), store_of(0, 0), store_of(100, 1), store_of(PAYLOAD_MAX * 2, 2), stranger()];
+fn byte_by_byte_input_decodes_same_messages() {
+    let messages = [
+        unknown_peer_message(),
+        store_of(0, 0),
+        store_of(100, 1),
+        store_of(PAYLOAD_MAX * 2, 2),
+        unknown_peer_message(),
+    ];
     let (mut decoder, mut input, mut decoded) = (decoder(), BytesMut::new(), Vec::new());
-    for byte in messages.iter().flat_map(whole) {
+    for byte in messages.iter().flat_map(encode_to_bytes) {
         input.extend_from_slice(&[byte]);
         decoded.extend(decoder.next(&mut input).unwrap());
     }
@@ -309,7 +316,7 @@ fn a_decoder_that_is_fed_byte_by_byte_gives_the_same_messages() {
 }
 
 #[test]
-fn values_of_every_length_around_a_frame_come_out_as_they_went_in() {
+fn values_round_trip_at_frame_boundaries() {
     let meta_bytes = meta_of(&store_of(65_000, 0)).len();
     let full = PAYLOAD_MAX - meta_bytes;
     for (bytes, frames) in [
@@ -328,9 +335,9 @@ fn values_of_every_length_around_a_frame_come_out_as_they_went_in() {
 }
 
 #[test]
-fn a_field_of_a_later_version_is_skipped() {
+fn unknown_field_is_skipped() {
     for message in every_kind() {
-        let bytes = whole(&message);
+        let bytes = encode_to_bytes(&message);
         let meta = meta_of(&message);
         let tail = &bytes[40 + meta.len()..];
         let unknown = [
@@ -347,10 +354,10 @@ fn a_field_of_a_later_version_is_skipped() {
 }
 
 #[test]
-fn what_keeps_the_cluster_together_overtakes_what_is_long() {
+fn control_messages_have_priority_over_data() {
     let priority = |message: &Message| wire::encode(CLUSTER, 0, message).priority();
     assert!(Priority::Control < Priority::Small && Priority::Small < Priority::Bulk);
-    assert_eq!(priority(&stranger()), Priority::Control);
+    assert_eq!(priority(&unknown_peer_message()), Priority::Control);
     assert_eq!(priority(&store_of(100, 0)), Priority::Small);
     assert_eq!(priority(&store_of(Priority::SMALL_BYTES_MAX, 0)), Priority::Bulk);
 }

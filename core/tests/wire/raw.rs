@@ -1,7 +1,7 @@
 //! Builds frames by hand from the documented header layout, independently of the code under test. This also checks the
 //! documentation.
 
-use crate::{CLUSTER, whole};
+use crate::{CLUSTER, encode_to_bytes};
 use bytes::Bytes;
 use quorate_core::io::message::Message;
 
@@ -41,7 +41,7 @@ impl Raw {
             payload,
         }
     }
-    pub(crate) fn but(mut self, change: impl FnOnce(&mut Self)) -> Self {
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut Self)) -> Self {
         change(&mut self);
         self
     }
@@ -61,7 +61,7 @@ impl Raw {
 
 /// Returns the meta of a single-frame message.
 pub(crate) fn meta_of(message: &Message) -> Vec<u8> {
-    let bytes = whole(message);
+    let bytes = encode_to_bytes(message);
     let meta_bytes = u32::from_le_bytes(bytes[24..28].try_into().unwrap()) as usize;
     bytes[40..40 + meta_bytes].to_vec()
 }

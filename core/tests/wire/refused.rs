@@ -8,40 +8,40 @@ pub(crate) fn malformed(field: &'static str, fault: Fault) -> FrameError {
 }
 
 #[test]
-fn every_flipped_bit_of_a_frame_is_seen() {
-    let bytes = whole(&store_of(100, 7));
+fn every_bit_flip_in_frame_is_detected() {
+    let bytes = encode_to_bytes(&store_of(100, 7));
     for bit in 0..bytes.len() * 8 {
-        let mut damaged = BytesMut::from(&bytes[..]);
-        damaged[bit / 8] ^= 1 << (bit % 8);
-        assert!(wire::decode_whole(CLUSTER, damaged.clone().freeze()).is_err(), "bit {bit}");
-        assert!(decoder().next(&mut damaged).is_err(), "bit {bit}");
+        let mut corrupted = BytesMut::from(&bytes[..]);
+        corrupted[bit / 8] ^= 1 << (bit % 8);
+        assert!(wire::decode_whole(CLUSTER, corrupted.clone().freeze()).is_err(), "bit {bit}");
+        assert!(decoder().next(&mut corrupted).is_err(), "bit {bit}");
         // From offset 36 on, only the checksum can detect the flip.
         if bit >= 36 * 8 {
-            assert_eq!(decoder().next(&mut damaged), Err(FrameError::Checksum), "bit {bit}");
+            assert_eq!(decoder().next(&mut corrupted), Err(FrameError::Checksum), "bit {bit}");
         }
     }
 }
 
 #[test]
-fn every_flipped_bit_of_a_later_header_is_seen() {
-    let bytes = whole(&store_of(PAYLOAD_MAX * 2, 7));
+fn every_bit_flip_in_continuation_header_is_detected() {
+    let bytes = encode_to_bytes(&store_of(PAYLOAD_MAX * 2, 7));
     for start in [wire::FRAME_BYTES_MAX, 2 * wire::FRAME_BYTES_MAX] {
         for bit in start * 8..(start + 48) * 8 {
-            let mut damaged = BytesMut::from(&bytes[..]);
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(wire::decode_whole(CLUSTER, damaged.clone().freeze()).is_err(), "bit {bit}");
-            assert!(decoder().next(&mut damaged).is_err(), "bit {bit}");
+            let mut corrupted = BytesMut::from(&bytes[..]);
+            corrupted[bit / 8] ^= 1 << (bit % 8);
+            assert!(wire::decode_whole(CLUSTER, corrupted.clone().freeze()).is_err(), "bit {bit}");
+            assert!(decoder().next(&mut corrupted).is_err(), "bit {bit}");
         }
     }
 }
 
 #[test]
-fn what_is_not_a_frame_of_this_cluster_is_refused_by_name() {
-    let good = || Raw::of(19, &meta_of(&stranger()), &[]);
+fn invalid_frame_is_rejected_with_specific_error() {
+    let good = || Raw::of(19, &meta_of(&unknown_peer_message()), &[]);
     let bytes = good().payload_bytes;
     let long = || {
         let payload = vec![0; PAYLOAD_MAX];
-        Raw::of(33, &payload, &[]).but(|raw| (raw.message_bytes, raw.meta_bytes, raw.flags) = (1 << 20, 90, 0))
+        Raw::of(33, &payload, &[]).with(|raw| (raw.message_bytes, raw.meta_bytes, raw.flags) = (1 << 20, 90, 0))
     };
     let too_long = |declared, max: usize| FrameError::TooLong { declared, max: max as u32 };
     let (length, cluster) = (Fault::Length, ClusterId(CLUSTER.0 + 1));
@@ -52,37 +52,37 @@ fn what_is_not_a_frame_of_this_cluster_is_refused_by_name() {
         ("first byte wrong", Bytes::from_static(b"q"), FrameError::BadMagic { theirs: *b"q\0\0\0" }),
         ("zeros", Bytes::from_static(&[0; 100]), FrameError::BadMagic { theirs: [0; 4] }),
         ("ones", Bytes::from_static(&[255; 100]), FrameError::BadMagic { theirs: [255; 4] }),
-        ("version 0", good().but(|raw| raw.version = 0).bytes(), FrameError::Version { theirs: 0 }),
-        ("version 2", good().but(|raw| raw.version = 2).bytes(), FrameError::Version { theirs: 2 }),
+        ("version 0", good().with(|raw| raw.version = 0).bytes(), FrameError::Version { theirs: 0 }),
+        ("version 2", good().with(|raw| raw.version = 2).bytes(), FrameError::Version { theirs: 2 }),
         ("version 1, 5 bytes", Bytes::from_static(b"QRTm\x01"), FrameError::Version { theirs: 1 }),
-        ("cluster", good().but(|raw| raw.cluster += 1).bytes(), FrameError::OtherCluster { theirs: cluster }),
-        ("kind 0", good().but(|raw| raw.kind = 0).bytes(), FrameError::UnexpectedKind { theirs: 0 }),
-        ("kind 30", good().but(|raw| raw.kind = 30).bytes(), FrameError::UnexpectedKind { theirs: 30 }),
-        ("hello", good().but(|raw| raw.kind = 1).bytes(), FrameError::UnexpectedKind { theirs: 1 }),
-        ("priority", good().but(|raw| raw.priority = 3).bytes(), malformed("priority", Fault::UnknownNumber)),
-        ("no flag", good().but(|raw| raw.flags = 0).bytes(), malformed("flags", Fault::OutOfRange)),
-        ("flag 2", good().but(|raw| raw.flags = 3).bytes(), malformed("flags", Fault::OutOfRange)),
-        ("last too early", long().but(|raw| raw.flags = 1).bytes(), malformed("flags", Fault::OutOfRange)),
-        ("message 0", good().but(|raw| raw.message_bytes = 0).bytes(), malformed("meta bytes", length)),
+        ("cluster", good().with(|raw| raw.cluster += 1).bytes(), FrameError::OtherCluster { theirs: cluster }),
+        ("kind 0", good().with(|raw| raw.kind = 0).bytes(), FrameError::UnexpectedKind { theirs: 0 }),
+        ("kind 30", good().with(|raw| raw.kind = 30).bytes(), FrameError::UnexpectedKind { theirs: 30 }),
+        ("hello", good().with(|raw| raw.kind = 1).bytes(), FrameError::UnexpectedKind { theirs: 1 }),
+        ("priority", good().with(|raw| raw.priority = 3).bytes(), malformed("priority", Fault::UnknownNumber)),
+        ("no flag", good().with(|raw| raw.flags = 0).bytes(), malformed("flags", Fault::OutOfRange)),
+        ("flag 2", good().with(|raw| raw.flags = 3).bytes(), malformed("flags", Fault::OutOfRange)),
+        ("last too early", long().with(|raw| raw.flags = 1).bytes(), malformed("flags", Fault::OutOfRange)),
+        ("message 0", good().with(|raw| raw.message_bytes = 0).bytes(), malformed("meta bytes", length)),
         ("all lengths 0", Raw::of(19, &[], &[]).bytes(), malformed("offset", length)),
-        ("message 2^31", good().but(|raw| raw.message_bytes = 1 << 31).bytes(), too_long(1 << 31, MESSAGE_MAX)),
-        ("message -1", good().but(|raw| raw.message_bytes = u32::MAX).bytes(), too_long(u32::MAX, MESSAGE_MAX)),
+        ("message 2^31", good().with(|raw| raw.message_bytes = 1 << 31).bytes(), too_long(1 << 31, MESSAGE_MAX)),
+        ("message -1", good().with(|raw| raw.message_bytes = u32::MAX).bytes(), too_long(u32::MAX, MESSAGE_MAX)),
         (
             "message max + 1",
-            good().but(|raw| raw.message_bytes = MESSAGE_MAX as u32 + 1).bytes(),
+            good().with(|raw| raw.message_bytes = MESSAGE_MAX as u32 + 1).bytes(),
             too_long(MESSAGE_MAX as u32 + 1, MESSAGE_MAX),
         ),
-        ("meta 2^31", good().but(|raw| raw.meta_bytes = 1 << 31).bytes(), too_long(1 << 31, PAYLOAD_MAX)),
-        ("meta beyond", good().but(|raw| raw.meta_bytes += 1).bytes(), malformed("meta bytes", length)),
-        ("payload 2^31", good().but(|raw| raw.payload_bytes = 1 << 31).bytes(), too_long(1 << 31, PAYLOAD_MAX)),
-        ("payload 0", good().but(|raw| raw.payload_bytes = 0).bytes(), malformed("payload bytes", length)),
-        ("payload short", good().but(|raw| raw.payload_bytes -= 1).bytes(), malformed("payload bytes", length)),
-        ("offset 1", good().but(|raw| raw.offset = 1).bytes(), malformed("offset", length)),
-        ("offset beyond", good().but(|raw| raw.offset = bytes).bytes(), malformed("offset", length)),
-        ("offset 2^31", good().but(|raw| raw.offset = 1 << 31).bytes(), malformed("offset", length)),
+        ("meta 2^31", good().with(|raw| raw.meta_bytes = 1 << 31).bytes(), too_long(1 << 31, PAYLOAD_MAX)),
+        ("meta beyond", good().with(|raw| raw.meta_bytes += 1).bytes(), malformed("meta bytes", length)),
+        ("payload 2^31", good().with(|raw| raw.payload_bytes = 1 << 31).bytes(), too_long(1 << 31, PAYLOAD_MAX)),
+        ("payload 0", good().with(|raw| raw.payload_bytes = 0).bytes(), malformed("payload bytes", length)),
+        ("payload short", good().with(|raw| raw.payload_bytes -= 1).bytes(), malformed("payload bytes", length)),
+        ("offset 1", good().with(|raw| raw.offset = 1).bytes(), malformed("offset", length)),
+        ("offset beyond", good().with(|raw| raw.offset = bytes).bytes(), malformed("offset", length)),
+        ("offset 2^31", good().with(|raw| raw.offset = 1 << 31).bytes(), malformed("offset", length)),
         (
             "begins in the middle",
-            long().but(|raw| (raw.offset, raw.message_bytes) = (PAYLOAD_MAX as u32, 1 << 20)).bytes(),
+            long().with(|raw| (raw.offset, raw.message_bytes) = (PAYLOAD_MAX as u32, 1 << 20)).bytes(),
             FrameError::BrokenStream { stream: 0 },
         ),
     ];
@@ -107,7 +107,7 @@ type Case<'a> = (&'a str, u8, Vec<u8>, &'a [u8], FrameError);
 
 /// In protobuf the last value of a field wins, so appending a field to a valid meta overrides that field.
 #[test]
-fn a_field_that_no_peer_writes_is_refused_by_name() {
+fn invalid_field_is_rejected_and_named() {
     let above_max = (Hlc::MAX.as_ticks() + 1).to_le_bytes();
     let varint_max = [255, 255, 255, 255, 255, 255, 255, 255, 255, 1];
     let over_a_mebibyte = [0x81, 0x80, 0x40];
@@ -124,7 +124,7 @@ fn a_field_that_no_peer_writes_is_refused_by_name() {
         meta_of(&message(Body::ReplicaReply(ReplicaReply::Stored { round: round(), held: Summary::of(version()) })));
     let newer = meta_of(&message(Body::Configuration(ConfigurationMessage::Newer { config: partition() })));
     let (ended, forwarded_write) =
-        (meta_of(&forwarded(ForwardedEnd::NotDone)), meta_of(&forward(Content::Tombstone, None)));
+        (meta_of(&forwarded(ForwardOutcome::NotDone)), meta_of(&forward(Content::Tombstone, None)));
     let head_bytes = 2 + usize::from(stored[1]);
     let head_and_round_bytes = head_bytes + 2 + usize::from(stored[head_bytes + 1]);
     let found = [&stored[..], &field(4, 0, &[2])].concat();
@@ -176,7 +176,7 @@ fn a_field_that_no_peer_writes_is_refused_by_name() {
             b"abc",
             malformed("value_bytes", OutOfRange),
         ),
-        ("tail where none belongs", 19, meta_of(&stranger()), b"a", malformed("value", Unexpected)),
+        ("tail where none belongs", 19, meta_of(&unknown_peer_message()), b"a", malformed("value", Unexpected)),
         (
             "reason 0",
             18,
@@ -275,20 +275,32 @@ fn a_field_that_no_peer_writes_is_refused_by_name() {
             malformed("need", OutOfRange),
         ),
         ("nothing to write", 64, with(forwarded_write, field(9, 0, &[0])), b"", malformed("content", Absent)),
-        ("tag 0", 19, with(meta_of(&stranger()), vec![0, 0]), b"", malformed("meta", Unreadable)),
-        ("wrong wire type", 19, with(meta_of(&stranger()), field(2, 1, &[0; 8])), b"", malformed("meta", Unreadable)),
-        ("truncated field", 19, with(meta_of(&stranger()), field(2, 0, &[])), b"", malformed("meta", Unreadable)),
+        ("tag 0", 19, with(meta_of(&unknown_peer_message()), vec![0, 0]), b"", malformed("meta", Unreadable)),
+        (
+            "wrong wire type",
+            19,
+            with(meta_of(&unknown_peer_message()), field(2, 1, &[0; 8])),
+            b"",
+            malformed("meta", Unreadable),
+        ),
+        (
+            "truncated field",
+            19,
+            with(meta_of(&unknown_peer_message()), field(2, 0, &[])),
+            b"",
+            malformed("meta", Unreadable),
+        ),
         (
             "varint without end",
             19,
-            with(meta_of(&stranger()), field(2, 0, &[255; 11])),
+            with(meta_of(&unknown_peer_message()), field(2, 0, &[255; 11])),
             b"",
             malformed("meta", Unreadable),
         ),
         (
             "10,000 open groups",
             19,
-            with(meta_of(&stranger()), vec![15 << 3 | 3; 10_000]),
+            with(meta_of(&unknown_peer_message()), vec![15 << 3 | 3; 10_000]),
             b"",
             malformed("meta", Unreadable),
         ),
@@ -303,14 +315,14 @@ fn a_field_that_no_peer_writes_is_refused_by_name() {
 }
 
 #[test]
-fn a_message_cut_short_or_too_long_is_no_whole_message() {
+fn truncated_or_trailing_input_is_rejected() {
     for message in [store_of(100, 0), store_of(PAYLOAD_MAX * 2, 0)] {
-        let bytes = whole(&message);
+        let bytes = encode_to_bytes(&message);
         for end in [0, 3, 39, 40, 41, bytes.len() - 1] {
-            let cut = wire::decode_whole(CLUSTER, bytes.slice(..end));
+            let result = wire::decode_whole(CLUSTER, bytes.slice(..end));
             assert!(
-                matches!(cut, Err(FrameError::Truncated { missing }) if missing <= bytes.len() - end),
-                "{end}: {cut:?}"
+                matches!(result, Err(FrameError::Truncated { missing }) if missing <= bytes.len() - end),
+                "{end}: {result:?}"
             );
         }
         let longer = Bytes::from([&bytes[..], b"!"].concat());
@@ -324,17 +336,17 @@ fn frames(stream: u32, message: &Message) -> Vec<Bytes> {
 }
 
 #[test]
-fn a_frame_that_does_not_continue_its_stream_is_refused() {
+fn out_of_sequence_frame_is_rejected() {
     let long = store_of(PAYLOAD_MAX * 3, 1);
-    let [ours, other] = [frames(4, &long), frames(4, &store_of(PAYLOAD_MAX * 4, 2))];
+    let [own_frames, other_frames] = [frames(4, &long), frames(4, &store_of(PAYLOAD_MAX * 4, 2))];
     let broken = Err(FrameError::BrokenStream { stream: 4 });
     for (case, sent) in [
-        ("a frame is missing", vec![&ours[0], &ours[2]]),
-        ("a frame is duplicated", vec![&ours[0], &ours[1], &ours[1]]),
-        ("the first frame is repeated", vec![&ours[0], &ours[0]]),
-        ("a frame of another message follows", vec![&ours[0], &other[1]]),
-        ("a single-frame message reuses the stream", vec![&ours[0], &frames(4, &stranger())[0]]),
-        ("the first frame is missing", vec![&ours[1]]),
+        ("a frame is missing", vec![&own_frames[0], &own_frames[2]]),
+        ("a frame is duplicated", vec![&own_frames[0], &own_frames[1], &own_frames[1]]),
+        ("the first frame is repeated", vec![&own_frames[0], &own_frames[0]]),
+        ("a frame of another message follows", vec![&own_frames[0], &other_frames[1]]),
+        ("a single-frame message reuses the stream", vec![&own_frames[0], &frames(4, &unknown_peer_message())[0]]),
+        ("the first frame is missing", vec![&own_frames[1]]),
     ] {
         let mut input = BytesMut::from(&sent.into_iter().flatten().copied().collect::<Vec<_>>()[..]);
         assert_eq!(decode_all(&mut decoder(), &mut input), broken, "{case}");
@@ -342,7 +354,7 @@ fn a_frame_that_does_not_continue_its_stream_is_refused() {
 }
 
 #[test]
-fn a_peer_cannot_make_us_hold_more_than_its_limits() {
+fn decoder_memory_stays_within_limits() {
     let limits = Limits { streams_max: 3, ..Limits::default() };
     let mut decoder = Decoder::new(CLUSTER, limits);
     for stream in 0..3 {
@@ -357,6 +369,6 @@ fn a_peer_cannot_make_us_hold_more_than_its_limits() {
     assert_eq!(decoder.held_bytes(), 0);
 
     let mut decoder = Decoder::new(CLUSTER, Limits { message_bytes_max: 10_000, ..Limits::default() });
-    let mut input = BytesMut::from(&whole(&store_of(10_000, 0))[..]);
+    let mut input = BytesMut::from(&encode_to_bytes(&store_of(10_000, 0))[..]);
     assert!(matches!(decoder.next(&mut input), Err(FrameError::TooLong { max: 10_000, .. })));
 }

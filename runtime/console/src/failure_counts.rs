@@ -12,7 +12,7 @@ pub const SIBLINGS_MANY: usize = 16;
 
 /// The kind of problem that a request had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BadEnd {
+pub enum FailureKind {
     /// Quorum not reached: too few replicas answered.
     Short,
     /// Rejected by load shedding because too much work was already queued.
@@ -23,23 +23,23 @@ pub enum BadEnd {
     Crowded,
 }
 
-impl BadEnd {
+impl FailureKind {
     /// All kinds, in counter order.
     pub const ALL: [Self; 4] = [Self::Short, Self::Shed, Self::Slow, Self::Crowded];
 }
 
 /// One counter per [`FailureKind`].
 #[derive(Debug, Default)]
-pub struct BadEnds([AtomicU64; BadEnd::ALL.len()]);
+pub struct FailureCounts([AtomicU64; FailureKind::ALL.len()]);
 
-impl BadEnds {
+impl FailureCounts {
     /// Increments the counter for `kind`.
-    pub fn count(&self, kind: BadEnd) {
+    pub fn count(&self, kind: FailureKind) {
         self.0[kind as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the count for `kind` since the previous call, and resets it.
-    pub fn take(&self, kind: BadEnd) -> u64 {
+    pub fn take(&self, kind: FailureKind) -> u64 {
         self.0[kind as usize].swap(0, Ordering::Relaxed)
     }
 }

@@ -30,7 +30,7 @@ pub fn grouped(number: u64) -> String {
 }
 
 /// Formats a duration with about three significant digits: `212 ms`, `9.8 s`, `3 m 20 s`.
-pub fn show(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     match nanos {
         0..1_000 => format!("{nanos} ns"),
@@ -43,7 +43,7 @@ pub fn show(duration: Duration) -> String {
 }
 
 /// Formats an elapsed time coarsely: `41 s`, `3 min`, `2 h 5 min`, `4 d`.
-pub fn lasted(time: Duration) -> String {
+pub fn format_elapsed(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_have_two_or_three_figures() {
+    fn sizes_have_two_or_three_significant_digits() {
         for (bytes, text) in [
             (0, "0 B"),
             (1_023, "1023 B"),
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_grouped_by_threes() {
+    fn numbers_have_thousands_separators() {
         for (number, text) in [(0, "0"), (999, "999"), (1_000, "1,000"), (1_234_567, "1,234,567")] {
             assert_eq!(grouped(number), text);
         }

@@ -7,6 +7,7 @@
 //! | [`log`]            | log macros with stable targets                                    |
 //! | [`failure_counts`] | counts of failed and slow requests, which are logged as a summary |
 
+mod compat;
 pub mod failure_counts;
 pub mod format;
 pub mod log;

@@ -19,9 +19,9 @@ use std::time::{Duration, Instant};
 /// Maximum total size of the queued lines, enough for a few thousand. Further lines are dropped.
 pub const WAITING_BYTES_MAX: usize = 1 << 20;
 /// Maximum time that [`SideChannel::write_and_flush`] and process exit wait for a reader that has stopped reading.
-pub const READER_PATIENCE: Duration = Duration::from_secs(1);
+pub const READER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retry interval for a terminal or pipe that another process has made non-blocking.
-const RETRY_PAUSE: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A bounded queue of lines, written to a target by a dedicated thread.
 pub struct SideChannel {
@@ -32,17 +32,17 @@ pub struct SideChannel {
 #[derive(Default)]
 struct State {
     lines: VecDeque<Vec<u8>>,
-    waiting_bytes: usize,
+    queued_bytes: usize,
     /// The number of lines enqueued so far. `completed` counts those that have since been written or dropped.
-    taken: u64,
-    done: u64,
+    enqueued: u64,
+    completed: u64,
     lost: u64,
     /// The number of dropped lines that have not been reported yet.
-    lost_untold: u64,
+    lost_unreported: u64,
     /// Set when a flush times out. Later flushes return immediately until a write succeeds.
-    is_stuck: bool,
+    is_stalled: bool,
     /// The callback that reports dropped lines.
-    tell_lost: Option<fn(u64)>,
+    report_lost: Option<fn(u64)>,
 }
 
 /// Returns the process-wide writer for standard error. It never blocks or fails.
@@ -50,10 +50,11 @@ pub fn stderr() -> &'static Arc<SideChannel> {
     static STDERR: OnceLock<Arc<SideChannel>> = OnceLock::new();
     STDERR.get_or_init(|| {
         // Duplicate the descriptor, because a blocked thread may hold the lock on the standard library's handle.
-        let own = io::stderr().as_fd().try_clone_to_owned();
-        SideChannel::start(
-            own.map_or_else(|_| Box::new(io::stderr()) as Box<dyn Write + Send>, |own| Box::new(File::from(own))),
-        )
+        let duplicate = io::stderr().as_fd().try_clone_to_owned();
+        SideChannel::start(duplicate.map_or_else(
+            |_| Box::new(io::stderr()) as Box<dyn Write + Send>,
+            |duplicate| Box::new(File::from(duplicate)),
+        ))
     })
 }
 
@@ -61,8 +62,8 @@ impl SideChannel {
     /// Creates a queue and starts the thread that writes it to `target`.
     pub fn start(target: Box<dyn Write + Send>) -> Arc<Self> {
         let channel = Arc::new(Self { state: Mutex::default(), changed: Condvar::new() });
-        let written = Arc::clone(&channel);
-        let writer = thread::Builder::new().name("log".to_owned()).spawn(move || written.write_for_ever(target));
+        let shared = Arc::clone(&channel);
+        let writer = thread::Builder::new().name("log".to_owned()).spawn(move || shared.run_writer(target));
         // If the thread cannot be spawned, there is no way to report that without blocking the caller.
         drop(writer);
         channel
@@ -70,8 +71,8 @@ impl SideChannel {
 
     /// Sets the callback that receives the number of dropped lines once writing works again. Drops are not reported
     /// until it is set.
-    pub fn tell_lost_by(&self, tell: fn(u64)) {
-        self.lock().tell_lost = Some(tell);
+    pub fn set_loss_reporter(&self, report: fn(u64)) {
+        self.lock().report_lost = Some(report);
     }
 
     /// Returns the number of lines dropped so far.
@@ -82,12 +83,12 @@ impl SideChannel {
     /// Queues one or more lines, including the line terminator. Does not block.
     pub fn push(&self, line: Vec<u8>) {
         let mut state = self.lock();
-        if state.waiting_bytes + line.len() > WAITING_BYTES_MAX {
-            state.lose();
+        if state.queued_bytes + line.len() > WAITING_BYTES_MAX {
+            state.count_dropped_line();
             return;
         }
-        state.taken += 1;
-        state.waiting_bytes += line.len();
+        state.enqueued += 1;
+        state.queued_bytes += line.len();
         state.lines.push_back(line);
         drop(state);
         self.changed.notify_all();
@@ -95,38 +96,38 @@ impl SideChannel {
 
     /// Queues a line and waits until it is written, which keeps it in order with the process's other output. Gives up
     /// if the reader is stalled.
-    pub fn say(&self, line: String) {
+    pub fn write_and_flush(&self, line: String) {
         self.push(line.into_bytes());
-        self.flush(READER_PATIENCE);
+        self.flush(READER_TIMEOUT);
     }
 
     /// Waits until all lines queued so far are written, or until `timeout` elapses.
-    pub fn flush(&self, patience: Duration) {
-        let until = Instant::now() + patience;
+    pub fn flush(&self, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
         let mut state = self.lock();
-        let wanted = state.taken;
-        while state.done < wanted && !state.is_stuck {
-            let Some(left) = until.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) else {
-                state.is_stuck = true;
+        let target_count = state.enqueued;
+        while state.completed < target_count && !state.is_stalled {
+            let Some(left) = deadline.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) else {
+                state.is_stalled = true;
                 return;
             };
             state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 
-    fn write_for_ever(&self, mut target: Box<dyn Write + Send>) {
+    fn run_writer(&self, mut target: Box<dyn Write + Send>) {
         // Whether a failed write may have left a partial line.
         let mut is_torn = false;
         loop {
-            let line = self.next();
+            let line = self.next_line();
             let written = write_line(&mut *target, &line, &mut is_torn);
-            if let Some((lost, tell)) = self.ended(line.len(), written.is_ok()) {
-                tell(lost);
+            if let Some((lost, report)) = self.finish_line(line.len(), written.is_ok()) {
+                report(lost);
             }
         }
     }
 
-    fn next(&self) -> Vec<u8> {
+    fn next_line(&self) -> Vec<u8> {
         let mut state = self.lock();
         loop {
             if let Some(line) = state.lines.pop_front() {
@@ -138,23 +139,23 @@ impl SideChannel {
 
     /// Accounts for a line that was written or dropped. Returns the number of dropped lines and the callback if a
     /// report is due.
-    fn ended(&self, bytes: usize, is_written: bool) -> Option<(u64, fn(u64))> {
+    fn finish_line(&self, bytes: usize, is_written: bool) -> Option<(u64, fn(u64))> {
         let mut state = self.lock();
-        state.waiting_bytes -= bytes;
-        state.done += 1;
-        let mut told = None;
+        state.queued_bytes -= bytes;
+        state.completed += 1;
+        let mut due_report = None;
         if is_written {
-            state.is_stuck = false;
+            state.is_stalled = false;
             // The report itself needs space in the queue.
-            if state.lost_untold > 0 && state.waiting_bytes <= WAITING_BYTES_MAX / 2 {
-                told = state.tell_lost.map(|tell| (std::mem::take(&mut state.lost_untold), tell));
+            if state.lost_unreported > 0 && state.queued_bytes <= WAITING_BYTES_MAX / 2 {
+                due_report = state.report_lost.map(|report| (std::mem::take(&mut state.lost_unreported), report));
             }
         } else {
-            state.lose();
+            state.count_dropped_line();
         }
         drop(state);
         self.changed.notify_all();
-        told
+        due_report
     }
 
     /// Locks the state. Poisoning is ignored: no code panics while holding the lock, and the queue has no partial
@@ -165,28 +166,28 @@ impl SideChannel {
 }
 
 impl State {
-    fn lose(&mut self) {
+    fn count_dropped_line(&mut self) {
         self.lost += 1;
-        self.lost_untold += 1;
+        self.lost_unreported += 1;
     }
 }
 
 /// Writes a complete line, first terminating any partial line left by a failed write.
 fn write_line(target: &mut dyn Write, line: &[u8], is_torn: &mut bool) -> io::Result<()> {
     if *is_torn {
-        write_patiently(target, b"\n")?;
+        write_with_retry(target, b"\n")?;
         *is_torn = false;
     }
-    write_patiently(target, line).inspect_err(|_| *is_torn = true)
+    write_with_retry(target, line).inspect_err(|_| *is_torn = true)
 }
 
-fn write_patiently(target: &mut dyn Write, mut bytes: &[u8]) -> io::Result<()> {
+fn write_with_retry(target: &mut dyn Write, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         match target.write(bytes) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(written) => bytes = &bytes[written..],
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => thread::sleep(RETRY_PAUSE),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => thread::sleep(RETRY_INTERVAL),
             Err(error) => return Err(error),
         }
     }
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_stops_costs_lines_but_nobody_waits() {
+    fn stalled_reader_drops_lines_without_blocking_writers() {
         let (channel, reader, allow) = channel();
         let line = "x".repeat(1_023) + "\n";
         let pushed = 2 * WAITING_BYTES_MAX / line.len();
@@ -247,7 +248,7 @@ mod tests {
         assert_eq!(lost, (pushed - WAITING_BYTES_MAX / line.len()) as u64);
         // The first flush times out, and later ones do not wait.
         channel.flush(Duration::from_millis(1));
-        channel.say("unheard\n".to_owned());
+        channel.write_and_flush("unheard\n".to_owned());
         drop(allow);
         channel.flush(Duration::from_secs(60));
         for _ in 0..WAITING_BYTES_MAX / line.len() {
@@ -256,21 +257,21 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_told_once_when_lines_are_written_again() {
-        static TOLD: Mutex<Vec<u64>> = Mutex::new(Vec::new());
+    fn dropped_lines_are_reported_once_after_writes_resume() {
+        static REPORTED: Mutex<Vec<u64>> = Mutex::new(Vec::new());
         let (channel, reader, allow) = channel();
-        channel.tell_lost_by(|lost| TOLD.lock().unwrap().push(lost));
+        channel.set_loss_reporter(|lost| REPORTED.lock().unwrap().push(lost));
         for kind in [io::ErrorKind::StorageFull, io::ErrorKind::BrokenPipe, io::ErrorKind::Other] {
             allow.send(Err(kind.into())).unwrap();
-            channel.say("lost\n".to_owned());
+            channel.write_and_flush("lost\n".to_owned());
         }
         assert_eq!(channel.lost(), 3);
         for line in ["one\n", "two\n"] {
             [Ok(()), Ok(())].into_iter().for_each(|ok| allow.send(ok).unwrap());
-            channel.say(line.to_owned());
+            channel.write_and_flush(line.to_owned());
         }
-        let heard: String = reader.try_iter().collect();
-        assert_eq!(heard, "\none\ntwo\n", "a partial line is terminated before the next line");
-        assert_eq!(*TOLD.lock().unwrap(), [3]);
+        let output: String = reader.try_iter().collect();
+        assert_eq!(output, "\none\ntwo\n", "a partial line is terminated before the next line");
+        assert_eq!(*REPORTED.lock().unwrap(), [3]);
     }
 }

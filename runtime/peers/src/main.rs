@@ -28,7 +28,7 @@ use tokio::task::{LocalSet, spawn_local};
 
 const KEYS: u64 = 10_000;
 pub const VALUE_BYTES: usize = 100;
-const WARM: Duration = Duration::from_millis(300);
+const WARM_UP: Duration = Duration::from_millis(300);
 
 /// The request type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl Drop for Cluster {
     }
 }
 
-struct Measured {
+struct Measurement {
     rate: f64,
     /// Latencies in microseconds.
     times: Histogram<u64>,
@@ -87,7 +87,7 @@ async fn run<C: Client>(
     [clients, nodes]: [usize; 2],
     rate: Option<f64>,
     time: Duration,
-) -> Result<Measured> {
+) -> Result<Measurement> {
     let mut connections = Vec::new();
     for number in 0..clients {
         connections.push(C::connect(number % nodes).await?);
@@ -107,7 +107,7 @@ async fn run<C: Client>(
                     tokio::time::sleep_until(due.into()).await;
                 }
                 let since = due.unwrap_or_else(Instant::now);
-                if since >= begin + WARM + time {
+                if since >= begin + WARM_UP + time {
                     break;
                 }
                 let key = match kind {
@@ -115,7 +115,7 @@ async fn run<C: Client>(
                     Kind::Swap => format!("own:{number:06}:{:05}", turn % 64),
                 };
                 client.ask(kind, &key, turn).await?;
-                if since >= begin + WARM {
+                if since >= begin + WARM_UP {
                     histogram.record(since.elapsed().as_micros() as u64)?;
                 }
             }
@@ -126,12 +126,12 @@ async fn run<C: Client>(
     for asking in asking.collect::<Vec<_>>() {
         times.add(asking.await??)?;
     }
-    Ok(Measured { rate: times.len() as f64 / time.as_secs_f64(), times })
+    Ok(Measurement { rate: times.len() as f64 / time.as_secs_f64(), times })
 }
 
 /// Returns the medians of rate, p50 and p99 over the rounds.
-fn median(rounds: &[Measured]) -> [f64; 3] {
-    let of = |value: fn(&Measured) -> f64| {
+fn median(rounds: &[Measurement]) -> [f64; 3] {
+    let of = |value: fn(&Measurement) -> f64| {
         let mut values: Vec<f64> = rounds.iter().map(value).collect();
         values.sort_by(f64::total_cmp);
         values[values.len() / 2]
@@ -165,7 +165,7 @@ async fn spread(cluster: &Cluster, members: usize, (rounds, time): (usize, Durat
     for _ in 0..rounds {
         let before = cluster.cpu_seconds()?;
         let rate = run::<ours::Node>(Kind::Get, [16 * members, members], None, time).await?.rate;
-        let share = |(after, before): (f64, f64)| (after - before) / (WARM + time).as_secs_f64();
+        let share = |(after, before): (f64, f64)| (after - before) / (WARM_UP + time).as_secs_f64();
         let shares: Vec<f64> = cluster.cpu_seconds()?.into_iter().zip(before).map(share).collect();
         all.push((rate / shares.iter().copied().fold(0.0, f64::max), rate, shares));
     }

@@ -10,7 +10,7 @@ use quorate_core::types::id::NodeId;
 
 /// The identity of a node that asks to join. No field contains a space, and an empty field means unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Applicant {
+pub struct JoinRequest {
     /// The node's name.
     pub name: String,
     /// The address for connections from other members, as `host:port`.
@@ -30,38 +30,43 @@ pub struct Applicant {
 /// Placeholder for an unknown field in the text encoding.
 const UNKNOWN: &str = "-";
 
-impl Applicant {
+impl JoinRequest {
     /// Parses the `Display` encoding. Returns `None` if the text is malformed.
-    pub fn read(card: &str) -> Option<Self> {
-        let mut words = card.split(' ').map(|word| if word == UNKNOWN { String::new() } else { word.to_owned() });
-        let mut next = || words.next();
+    pub fn read(text: &str) -> Option<Self> {
+        let mut fields = text.split(' ').map(|field| if field == UNKNOWN { String::new() } else { field.to_owned() });
+        let mut next = || fields.next();
         let (name, peer, client, admin) = (next()?, next()?, next()?, next()?);
         let (region, zone, rack) = (next()?, next()?, next()?);
-        let is_whole = words.next().is_none() && !name.is_empty() && !peer.is_empty() && !client.is_empty();
-        is_whole.then_some(Self { name, peer, client, admin, region, zone, rack })
+        let is_complete = fields.next().is_none() && !name.is_empty() && !peer.is_empty() && !client.is_empty();
+        is_complete.then_some(Self { name, peer, client, admin, region, zone, rack })
     }
 
     /// Returns the address string that is stored in configuration changes and parsed by `MemberView::from_address`.
     pub fn address(&self) -> String {
-        [&self.name, &self.peer, &self.client, &self.admin].map(|word| known(word)).join(" ")
+        [&self.name, &self.peer, &self.client, &self.admin].map(|field| or_placeholder(field)).join(" ")
     }
 
     /// Returns the cluster member that this node would become with the given `id`.
     pub fn member(&self, id: NodeId) -> Member {
-        let or = |word: &str, other: &str| if word.is_empty() { other.to_owned() } else { word.to_owned() };
-        let member = Member::new(id, or(&self.zone, "default"), or(&self.rack, &format!("rack of {}", self.name)));
-        Member { region: or(&self.region, Member::REGION), ..member }
+        let or_default =
+            |field: &str, default: &str| if field.is_empty() { default.to_owned() } else { field.to_owned() };
+        let member = Member::new(
+            id,
+            or_default(&self.zone, "default"),
+            or_default(&self.rack, &format!("rack of {}", self.name)),
+        );
+        Member { region: or_default(&self.region, Member::REGION), ..member }
     }
 }
 
-fn known(word: &str) -> &str {
-    if word.is_empty() { UNKNOWN } else { word }
+fn or_placeholder(field: &str) -> &str {
+    if field.is_empty() { UNKNOWN } else { field }
 }
 
-impl fmt::Display for Applicant {
+impl fmt::Display for JoinRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { region, zone, rack, .. } = self;
-        write!(f, "{} {} {} {}", self.address(), known(region), known(zone), known(rack))
+        write!(f, "{} {} {} {}", self.address(), or_placeholder(region), or_placeholder(zone), or_placeholder(rack))
     }
 }
 
@@ -70,21 +75,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_card_is_read_as_it_was_written_or_not_at_all() {
-        let card = Applicant {
+    fn join_request_round_trips_and_rejects_malformed_text() {
+        let request = JoinRequest {
             name: "n4".to_owned(),
             peer: "10.0.0.4:7400".to_owned(),
             client: "10.0.0.4:6379".to_owned(),
             zone: "z".to_owned(),
-            ..Applicant::default()
+            ..JoinRequest::default()
         };
-        assert_eq!(card.to_string(), "n4 10.0.0.4:7400 10.0.0.4:6379 - - z -");
-        assert_eq!(Applicant::read(&card.to_string()), Some(card.clone()));
-        let member = card.member(NodeId(4));
+        assert_eq!(request.to_string(), "n4 10.0.0.4:7400 10.0.0.4:6379 - - z -");
+        assert_eq!(JoinRequest::read(&request.to_string()), Some(request.clone()));
+        let member = request.member(NodeId(4));
         assert_eq!((&*member.region, &*member.zone, &*member.rack), (Member::REGION, "z", "rack of n4"));
-        for wrong in ["", "n4", "n4 a:1 b:2 - - z", "n4 a:1 b:2 - - z - more", "- a:1 b:2 - - z -", "n4 - b:2 - - z -"]
+        for malformed in
+            ["", "n4", "n4 a:1 b:2 - - z", "n4 a:1 b:2 - - z - more", "- a:1 b:2 - - z -", "n4 - b:2 - - z -"]
         {
-            assert_eq!(Applicant::read(wrong), None, "{wrong}");
+            assert_eq!(JoinRequest::read(malformed), None, "{malformed}");
         }
     }
 }

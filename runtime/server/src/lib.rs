@@ -21,6 +21,7 @@
 
 pub mod admin;
 pub mod client;
+mod compat;
 pub mod config;
 pub mod driver;
 pub mod join_request;

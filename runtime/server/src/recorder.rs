@@ -25,14 +25,14 @@ use quorate_traces::{NodeTrace, Step};
 
 /// Maximum size of the queue. The limit is in bytes, not steps, because startup alone produces a burst of one small
 /// step per partition.
-const WAITING_BYTES_MAX: usize = 64 << 20;
+const QUEUED_BYTES_MAX: usize = 64 << 20;
 
 /// Records a node's steps to a file on a background thread.
 #[derive(Debug)]
 pub struct Recorder {
     path: PathBuf,
     lines: Option<Sender<String>>,
-    waiting_bytes: Arc<AtomicUsize>,
+    queued_bytes: Arc<AtomicUsize>,
 }
 
 impl Recorder {
@@ -49,30 +49,30 @@ impl Recorder {
         let mut file = options.open(path)?;
         let head = NodeTrace::head(node, "");
         file.write_all(head.as_bytes())?;
-        Self::writing_to(file, path, bytes_max.saturating_sub(head.len() as u64))
+        Self::with_writer(file, path, bytes_max.saturating_sub(head.len() as u64))
     }
 
-    fn writing_to(file: impl Write + Send + 'static, path: &Path, room: u64) -> io::Result<Self> {
-        let ((sender, lines), waiting_bytes) = (channel(), Arc::<AtomicUsize>::default());
-        let (name, waiting) = (path.to_owned(), Arc::clone(&waiting_bytes));
-        let write = move || match write_down(&lines, &waiting, file, room) {
+    fn with_writer(file: impl Write + Send + 'static, path: &Path, remaining_bytes: u64) -> io::Result<Self> {
+        let ((sender, lines), queued_bytes) = (channel(), Arc::<AtomicUsize>::default());
+        let (name, queued) = (path.to_owned(), Arc::clone(&queued_bytes));
+        let write = move || match write_lines(&lines, &queued, file, remaining_bytes) {
             Ok(()) => info!(ev = "record.end", "recording {} stopped: it reached its size limit", name.display()),
             Err(error) => warn!(ev = "record.end", "recording {} stopped: {error}", name.display()),
         };
         thread::Builder::new().name("record".to_owned()).spawn(write)?;
-        Ok(Self { path: path.to_owned(), lines: Some(sender), waiting_bytes })
+        Ok(Self { path: path.to_owned(), lines: Some(sender), queued_bytes })
     }
 
     /// Returns whether the recording is still active.
-    pub fn is_on(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.lines.is_some()
     }
 
     /// Queues one step for writing. Does not block.
-    pub fn note(&mut self, now: Now, input: Input, effects: &Effects) {
+    pub fn record_step(&mut self, now: Now, input: Input, effects: &Effects) {
         let Some(lines) = &self.lines else { return };
         let line = Step { now, input, effects: effects.as_slice().to_vec() }.line();
-        if self.waiting_bytes.fetch_add(line.len(), Ordering::Relaxed) > WAITING_BYTES_MAX {
+        if self.queued_bytes.fetch_add(line.len(), Ordering::Relaxed) > QUEUED_BYTES_MAX {
             let name = self.path.display();
             warn!(
                 ev = "record.end",
@@ -87,14 +87,19 @@ impl Recorder {
 }
 
 /// Writes lines until the next one would exceed `remaining_bytes`, or the channel is closed.
-fn write_down(lines: &Receiver<String>, waiting: &AtomicUsize, file: impl Write, mut room: u64) -> io::Result<()> {
+fn write_lines(
+    lines: &Receiver<String>,
+    queued: &AtomicUsize,
+    file: impl Write,
+    mut remaining_bytes: u64,
+) -> io::Result<()> {
     let mut file = BufWriter::new(file);
     while let Ok(first) = lines.recv() {
         for line in std::iter::once(first).chain(lines.try_iter()) {
-            let Some(left) = room.checked_sub(line.len() as u64) else { return file.flush() };
-            room = left;
+            let Some(left) = remaining_bytes.checked_sub(line.len() as u64) else { return file.flush() };
+            remaining_bytes = left;
             file.write_all(line.as_bytes())?;
-            waiting.fetch_sub(line.len(), Ordering::Relaxed);
+            queued.fetch_sub(line.len(), Ordering::Relaxed);
         }
         // Flush whenever the queue is empty, so that little is lost if the node is killed.
         file.flush()?;
@@ -109,32 +114,32 @@ mod tests {
     use std::io::{BufRead, BufReader, PipeReader};
 
     /// Returns a recorder whose output is a pipe that blocks until it is read.
-    fn stalled() -> (Recorder, PipeReader) {
+    fn stalled_recorder() -> (Recorder, PipeReader) {
         let (reader, writer) = io::pipe().unwrap();
-        (Recorder::writing_to(writer, Path::new("life"), u64::MAX).unwrap(), reader)
+        (Recorder::with_writer(writer, Path::new("life"), u64::MAX).unwrap(), reader)
     }
 
     fn tick(recorder: &mut Recorder) {
         let now = Now { monotonic: Instant::ZERO, wall: WallTime::from_micros(0) };
-        recorder.note(now, Input::Tick, &Effects::default());
+        recorder.record_step(now, Input::Tick, &Effects::default());
     }
 
     #[test]
-    fn a_burst_of_steps_waits_for_a_disk_that_stalls() {
-        let (mut recorder, file) = stalled();
+    fn burst_of_steps_is_queued_while_disk_stalls() {
+        let (mut recorder, file) = stalled_recorder();
         (0..20_000).for_each(|_| tick(&mut recorder));
-        assert!(recorder.is_on());
+        assert!(recorder.is_active());
         drop(recorder);
         assert_eq!(BufReader::new(file).lines().count(), 20_000);
     }
 
     #[test]
-    fn a_recording_ends_where_too_much_waits() {
-        let (mut recorder, file) = stalled();
+    fn recording_stops_when_queue_overflows() {
+        let (mut recorder, file) = stalled_recorder();
         tick(&mut recorder);
-        recorder.waiting_bytes.fetch_add(WAITING_BYTES_MAX + 1, Ordering::Relaxed);
+        recorder.queued_bytes.fetch_add(QUEUED_BYTES_MAX + 1, Ordering::Relaxed);
         (0..2).for_each(|_| tick(&mut recorder));
-        assert!(!recorder.is_on());
+        assert!(!recorder.is_active());
         assert_eq!(BufReader::new(file).lines().count(), 1, "earlier steps are written, and nothing after the gap");
     }
 }

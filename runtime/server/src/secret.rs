@@ -21,8 +21,11 @@ impl Secret {
     pub fn matches(&self, offered: &[u8]) -> bool {
         // Compare every offered byte with some byte of the secret. An early return would reveal the length of the
         // matching prefix.
-        let ours = |index: usize| self.0.get(index % self.0.len().max(1)).copied().unwrap_or(0);
-        let difference = offered.iter().enumerate().fold(0u8, |found, (index, byte)| found | (byte ^ ours(index)));
+        let secret_byte = |index: usize| self.0.get(index % self.0.len().max(1)).copied().unwrap_or(0);
+        let difference = offered
+            .iter()
+            .enumerate()
+            .fold(0u8, |accumulated, (index, byte)| accumulated | (byte ^ secret_byte(index)));
         std::hint::black_box(difference) == 0 && offered.len() == self.0.len()
     }
 }
@@ -43,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_very_same_bytes_match() {
+    fn only_identical_bytes_match() {
         let secret = Secret::new("hunter2");
         for (offered, expected) in
             [("hunter2", true), ("hunter", false), ("hunter22", false), ("", false), ("hunter2hunter2", false)]
@@ -55,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn it_never_shows() {
+    fn debug_and_display_are_redacted() {
         let secret = Secret::new("hunter2");
         assert_eq!(format!("{secret:?} {secret}"), "*** ***");
     }

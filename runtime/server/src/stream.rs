@@ -26,7 +26,7 @@ enum Transport {
     /// An unencrypted TCP connection.
     Plain(TcpStream),
     /// A connection from another thread of this process.
-    Inside(UnixStream),
+    InProcess(UnixStream),
 }
 
 impl Stream {
@@ -43,9 +43,9 @@ impl Stream {
     ///
     /// # Errors
     /// Returns the operating system error if the socket cannot be registered.
-    pub fn inside(socket: std::os::unix::net::UnixStream) -> io::Result<Self> {
+    pub fn in_process(socket: std::os::unix::net::UnixStream) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
-        Ok(Self(Transport::Inside(UnixStream::from_std(socket)?)))
+        Ok(Self(Transport::InProcess(UnixStream::from_std(socket)?)))
     }
 
     /// Reads the available bytes into the spare capacity of `buffer`. Returns `Ok(0)` at the end of the stream. If it
@@ -56,7 +56,7 @@ impl Stream {
     pub fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
         match &mut self.0 {
             Transport::Plain(socket) => pin!(socket.read_buf(buffer)).poll(cx),
-            Transport::Inside(socket) => pin!(socket.read_buf(buffer)).poll(cx),
+            Transport::InProcess(socket) => pin!(socket.read_buf(buffer)).poll(cx),
         }
     }
 
@@ -64,10 +64,10 @@ impl Stream {
     ///
     /// # Errors
     /// Returns `WouldBlock` if the socket accepts nothing. After any other error, the connection is unusable.
-    pub fn try_write(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match &self.0 {
-            Transport::Plain(socket) => socket.try_write_vectored(pieces),
-            Transport::Inside(socket) => socket.try_write_vectored(pieces),
+            Transport::Plain(socket) => socket.try_write_vectored(slices),
+            Transport::InProcess(socket) => socket.try_write_vectored(slices),
         }
     }
 
@@ -79,7 +79,7 @@ impl Stream {
     pub fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.0 {
             Transport::Plain(socket) => socket.poll_write_ready(cx),
-            Transport::Inside(socket) => socket.poll_write_ready(cx),
+            Transport::InProcess(socket) => socket.poll_write_ready(cx),
         }
     }
 
@@ -88,14 +88,14 @@ impl Stream {
     ///
     /// # Errors
     /// Fails if the connection is already broken.
-    pub async fn part(mut self, bytes_max: usize, quiet: Duration) -> io::Result<()> {
+    pub async fn close_gracefully(mut self, bytes_max: usize, idle_timeout: Duration) -> io::Result<()> {
         match &mut self.0 {
             Transport::Plain(socket) => socket.shutdown().await?,
-            Transport::Inside(socket) => socket.shutdown().await?,
+            Transport::InProcess(socket) => socket.shutdown().await?,
         }
         let (mut buffer, mut dropped) = (BytesMut::with_capacity(64 << 10), 0);
         while dropped < bytes_max {
-            match tokio::time::timeout(quiet, self.read(&mut buffer)).await {
+            match tokio::time::timeout(idle_timeout, self.read(&mut buffer)).await {
                 Err(_) | Ok(Ok(0)) => break,
                 Ok(read) => dropped += read?,
             }
@@ -122,7 +122,7 @@ impl Stream {
             match self.try_write(&[IoSlice::new(bytes)]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => bytes = &bytes[written..],
-                Err(error) if is_passing(&error) => {}
+                Err(error) if is_transient(&error) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -131,7 +131,7 @@ impl Stream {
 }
 
 /// Returns whether retrying the write may succeed.
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
@@ -142,9 +142,9 @@ mod tests {
 
     async fn pair() -> (Stream, Stream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let calling = TcpStream::connect(listener.local_addr().unwrap());
-        let (called, answered) = tokio::join!(calling, listener.accept());
-        (Stream::plain(called.unwrap()).unwrap(), Stream::plain(answered.unwrap().0).unwrap())
+        let connecting = TcpStream::connect(listener.local_addr().unwrap());
+        let (connected, accepted) = tokio::join!(connecting, listener.accept());
+        (Stream::plain(connected.unwrap()).unwrap(), Stream::plain(accepted.unwrap().0).unwrap())
     }
 
     fn run(test: impl Future<Output = ()>) {
@@ -152,37 +152,37 @@ mod tests {
     }
 
     #[test]
-    fn more_than_a_socket_takes_at_once_arrives_whole() {
+    fn write_larger_than_socket_buffer_arrives_intact() {
         run(async {
-            let (mut here, there) = pair().await;
+            let (mut receiver, sender) = pair().await;
             let sent: Vec<u8> = (0..4 << 20).map(|at: u32| (at % 251) as u8).collect();
             let mut buffer = BytesMut::new();
             let reading = async {
                 while buffer.len() < sent.len() {
                     buffer.reserve(64 << 10);
-                    assert!(here.read(&mut buffer).await.unwrap() > 0);
+                    assert!(receiver.read(&mut buffer).await.unwrap() > 0);
                 }
             };
-            let (written, ()) = tokio::join!(there.write_all(&sent), reading);
+            let (written, ()) = tokio::join!(sender.write_all(&sent), reading);
             written.unwrap();
             assert!(buffer == sent);
         });
     }
 
     #[test]
-    fn a_full_socket_blocks_nobody_and_the_end_is_told() {
+    fn full_socket_returns_would_block_and_close_is_detected() {
         run(async {
-            let (mut here, there) = pair().await;
+            let (mut receiver, sender) = pair().await;
             let block = [7; 64 << 10];
             let full = loop {
-                if let Err(error) = there.try_write(&[IoSlice::new(&block)]) {
+                if let Err(error) = sender.try_write(&[IoSlice::new(&block)]) {
                     break error;
                 }
             };
             assert_eq!(full.kind(), io::ErrorKind::WouldBlock);
-            drop(there);
+            drop(sender);
             let mut buffer = BytesMut::with_capacity(1 << 20);
-            while here.read(&mut buffer).await.unwrap() > 0 {
+            while receiver.read(&mut buffer).await.unwrap() > 0 {
                 buffer.clear();
             }
         });

@@ -20,7 +20,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use crate::cli::console::{Console, ResultFile};
-use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::kv::PasswordFile;
 use crate::cli::units;
 use workload::{Distribution, Mix, Workload};
@@ -87,7 +87,7 @@ const SIZE_MIN: u64 = 24;
 const SIZE_MAX: u64 = 1 << 20;
 
 impl Bench {
-    pub(crate) fn run(mut self, console: &Console) -> Ended {
+    pub(crate) fn run(mut self, console: &Console) -> CommandResult {
         if !(SIZE_MIN..=SIZE_MAX).contains(&self.size) {
             return Err(Failure::usage("--size must be between 24 bytes and 1 MiB"));
         }
@@ -99,8 +99,8 @@ impl Bench {
         }
         if self.record.is_some() {
             // Use fresh keys, because values left by earlier runs would have no write in this history.
-            let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-            self.prefix += &format!("{:x}:", since.as_micros());
+            let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+            self.prefix += &format!("{:x}:", since_epoch.as_micros());
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
         let measured = runtime.block_on(run::run(&self, console))?;

@@ -8,10 +8,10 @@ use futures::future::try_join_all;
 use super::Bench;
 use super::workload::{key, name, value};
 use crate::cli::console::{Console, Progress};
-use crate::cli::error_reply::{authenticate, exit_of};
+use crate::cli::error_reply::{authenticate, error_reply_exit};
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::history_writer::{Ending, Names, Operation, Recorder};
-use crate::cli::units::{grouped, show};
+use crate::cli::history_writer::{ClientName, OpOutcome, Operation, Recorder};
+use crate::cli::units::{format_duration, grouped};
 use quorate_server::client::{Connection, Reply, Verb};
 
 /// Number of parallel writer connections.
@@ -20,8 +20,8 @@ const WRITERS: u32 = 16;
 const BATCH: usize = 64;
 const BATCH_BYTES: usize = 1 << 20;
 /// Time limit for writing one batch.
-const PATIENCE: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Writes all keys that the benchmark may read, and records the writes if there is a recorder.
 pub(super) async fn fill(
@@ -40,13 +40,13 @@ pub(super) async fn fill(
         progress: &progress,
         written: &written,
         client: bench.clients + number,
-        lanes: (0..BATCH).map(|lane| Names::new(format!("c{}/{lane}", bench.clients + number))).collect(),
-        values: 0,
+        lanes: (0..BATCH).map(|lane| ClientName::new(format!("c{}/{lane}", bench.clients + number))).collect(),
+        write_count: 0,
         connection: None,
     };
     try_join_all((0..WRITERS).map(|number| writer(number).write_share(number))).await?;
     progress.into_inner().end();
-    console.note(format_args!("{} keys written in {}", grouped(bench.keys), show(started.elapsed())));
+    console.note(format_args!("{} keys written in {}", grouped(bench.keys), format_duration(started.elapsed())));
     Ok(())
 }
 
@@ -59,8 +59,8 @@ struct Writer<'a> {
     written: &'a Cell<u64>,
     /// The client number embedded in its values.
     client: u32,
-    lanes: Vec<Names>,
-    values: u64,
+    lanes: Vec<ClientName>,
+    write_count: u64,
     connection: Option<Connection>,
 }
 
@@ -69,17 +69,17 @@ impl Writer<'_> {
         let batch_max = (BATCH_BYTES / self.bench.size as usize).clamp(1, BATCH);
         let share: Vec<u64> = (u64::from(number)..self.bench.keys).step_by(WRITERS as usize).collect();
         for batch in share.chunks(batch_max) {
-            let deadline = Instant::now() + PATIENCE;
-            while let Err(why) = self.write(batch).await? {
-                let exit = exit_of(&why);
+            let deadline = Instant::now() + BATCH_TIMEOUT;
+            while let Err(reason) = self.write(batch).await? {
+                let exit = error_reply_exit(&reason);
                 if exit != Exit::Temporary || Instant::now() > deadline {
-                    let error = anyhow::anyhow!("cannot preload the keys: {why}");
+                    let error = anyhow::anyhow!("cannot preload the keys: {reason}");
                     return Err(Failure { exit, error });
                 }
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             self.written.set(self.written.get() + batch.len() as u64);
-            self.progress.borrow_mut().at(self.written.get(), String::new);
+            self.progress.borrow_mut().update(self.written.get(), String::new);
         }
         Ok(())
     }
@@ -89,10 +89,10 @@ impl Writer<'_> {
         let address = &self.bench.addr[self.client as usize % self.bench.addr.len()];
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => match Connection::open(address, PATIENCE).await {
+            None => match Connection::open(address, BATCH_TIMEOUT).await {
                 Ok(mut connection) => {
                     if let Some(password) = self.password {
-                        authenticate(&mut connection, password, PATIENCE).await?;
+                        authenticate(&mut connection, password, BATCH_TIMEOUT).await?;
                     }
                     connection
                 }
@@ -103,29 +103,30 @@ impl Writer<'_> {
         let names: Vec<String> = numbers
             .iter()
             .map(|number| {
-                self.values += 1;
-                let name = name(self.client, self.values);
+                self.write_count += 1;
+                let name = name(self.client, self.write_count);
                 let written = value(&name, self.bench.size as usize);
                 connection.push(&[b"SET", key(&self.bench.prefix, *number).as_bytes(), &written]);
                 name
             })
             .collect();
-        let (mut is_broken, mut trouble) = (connection.flush().await.is_err(), None);
+        let (mut is_broken, mut first_error) = (connection.flush().await.is_err(), None);
         for (lane, (number, name)) in numbers.iter().zip(&names).enumerate() {
-            let reply = if is_broken { None } else { tokio::time::timeout(PATIENCE, connection.read()).await.ok() };
-            let why = match reply {
-                Some(Ok(Reply::Error(words))) => Some(words),
+            let reply =
+                if is_broken { None } else { tokio::time::timeout(BATCH_TIMEOUT, connection.read()).await.ok() };
+            let reason = match reply {
+                Some(Ok(Reply::Error(message))) => Some(message),
                 Some(Ok(_)) => None,
                 Some(Err(_)) | None => {
                     is_broken = true;
                     Some(format!("no reply from {address}"))
                 }
             };
-            self.record(lane, *number, name, invoked_us, why.is_none());
-            trouble = trouble.or(why);
+            self.record(lane, *number, name, invoked_us, reason.is_none());
+            first_error = first_error.or(reason);
         }
         self.connection = Some(connection).filter(|_| !is_broken);
-        Ok(trouble.map_or(Ok(()), Err))
+        Ok(first_error.map_or(Ok(()), Err))
     }
 
     fn record(&mut self, lane: usize, number: u64, value: &str, invoked_us: u64, is_written: bool) {
@@ -138,7 +139,7 @@ impl Writer<'_> {
                 value: Some(value.as_bytes()),
                 invoked_us,
                 returned_us: recorder.now_us(),
-                ending: if is_written { Ending::Ok } else { Ending::Unknown },
+                ending: if is_written { OpOutcome::Ok } else { OpOutcome::Unknown },
                 version: None,
                 via: None,
                 level: None,

@@ -7,26 +7,26 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::Bench;
-use super::run::Measured;
+use super::run::BenchResults;
 use crate::cli::console::Format;
-use crate::cli::units::{grouped, show};
+use crate::cli::units::{format_duration, grouped};
 
 const PERCENTILES: [(&str, f64); 5] = [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("max", 100.0)];
 
-pub(super) fn render(bench: &Bench, measured: &Measured, format: Format) -> String {
+pub(super) fn render(bench: &Bench, measured: &BenchResults, format: Format) -> String {
     match format {
         Format::Text => text(bench, measured),
         Format::Json | Format::Jsonl => format!("{}\n", object(bench, measured)),
     }
 }
 
-fn per_second(measured: &Measured) -> f64 {
+fn per_second(measured: &BenchResults) -> f64 {
     measured.answered as f64 / measured.elapsed.as_secs_f64()
 }
 
-fn text(bench: &Bench, measured: &Measured) -> String {
+fn text(bench: &Bench, measured: &BenchResults) -> String {
     let mut text = String::new();
-    let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
+    let mut line = |content: String| writeln!(text, "{content}").expect("writing to a String cannot fail");
     let loop_kind = match bench.rate {
         0 => "closed loop".to_string(),
         rate => format!("open loop at {}/s, latency measured from each request's scheduled time", grouped(rate)),
@@ -40,18 +40,19 @@ fn text(bench: &Bench, measured: &Measured) -> String {
         grouped(bench.keys),
         bench.dist,
         bench.size,
-        show(measured.elapsed),
+        format_duration(measured.elapsed),
     ));
     let rate = per_second(measured);
     line(format!("throughput  {} replies/s  ({} replies)", grouped(rate as u64), grouped(measured.answered)));
     for (name, histogram) in [("reads", &measured.reads), ("writes", &measured.writes)] {
         if !histogram.is_empty() {
-            let figures = PERCENTILES
-                .map(|(word, at)| format!("{word} {}", show(Duration::from_nanos(histogram.value_at_percentile(at)))));
-            line(format!("{name:<10}  {}  ({})", figures.join("  "), grouped(histogram.len())));
+            let percentiles = PERCENTILES.map(|(label, percentile)| {
+                format!("{label} {}", format_duration(Duration::from_nanos(histogram.value_at_percentile(percentile))))
+            });
+            line(format!("{name:<10}  {}  ({})", percentiles.join("  "), grouped(histogram.len())));
         }
     }
-    for (words, count) in [
+    for (content, count) in [
         ("reads found no value", measured.missing),
         ("replies were errors", measured.errors),
         ("requests got no reply", measured.unanswered),
@@ -59,7 +60,7 @@ fn text(bench: &Bench, measured: &Measured) -> String {
         ("VALUES WERE WRONG", measured.wrong_values),
     ] {
         if count > 0 {
-            line(format!("{} {words}", grouped(count)));
+            line(format!("{} {content}", grouped(count)));
         }
     }
     if let Some(error) = &measured.first_error {
@@ -68,12 +69,12 @@ fn text(bench: &Bench, measured: &Measured) -> String {
     text
 }
 
-fn object(bench: &Bench, measured: &Measured) -> Value {
-    let figures = |histogram: &Histogram<u64>| {
+fn object(bench: &Bench, measured: &BenchResults) -> Value {
+    let latency_json = |histogram: &Histogram<u64>| {
         let mut object = serde_json::Map::new();
         object.insert("count".to_string(), json!(histogram.len()));
-        for (word, at) in PERCENTILES {
-            object.insert(format!("{word}_us"), json!(histogram.value_at_percentile(at) / 1_000));
+        for (label, percentile) in PERCENTILES {
+            object.insert(format!("{label}_us"), json!(histogram.value_at_percentile(percentile) / 1_000));
         }
         Value::Object(object)
     };
@@ -86,6 +87,6 @@ fn object(bench: &Bench, measured: &Measured) -> Value {
         "answers_per_second": per_second(measured) as u64,
         "answered": measured.answered, "missing": measured.missing, "errors": measured.errors,
         "unanswered": measured.unanswered, "unsent": measured.unsent, "wrong_values": measured.wrong_values,
-        "reads": figures(&measured.reads), "writes": figures(&measured.writes),
+        "reads": latency_json(&measured.reads), "writes": latency_json(&measured.writes),
     })
 }

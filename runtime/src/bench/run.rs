@@ -9,23 +9,23 @@ use tokio::task::LocalSet;
 
 use super::Bench;
 use super::preload::fill;
-use super::timer::Pace;
-use super::workload::{Drawer, Known, Request, name_of};
+use super::timer::PreciseTimer;
+use super::workload::{KeyRange, Request, RequestGenerator, name_of};
 use crate::cli::console::{self, Console};
 use crate::cli::error_reply::authenticate;
-use crate::cli::exit::{Exit, Failure, OrExit, words};
-use crate::cli::history_writer::{Ending, Names, Operation, Recorder};
+use crate::cli::exit::{Exit, Failure, OrExit, error_message};
+use crate::cli::history_writer::{ClientName, OpOutcome, Operation, Recorder};
 use crate::cli::interrupt::interrupted;
 use quorate_server::client::{Connection, Reply, Verb};
 
 /// Delay before a client retries a failed connection.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
-const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which a request counts as unanswered.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The results of a benchmark.
-pub(super) struct Measured {
+pub(super) struct BenchResults {
     /// Read latencies, in nanoseconds. `writes` uses the same unit.
     pub(super) reads: Histogram<u64>,
     pub(super) writes: Histogram<u64>,
@@ -47,14 +47,14 @@ pub(super) struct Measured {
     pub(super) stopped: Option<Exit>,
 }
 
-struct Progress {
-    measured: Measured,
+struct SharedState {
+    measured: BenchResults,
     recorder: Option<Recorder>,
     connected: bool,
 }
 
 /// A request in flight.
-struct Sent {
+struct InFlight {
     request: Request,
     /// The scheduled send time; in a closed loop, the actual send time.
     due: Instant,
@@ -63,9 +63,9 @@ struct Sent {
     lane: usize,
 }
 
-pub(super) async fn run(bench: &Bench, console: &Console) -> Result<Measured, Failure> {
+pub(super) async fn run(bench: &Bench, console: &Console) -> Result<BenchResults, Failure> {
     let histogram = || Histogram::new_with_bounds(1_000, 600_000_000_000, 3).expect("the histogram bounds are valid");
-    let measured = Measured {
+    let measured = BenchResults {
         reads: histogram(),
         writes: histogram(),
         answered: 0,
@@ -85,27 +85,27 @@ pub(super) async fn run(bench: &Bench, console: &Console) -> Result<Measured, Fa
         fill(bench, password.as_deref(), &recorder, console).await?;
     }
     let recorder = recorder.into_inner();
-    let shared = Rc::new(RefCell::new(Progress { measured, recorder, connected: false }));
-    let known = Known::new(bench.keys);
+    let shared = Rc::new(RefCell::new(SharedState { measured, recorder, connected: false }));
+    let key_range = KeyRange::new(bench.keys);
     let begin = Instant::now() + bench.warmup;
     let end = Rc::new(Cell::new(begin + bench.time));
-    let pace = Pace::start().or_exit(Exit::Io)?;
+    let timer = PreciseTimer::start().or_exit(Exit::Io)?;
     let mut tasks = LocalSet::new();
     for number in 0..bench.clients {
-        let drawer = Drawer::new(bench, number, Rc::clone(&known));
+        let generator = RequestGenerator::new(bench, number, Rc::clone(&key_range));
         let (password, shared) = (password.clone(), Rc::clone(&shared));
-        let client = Client::new(bench, number, password, drawer, shared, pace.clone(), (begin, Rc::clone(&end)));
+        let client = Client::new(bench, number, password, generator, shared, timer.clone(), (begin, Rc::clone(&end)));
         tasks.spawn_local(client.run());
     }
     let mut progress = console.progress((bench.warmup + bench.time).as_secs().max(1), "bench");
     let started = Instant::now();
-    let (watched, until) = (Rc::clone(&shared), Rc::clone(&end));
+    let (observed, until) = (Rc::clone(&shared), Rc::clone(&end));
     tasks.spawn_local(async move {
         while Instant::now() < until.get() {
             tokio::time::sleep(Duration::from_millis(200)).await;
-            let shared = watched.borrow();
+            let shared = observed.borrow();
             let answered = shared.measured.answered;
-            progress.at(started.elapsed().as_secs(), || format!("{answered} answered"));
+            progress.update(started.elapsed().as_secs(), || format!("{answered} answered"));
         }
         progress.end();
     });
@@ -124,21 +124,21 @@ pub(super) async fn run(bench: &Bench, console: &Console) -> Result<Measured, Fa
     if let Some(mut recorder) = shared.recorder {
         recorder.flush().or_exit(Exit::Io)?;
     }
-    Ok(Measured { unreachable: !shared.connected, ..shared.measured })
+    Ok(BenchResults { unreachable: !shared.connected, ..shared.measured })
 }
 
 struct Client {
     address: String,
     password: Option<Rc<[u8]>>,
     /// One client name per pipeline slot.
-    lanes: Vec<Names>,
+    lanes: Vec<ClientName>,
     level: Option<String>,
-    drawer: Drawer,
+    generator: RequestGenerator,
     size: usize,
     pipeline: usize,
     schedule: Option<Schedule>,
-    pace: Pace,
-    shared: Rc<RefCell<Progress>>,
+    timer: PreciseTimer,
+    shared: Rc<RefCell<SharedState>>,
     begin: Instant,
     end: Rc<Cell<Instant>>,
 }
@@ -146,14 +146,14 @@ struct Client {
 /// The send times of an open-loop client: evenly spaced, with a different offset for each client.
 struct Schedule {
     started: Instant,
-    first: Duration,
-    every: Duration,
+    offset: Duration,
+    interval: Duration,
     sent: u32,
 }
 
 impl Schedule {
     fn next(&self) -> Instant {
-        self.started + self.first + self.every * self.sent
+        self.started + self.offset + self.interval * self.sent
     }
 }
 
@@ -162,27 +162,27 @@ impl Client {
         bench: &Bench,
         number: u32,
         password: Option<Rc<[u8]>>,
-        drawer: Drawer,
-        shared: Rc<RefCell<Progress>>,
-        pace: Pace,
+        generator: RequestGenerator,
+        shared: Rc<RefCell<SharedState>>,
+        timer: PreciseTimer,
         (begin, end): (Instant, Rc<Cell<Instant>>),
     ) -> Self {
         let schedule = (bench.rate > 0).then(|| Schedule {
             started: begin - bench.warmup,
-            first: Duration::from_secs_f64(f64::from(number) / bench.rate as f64),
-            every: Duration::from_secs_f64(f64::from(bench.clients) / bench.rate as f64),
+            offset: Duration::from_secs_f64(f64::from(number) / bench.rate as f64),
+            interval: Duration::from_secs_f64(f64::from(bench.clients) / bench.rate as f64),
             sent: 0,
         });
         Client {
             address: bench.addr[number as usize % bench.addr.len()].clone(),
-            lanes: (0..bench.pipeline).map(|lane| Names::new(format!("c{number}/{lane}"))).collect(),
+            lanes: (0..bench.pipeline).map(|lane| ClientName::new(format!("c{number}/{lane}"))).collect(),
             level: bench.level.clone(),
             password,
-            drawer,
+            generator,
             size: bench.size as usize,
             pipeline: bench.pipeline as usize,
             schedule,
-            pace,
+            timer,
             shared,
             begin,
             end,
@@ -202,33 +202,33 @@ impl Client {
                     }
                 }
                 Err(failure) => {
-                    self.shared.borrow_mut().measured.first_error.get_or_insert_with(|| words(&failure.error));
-                    tokio::time::sleep(RECONNECT_PAUSE).await;
+                    self.shared.borrow_mut().measured.first_error.get_or_insert_with(|| error_message(&failure.error));
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                 }
             }
         }
         if let Some(schedule) = &self.schedule {
             let left = self.end.get().saturating_duration_since(schedule.next().max(self.begin));
-            self.shared.borrow_mut().measured.unsent += (left.as_secs_f64() / schedule.every.as_secs_f64()) as u64;
+            self.shared.borrow_mut().measured.unsent += (left.as_secs_f64() / schedule.interval.as_secs_f64()) as u64;
         }
     }
 
     async fn connect(&self) -> Result<Connection, Failure> {
-        let mut connection = Connection::open(&self.address, CONNECT_PATIENCE).await.or_exit(Exit::Unreachable)?;
+        let mut connection = Connection::open(&self.address, CONNECT_TIMEOUT).await.or_exit(Exit::Unreachable)?;
         if let Some(password) = &self.password {
-            authenticate(&mut connection, password, CONNECT_PATIENCE).await?;
+            authenticate(&mut connection, password, CONNECT_TIMEOUT).await?;
         }
         Ok(connection)
     }
 
     /// Sends the requests that are due, up to the pipeline depth, and reads their replies.
     async fn batch(&mut self, connection: &mut Connection) -> std::io::Result<()> {
-        self.drawer.begin_batch();
+        self.generator.begin_batch();
         let mut batch = Vec::with_capacity(self.pipeline);
         match &mut self.schedule {
             None => (0..self.pipeline).for_each(|_| batch.push(Instant::now())),
             Some(schedule) => {
-                self.pace.until(schedule.next().min(self.end.get())).await;
+                self.timer.sleep_until(schedule.next().min(self.end.get())).await;
                 let now = Instant::now();
                 while batch.len() < self.pipeline && schedule.next() <= now && schedule.next() < self.end.get() {
                     batch.push(schedule.next());
@@ -236,30 +236,30 @@ impl Client {
                 }
             }
         }
-        let sent: Vec<Sent> =
+        let sent: Vec<InFlight> =
             batch.into_iter().enumerate().map(|(lane, due)| self.send(connection, due, lane)).collect();
-        let patience = tokio::time::timeout(PATIENCE, connection.flush()).await;
-        let mut broken = patience.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+        let flushed = tokio::time::timeout(REPLY_TIMEOUT, connection.flush()).await;
+        let mut status = flushed.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
         for sent in sent {
-            if broken.is_ok() {
-                let reply = tokio::time::timeout(PATIENCE, connection.read()).await;
+            if status.is_ok() {
+                let reply = tokio::time::timeout(REPLY_TIMEOUT, connection.read()).await;
                 match reply.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())) {
                     Ok(reply) => {
-                        self.drawer.ended(&sent.request);
-                        self.answered(&sent, &reply);
+                        self.generator.on_completed(&sent.request);
+                        self.on_reply(&sent, &reply);
                         continue;
                     }
-                    Err(error) => broken = Err(error),
+                    Err(error) => status = Err(error),
                 }
             }
-            self.drawer.ended(&sent.request);
-            self.unanswered(&sent);
+            self.generator.on_completed(&sent.request);
+            self.on_no_reply(&sent);
         }
-        broken
+        status
     }
 
-    fn send(&mut self, connection: &mut Connection, due: Instant, lane: usize) -> Sent {
-        let request = self.drawer.next();
+    fn send(&mut self, connection: &mut Connection, due: Instant, lane: usize) -> InFlight {
+        let request = self.generator.next();
         let key = request.key.as_bytes();
         match (&request.value, &self.level) {
             (None, None) => connection.push(&[b"GET", key]),
@@ -268,24 +268,24 @@ impl Client {
             (Some(value), Some(level)) => connection.push(&[b"Q.PUT", key, value, b"LEVEL", level.as_bytes()]),
         }
         let invoked_us = self.shared.borrow().recorder.as_ref().map_or(0, Recorder::now_us);
-        Sent { request, due, invoked_us, lane }
+        InFlight { request, due, invoked_us, lane }
     }
 
-    fn answered(&mut self, sent: &Sent, reply: &Reply) {
+    fn on_reply(&mut self, sent: &InFlight, reply: &Reply) {
         let now = Instant::now();
         let shared = &mut *self.shared.borrow_mut();
         let found = match (&sent.request.value, reply) {
             (_, Reply::Error(text)) => Err(text.clone()),
-            (None, reply) => Ok(ReadBack::of(reply, self.size)),
-            (Some(_), _) => Ok(ReadBack::Nothing),
+            (None, reply) => Ok(ReadResult::from_reply(reply, self.size)),
+            (Some(_), _) => Ok(ReadResult::Nothing),
         };
         if now >= self.begin && sent.due >= self.begin && sent.due < self.end.get() {
             let measured = &mut shared.measured;
             match &found {
                 Ok(found) => {
                     measured.answered += 1;
-                    measured.missing += u64::from(sent.request.value.is_none() && *found == ReadBack::Nothing);
-                    measured.wrong_values += u64::from(*found == ReadBack::Wrong);
+                    measured.missing += u64::from(sent.request.value.is_none() && *found == ReadResult::Nothing);
+                    measured.wrong_values += u64::from(*found == ReadResult::Wrong);
                     let latency = now.saturating_duration_since(sent.due).as_nanos() as u64;
                     let histogram =
                         if sent.request.value.is_some() { &mut measured.writes } else { &mut measured.reads };
@@ -298,21 +298,21 @@ impl Client {
             }
         }
         let ending = match (&found, &sent.request.value) {
-            (Ok(_), _) => Ending::Ok,
-            (Err(_), None) => Ending::Fail,
+            (Ok(_), _) => OpOutcome::Ok,
+            (Err(_), None) => OpOutcome::Fail,
             // The error text is not interpreted here, and an error may come after the write was already forwarded.
-            (Err(_), Some(_)) => Ending::Unknown,
+            (Err(_), Some(_)) => OpOutcome::Unknown,
         };
         let value = match (&sent.request.value, &found) {
             (Some(written), _) => name_of(written, self.size).map(str::as_bytes),
-            (None, Ok(ReadBack::Name(name))) => Some(name.as_bytes()),
-            (None, Ok(ReadBack::Wrong)) => Some(b"(a value that nobody wrote)".as_slice()),
-            (None, Ok(ReadBack::Nothing) | Err(_)) => None,
+            (None, Ok(ReadResult::Name(name))) => Some(name.as_bytes()),
+            (None, Ok(ReadResult::Wrong)) => Some(b"(a value that nobody wrote)".as_slice()),
+            (None, Ok(ReadResult::Nothing) | Err(_)) => None,
         };
         Self::record(&mut shared.recorder, &mut self.lanes[sent.lane], self.level.as_deref(), sent, value, ending);
     }
 
-    fn unanswered(&mut self, sent: &Sent) {
+    fn on_no_reply(&mut self, sent: &InFlight) {
         let shared = &mut *self.shared.borrow_mut();
         if Instant::now() >= self.begin {
             shared.measured.unanswered += 1;
@@ -325,17 +325,17 @@ impl Client {
             self.level.as_deref(),
             sent,
             value,
-            Ending::Unknown,
+            OpOutcome::Unknown,
         );
     }
 
     fn record(
         recorder: &mut Option<Recorder>,
-        names: &mut Names,
+        names: &mut ClientName,
         level: Option<&str>,
-        sent: &Sent,
+        sent: &InFlight,
         value: Option<&[u8]>,
-        ending: Ending,
+        ending: OpOutcome,
     ) {
         let Some(recorder) = recorder else { return };
         let is_read = sent.request.value.is_none();
@@ -347,12 +347,12 @@ impl Client {
             value,
             invoked_us: sent.invoked_us,
             returned_us: recorder.now_us(),
-            ending: if is_read && ending == Ending::Unknown { Ending::Fail } else { ending },
+            ending: if is_read && ending == OpOutcome::Unknown { OpOutcome::Fail } else { ending },
             version: None,
             via: None,
             level,
         });
-        if ending == Ending::Unknown && !is_read {
+        if ending == OpOutcome::Unknown && !is_read {
             names.renew();
         }
     }
@@ -360,25 +360,25 @@ impl Client {
 
 /// The result of a read.
 #[derive(PartialEq, Eq)]
-enum ReadBack {
+enum ReadResult {
     Nothing,
     Name(String),
     Wrong,
 }
 
-impl ReadBack {
-    fn of(reply: &Reply, size: usize) -> Self {
+impl ReadResult {
+    fn from_reply(reply: &Reply, size: usize) -> Self {
         match reply {
-            Reply::Null => ReadBack::Nothing,
+            Reply::Null => ReadResult::Nothing,
             Reply::BulkString(bytes) => {
-                name_of(bytes, size).map_or(ReadBack::Wrong, |name| ReadBack::Name(name.to_string()))
+                name_of(bytes, size).map_or(ReadResult::Wrong, |name| ReadResult::Name(name.to_string()))
             }
             // `Q.GET` replies with an array; search it for the value.
             Reply::Array(items) => {
-                let found = items.iter().map(|item| ReadBack::of(item, size));
-                found.into_iter().find(|found| matches!(found, ReadBack::Name(_))).unwrap_or(ReadBack::Nothing)
+                let found = items.iter().map(|item| ReadResult::from_reply(item, size));
+                found.into_iter().find(|found| matches!(found, ReadResult::Name(_))).unwrap_or(ReadResult::Nothing)
             }
-            Reply::SimpleString(_) | Reply::Integer(_) | Reply::Error(_) => ReadBack::Wrong,
+            Reply::SimpleString(_) | Reply::Integer(_) | Reply::Error(_) => ReadResult::Wrong,
         }
     }
 }

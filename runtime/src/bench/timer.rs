@@ -12,65 +12,65 @@ use tokio::sync::Notify;
 
 /// A handle to the timer thread, which exits when the last handle is dropped.
 #[derive(Clone)]
-pub(super) struct Pace {
-    waiting: Arc<Waiting>,
+pub(super) struct PreciseTimer {
+    waiting: Arc<TimerShared>,
     alive: Arc<()>,
 }
 
 #[derive(Default)]
-struct Waiting {
-    due: Mutex<Due>,
+struct TimerShared {
+    due: Mutex<TimerQueue>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Due {
+struct TimerQueue {
     /// Pending deadlines, earliest first. The number distinguishes equal deadlines.
     queue: BinaryHeap<(Reverse<Instant>, u64)>,
-    wakes: std::collections::BTreeMap<u64, Arc<Notify>>,
-    next: u64,
-    ended: bool,
+    waiters: std::collections::BTreeMap<u64, Arc<Notify>>,
+    next_id: u64,
+    is_closed: bool,
 }
 
-impl Pace {
+impl PreciseTimer {
     pub(super) fn start() -> std::io::Result<Self> {
-        let waiting = Arc::new(Waiting::default());
-        let rung = Arc::clone(&waiting);
-        std::thread::Builder::new().name("pace".to_string()).spawn(move || rung.ring())?;
-        Ok(Pace { waiting, alive: Arc::new(()) })
+        let waiting = Arc::new(TimerShared::default());
+        let thread_state = Arc::clone(&waiting);
+        std::thread::Builder::new().name("pace".to_string()).spawn(move || thread_state.run_timer())?;
+        Ok(PreciseTimer { waiting, alive: Arc::new(()) })
     }
 
     /// Waits until `due`. Returns immediately if it has passed.
-    pub(super) async fn until(&self, due: Instant) {
+    pub(super) async fn sleep_until(&self, due: Instant) {
         if due <= Instant::now() {
             return;
         }
         let wake = Arc::new(Notify::new());
         {
             let mut waiting = self.waiting.due.lock().expect("no thread panics while holding the timer lock");
-            let number = waiting.next;
-            waiting.next += 1;
+            let number = waiting.next_id;
+            waiting.next_id += 1;
             waiting.queue.push((Reverse(due), number));
-            waiting.wakes.insert(number, Arc::clone(&wake));
+            waiting.waiters.insert(number, Arc::clone(&wake));
         }
         self.waiting.changed.notify_one();
         wake.notified().await;
     }
 }
 
-impl Drop for Pace {
+impl Drop for PreciseTimer {
     fn drop(&mut self) {
         if Arc::strong_count(&self.alive) == 1 {
-            self.waiting.due.lock().expect("no thread panics while holding the timer lock").ended = true;
+            self.waiting.due.lock().expect("no thread panics while holding the timer lock").is_closed = true;
             self.waiting.changed.notify_one();
         }
     }
 }
 
-impl Waiting {
-    fn ring(&self) {
+impl TimerShared {
+    fn run_timer(&self) {
         let mut due = self.due.lock().expect("no thread panics while holding the timer lock");
-        while !due.ended {
+        while !due.is_closed {
             let now = Instant::now();
             match due.queue.peek() {
                 None => due = self.changed.wait(due).expect("no thread panics while holding the timer lock"),
@@ -81,7 +81,7 @@ impl Waiting {
                 }
                 Some(_) => {
                     let (_, number) = due.queue.pop().expect("the queue was just seen to be non-empty");
-                    due.wakes.remove(&number).expect("every queued deadline has a waiter").notify_one();
+                    due.waiters.remove(&number).expect("every queued deadline has a waiter").notify_one();
                 }
             }
         }
@@ -94,17 +94,17 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn it_never_wakes_too_early_and_wakes_everybody() {
+    fn timer_wakes_every_waiter_and_never_early() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let pace = Pace::start().unwrap();
+            let timer = PreciseTimer::start().unwrap();
             let waiters: Vec<_> = [300, 0, 1_700, 50, 5_000, 50]
                 .into_iter()
                 .map(|micros| {
-                    let pace = pace.clone();
+                    let timer = timer.clone();
                     tokio::spawn(async move {
                         let due = Instant::now() + Duration::from_micros(micros);
-                        pace.until(due).await;
+                        timer.sleep_until(due).await;
                         assert!(Instant::now() >= due, "{micros} us");
                     })
                 })

@@ -99,53 +99,53 @@ pub(super) struct Request {
 
 /// The contiguous range of keys that were preloaded or have since been inserted. All clients read from it.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct KeyRange {
     /// All keys below this number may be read.
-    below: Cell<u64>,
+    readable_end: Cell<u64>,
     /// The number of the next key to insert.
     next: Cell<u64>,
     /// Inserted keys that are not yet contiguous with the readable range.
-    ahead: RefCell<BTreeSet<u64>>,
+    pending: RefCell<BTreeSet<u64>>,
 }
 
-impl Known {
+impl KeyRange {
     pub(super) fn new(keys: u64) -> Rc<Self> {
-        Rc::new(Self { below: Cell::new(keys), next: Cell::new(keys), ahead: RefCell::default() })
+        Rc::new(Self { readable_end: Cell::new(keys), next: Cell::new(keys), pending: RefCell::default() })
     }
 
     /// Records that the write of a key has completed. A failed write counts too: reads may then miss that key, but the
     /// range keeps growing.
-    fn written(&self, number: u64) {
-        if number < self.below.get() {
+    fn record_write(&self, number: u64) {
+        if number < self.readable_end.get() {
             return;
         }
-        let mut ahead = self.ahead.borrow_mut();
-        ahead.insert(number);
-        while ahead.remove(&self.below.get()) {
-            self.below.set(self.below.get() + 1);
+        let mut pending = self.pending.borrow_mut();
+        pending.insert(number);
+        while pending.remove(&self.readable_end.get()) {
+            self.readable_end.set(self.readable_end.get() + 1);
         }
     }
 }
 
 /// Generates one client's requests from its own random stream.
-pub(super) struct Drawer {
+pub(super) struct RequestGenerator {
     rng: ChaCha8Rng,
     zipf: Option<Zipf<f64>>,
-    known: Rc<Known>,
+    key_range: Rc<KeyRange>,
     mix: Mix,
     workload: Option<Workload>,
     prefix: String,
     client: u32,
-    written: u64,
+    write_count: u64,
     size: usize,
     /// Keys awaiting the write of a read-modify-write. These are due in the current batch; `deferred_writes` holds
     /// those for the next.
-    owed: Vec<u64>,
-    owed_later: Vec<u64>,
+    due_writes: Vec<u64>,
+    deferred_writes: Vec<u64>,
 }
 
-impl Drawer {
-    pub(super) fn new(bench: &super::Bench, client: u32, known: Rc<Known>) -> Self {
+impl RequestGenerator {
+    pub(super) fn new(bench: &super::Bench, client: u32, key_range: Rc<KeyRange>) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(bench.seed);
         rng.set_stream(u64::from(client));
         let zipf = match bench.dist {
@@ -154,58 +154,58 @@ impl Drawer {
                 Some(Zipf::new(bench.keys as f64, exponent).expect("the key count and the exponent were validated"))
             }
         };
-        Drawer {
+        RequestGenerator {
             rng,
             zipf,
-            known,
+            key_range,
             mix: bench.mix,
             workload: bench.ycsb,
             prefix: bench.prefix.clone(),
             client,
-            written: 0,
+            write_count: 0,
             size: bench.size as usize,
-            owed: Vec::new(),
-            owed_later: Vec::new(),
+            due_writes: Vec::new(),
+            deferred_writes: Vec::new(),
         }
     }
 
     /// Starts a new batch. All earlier requests have been answered, so their deferred writes become due.
     pub(super) fn begin_batch(&mut self) {
-        self.owed.append(&mut self.owed_later);
+        self.due_writes.append(&mut self.deferred_writes);
     }
 
     pub(super) fn next(&mut self) -> Request {
-        if let Some(number) = self.owed.pop() {
+        if let Some(number) = self.due_writes.pop() {
             return self.write(number);
         }
         let is_read = self.rng.random_range(0..self.mix.reads + self.mix.writes) < self.mix.reads;
-        let keys = self.known.below.get();
-        let drawn = match &self.zipf {
+        let keys = self.key_range.readable_end.get();
+        let chosen = match &self.zipf {
             None => self.rng.random_range(0..keys),
             Some(zipf) => zipf.sample(&mut self.rng) as u64 - 1,
         };
         match (self.workload, is_read) {
-            (Some(Workload::D), true) => self.read(keys - 1 - drawn.min(keys - 1)),
+            (Some(Workload::D), true) => self.read(keys - 1 - chosen.min(keys - 1)),
             (Some(Workload::D), false) => {
-                let new = self.known.next.get();
-                self.known.next.set(new + 1);
+                let new = self.key_range.next.get();
+                self.key_range.next.set(new + 1);
                 self.write(new)
             }
             (Some(Workload::F), _) => {
                 if self.rng.random_range(0..2) == 0 {
-                    self.owed_later.push(drawn);
+                    self.deferred_writes.push(chosen);
                 }
-                self.read(drawn)
+                self.read(chosen)
             }
-            (Some(Workload::A | Workload::B | Workload::C) | None, true) => self.read(drawn),
-            (Some(Workload::A | Workload::B | Workload::C) | None, false) => self.write(drawn),
+            (Some(Workload::A | Workload::B | Workload::C) | None, true) => self.read(chosen),
+            (Some(Workload::A | Workload::B | Workload::C) | None, false) => self.write(chosen),
         }
     }
 
     /// Records that a request has completed, with any outcome.
-    pub(super) fn ended(&self, request: &Request) {
+    pub(super) fn on_completed(&self, request: &Request) {
         if request.value.is_some() {
-            self.known.written(request.number);
+            self.key_range.record_write(request.number);
         }
     }
 
@@ -214,8 +214,8 @@ impl Drawer {
     }
 
     fn write(&mut self, number: u64) -> Request {
-        self.written += 1;
-        let value = value(&name(self.client, self.written), self.size);
+        self.write_count += 1;
+        let value = value(&name(self.client, self.write_count), self.size);
         Request { number, key: key(&self.prefix, number), value: Some(value) }
     }
 }
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn distributions_and_mixes_read_as_written() {
+    fn distributions_and_mixes_parse() {
         for (text, expected) in [("uniform", Some(Distribution::Uniform)), ("zipf:1.1", Some(Distribution::Zipf(1.1)))]
         {
             assert_eq!(text.parse().ok(), expected);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_names_its_writer_and_shows_every_change() {
+    fn value_identifies_its_writer_and_reveals_corruption() {
         let bytes = value("c3.17", 64);
         assert_eq!(bytes.len(), 64);
         assert_eq!(name_of(&bytes, 64), Some("c3.17"));
@@ -277,11 +277,11 @@ mod tests {
         assert_eq!(name_of(&bytes[..63], 64), None);
     }
     #[test]
-    fn a_new_key_is_read_once_all_before_it_are_written() {
-        let known = Known::new(10);
-        for (written, below) in [(3, 10), (11, 10), (12, 10), (10, 13), (13, 14)] {
-            known.written(written);
-            assert_eq!(known.below.get(), below, "after {written}");
+    fn new_key_is_readable_once_all_earlier_keys_are_written() {
+        let key_range = KeyRange::new(10);
+        for (written, readable_end) in [(3, 10), (11, 10), (12, 10), (10, 13), (13, 14)] {
+            key_range.record_write(written);
+            assert_eq!(key_range.readable_end.get(), readable_end, "after {written}");
         }
     }
 }

@@ -12,17 +12,17 @@ use clap::{Args, ValueEnum};
 use quorate_checker::levels::eventual::Conflicts;
 use quorate_checker::txn::RegisterOrder;
 use quorate_checker::{
-    Asked, Budget, FailedCas, FileReport, FileVerdict, Format as HistoryFormat, Keys, ModelKind, NilReads, Options,
-    Order, Progress, ReadOptions, RunOptions, RunReport, Source, Stop, Value, run,
+    Budget, FailedCas, FileReport, FileVerdict, Format as HistoryFormat, Keys, ModelKind, NilReads, Options, Order,
+    Progress, ReadOptions, RequestedLevel, RunOptions, RunReport, Source, Stop, Value, run,
 };
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use super::console::{Console, Format, ResultFile, create, finish};
-use super::exit::{Ended, Exit, Failure, OrExit};
+use super::console::{Console, Format, ResultFile, create, ignore_broken_pipe};
+use super::exit::{CommandResult, Exit, Failure, OrExit};
 use super::files::{Files, STDIN};
 use super::units;
-use crate::html::history::Picture;
+use crate::html::history::HistoryPage;
 
 /// Check recorded histories for linearizability or another consistency level
 #[derive(Args, Debug)]
@@ -50,10 +50,10 @@ pub(crate) struct Check {
     /// For transactions: read-uncommitted, read-committed, snapshot-isolation, repeatable-read, serializable, each
     /// optionally prefixed with strong-session- or strict-. The default for transactions is strict-serializable.
     #[arg(long, value_parser = level, value_name = "LEVEL")]
-    level: Option<Asked>,
+    level: Option<RequestedLevel>,
     /// Input format: auto, jsonl, jepsen-edn, jepsen-json, jepsen-log (also for history.txt), porcupine-kv, csv
-    #[arg(long, default_value = "auto", value_parser = form, value_name = "FORMAT")]
-    from: Form,
+    #[arg(long, default_value = "auto", value_parser = parse_format, value_name = "FORMAT")]
+    from: FormatChoice,
     /// Column names for a CSV file without a header line
     #[arg(long, value_name = "NAMES")]
     columns: Option<String>,
@@ -159,15 +159,15 @@ enum ConflictsFlag {
 }
 
 /// A history format. `None` detects the format from the content.
-type Form = Option<HistoryFormat>;
+type FormatChoice = Option<HistoryFormat>;
 
-fn form(name: &str) -> Result<Form, String> {
+fn parse_format(name: &str) -> Result<FormatChoice, String> {
     match HistoryFormat::from_name(name) {
         None if name == "auto" => Ok(None),
         None => Err(format!(
             "unknown format '{name}'; expected auto, jsonl, jepsen-edn, jepsen-json, jepsen-log, porcupine-kv or csv"
         )),
-        form => Ok(form),
+        format => Ok(format),
     }
 }
 
@@ -181,8 +181,8 @@ fn model(name: &str) -> Result<ModelKind, String> {
     })
 }
 
-fn level(name: &str) -> Result<Asked, String> {
-    let level = Asked::from_name(name);
+fn level(name: &str) -> Result<RequestedLevel, String> {
+    let level = RequestedLevel::from_name(name);
     level.ok_or_else(|| {
         format!(
             "unknown level '{name}'; expected linearizable, sequential, causal, session, eventual, strongest or a \
@@ -192,7 +192,7 @@ fn level(name: &str) -> Result<Asked, String> {
 }
 
 impl Check {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let sources: Vec<Source> = self.files.iter().map(|file| Source::from_argument(file)).collect();
         if sources.iter().filter(|source| **source == Source::Stdin).count() > 1 {
             return Err(Failure::usage("stdin (-) can be given only once"));
@@ -208,26 +208,26 @@ impl Check {
             .writes("--export-edn", &self.export_edn)
             .writes("--html", &self.html)
             .check()?;
-        let mut out = console.result(&self.file)?;
-        let watch = Watch::new(console, sources.len());
-        let signals = Signals::caught()?;
+        let mut out = console.result_writer(&self.file)?;
+        let display = ProgressDisplay::new(console, sources.len());
+        let signals = Signals::install()?;
         let mut options = self.options();
         options.options.stop = Stop::when(Arc::clone(&signals.stop));
-        let report = run(&sources, &options, &|progress| watch.see(progress));
-        watch.end();
+        let report = run(&sources, &options, &|progress| display.update(progress));
+        display.end();
         for file in &report.files {
             if let Err(error) = &file.outcome {
-                console.complain("error", format!("{}: {error}", file.name));
+                console.print_diagnostic("error", format!("{}: {error}", file.name));
             }
         }
-        if let (Some(file), [FileReport { name, outcome: Ok(found) }]) = (&self.html, &report.files[..]) {
-            draw(name, found, file, self.html_budget)?;
+        if let (Some(file), [FileReport { name, outcome: Ok(file_verdict) }]) = (&self.html, &report.files[..]) {
+            write_html_report(name, file_verdict, file, self.html_budget)?;
         }
-        finish(out.write_all(shown(&report, console).as_bytes()).and_then(|()| out.flush()))?;
+        ignore_broken_pipe(out.write_all(render_report(&report, console).as_bytes()).and_then(|()| out.flush()))?;
         Ok(signals.exit(exit(&report)))
     }
 
-    fn reading(&self) -> ReadOptions {
+    fn read_options(&self) -> ReadOptions {
         ReadOptions {
             format: self.from,
             columns: self.columns.clone(),
@@ -253,13 +253,13 @@ impl Check {
             options: Options {
                 model: self.model,
                 budget: Budget { states: u64::MAX, bytes, time: Some(self.time) },
-                strict: self.level == Some(Asked::Linearizable),
+                strict: self.level == Some(RequestedLevel::Linearizable),
                 certificates: self.html.is_some(),
                 versions_grow: self.versions_grow,
                 ..Options::default()
             },
-            reading: self.reading(),
-            init: self.init.as_deref().map(value),
+            reading: self.read_options(),
+            init: self.init.as_deref().map(parse_value),
             failed_cas: self.failed_cas.map(|meaning| match meaning {
                 FailedCasFlag::Mismatch => FailedCas::Mismatch,
                 FailedCasFlag::Never => FailedCas::Never,
@@ -285,7 +285,7 @@ impl Check {
 }
 
 /// Parses a value given in a flag: an integer, `null` for no value, or otherwise a string.
-fn value(text: &str) -> Value {
+fn parse_value(text: &str) -> Value {
     match text.parse::<i64>() {
         Ok(number) => Value::Int(number),
         Err(_) if text == "null" => Value::Absent,
@@ -294,21 +294,22 @@ fn value(text: &str) -> Value {
 }
 
 /// Writes the HTML report for a checked history.
-fn draw(name: &str, found: &FileVerdict, file: &Path, bytes_max: u64) -> Result<(), Failure> {
-    let judged = found.judged.as_ref().expect("the checked history is kept when --html is given");
-    let html = Picture { name, verdict: found.verdict, words: &found.text, judged, bytes_max }.html();
+fn write_html_report(name: &str, file_verdict: &FileVerdict, file: &Path, bytes_max: u64) -> Result<(), Failure> {
+    let checked = file_verdict.judged.as_ref().expect("the checked history is kept when --html is given");
+    let html =
+        HistoryPage { name, verdict: file_verdict.verdict, report_text: &file_verdict.text, checked, bytes_max }.html();
     let mut page = create(file)?;
-    finish(page.write_all(html.as_bytes()).and_then(|()| page.flush()))
+    ignore_broken_pipe(page.write_all(html.as_bytes()).and_then(|()| page.flush()))
 }
 
-fn shown(report: &RunReport, console: &Console) -> String {
+fn render_report(report: &RunReport, console: &Console) -> String {
     match console.format {
         Format::Text => report
             .files
             .iter()
             .filter_map(|file| file.outcome.as_ref().ok())
-            .flat_map(|found| found.text.lines())
-            .map(|line| console.verdict(line) + "\n")
+            .flat_map(|file_verdict| file_verdict.text.lines())
+            .map(|line| console.color_verdict(line) + "\n")
             .collect(),
         Format::Jsonl => report.json(),
         Format::Json => {
@@ -322,7 +323,7 @@ fn shown(report: &RunReport, console: &Console) -> String {
 
 fn exit(report: &RunReport) -> Exit {
     let code = report.exit_code();
-    let row = Exit::TABLE.iter().find(|(_, of_row, _)| *of_row == code);
+    let row = Exit::TABLE.iter().find(|(_, row_code, _)| *row_code == code);
     row.map(|(exit, ..)| *exit).expect("every checker exit code is in the exit code table")
 }
 
@@ -330,16 +331,16 @@ fn exit(report: &RunReport) -> Exit {
 /// terminates the process.
 struct Signals {
     stop: Arc<AtomicBool>,
-    which: Arc<AtomicUsize>,
+    last_signal: Arc<AtomicUsize>,
 }
 
 impl Signals {
-    fn caught() -> Result<Self, Failure> {
-        let signals = Signals { stop: Arc::default(), which: Arc::default() };
+    fn install() -> Result<Self, Failure> {
+        let signals = Signals { stop: Arc::default(), last_signal: Arc::default() };
         for signal in [SIGINT, SIGTERM] {
             let number = usize::try_from(signal).expect("signal numbers are positive");
             flag::register_conditional_default(signal, Arc::clone(&signals.stop)).or_exit(Exit::Io)?;
-            flag::register_usize(signal, Arc::clone(&signals.which), number).or_exit(Exit::Io)?;
+            flag::register_usize(signal, Arc::clone(&signals.last_signal), number).or_exit(Exit::Io)?;
             flag::register(signal, Arc::clone(&signals.stop)).or_exit(Exit::Io)?;
         }
         Ok(signals)
@@ -347,36 +348,37 @@ impl Signals {
 
     /// Returns the exit code. A violation or bug that was already found takes precedence; otherwise a signal determines
     /// the code.
-    fn exit(&self, judged: Exit) -> Exit {
-        let which = i32::try_from(self.which.load(Ordering::Relaxed)).expect("the value is 0 or a signal number");
-        match (judged, which) {
-            (Exit::Violation | Exit::Bug, _) => judged,
+    fn exit(&self, check_exit: Exit) -> Exit {
+        let signal_number =
+            i32::try_from(self.last_signal.load(Ordering::Relaxed)).expect("the value is 0 or a signal number");
+        match (check_exit, signal_number) {
+            (Exit::Violation | Exit::Bug, _) => check_exit,
             (_, SIGINT) => Exit::Interrupted,
             (_, SIGTERM) => Exit::Terminated,
-            _ => judged,
+            _ => check_exit,
         }
     }
 }
 
 /// Shows the number of finished files, and the state of the file that most recently made progress.
-struct Watch(Mutex<(u64, super::console::Progress)>);
+struct ProgressDisplay(Mutex<(u64, super::console::Progress)>);
 
-impl Watch {
+impl ProgressDisplay {
     fn new(console: &Console, files: usize) -> Self {
-        Watch(Mutex::new((0, console.progress(files as u64, "files"))))
+        ProgressDisplay(Mutex::new((0, console.progress(files as u64, "files"))))
     }
 
-    fn see(&self, progress: Progress<'_>) {
+    fn update(&self, progress: Progress<'_>) {
         const MEGABYTE: u64 = 1_000_000;
         if let Progress::Keys(_, done, all) = progress
             && done % (all / 256 + 1) != 0
         {
             return;
         }
-        let mut watch = self.0.lock().expect("the progress display does not panic");
-        let (done, bar) = &mut *watch;
+        let mut display = self.0.lock().expect("the progress display does not panic");
+        let (done, bar) = &mut *display;
         *done += u64::from(matches!(progress, Progress::Done(..)));
-        bar.at(*done, || match progress {
+        bar.update(*done, || match progress {
             Progress::Reading(name, read, Some(all)) => {
                 format!("{name}: read {} of {} MB", units::grouped(read / MEGABYTE), units::grouped(all / MEGABYTE))
             }
@@ -399,34 +401,35 @@ impl Watch {
 
 #[cfg(test)]
 mod tests {
-    use quorate_checker::{FileReport, ReadError, Refusal, RunError};
+    use quorate_checker::{CertificateError, FileReport, ReadError, RunError};
 
     use super::*;
 
     #[test]
-    fn every_end_of_a_file_has_its_row_in_the_table() {
-        let ended = |outcome| RunReport { files: vec![FileReport { name: "h".to_string(), outcome: Err(outcome) }] };
-        let refused = RunError::Certificate { key: "k".to_string(), refusal: Refusal::Illegal(0) };
-        assert_eq!(exit(&ended(refused)), Exit::Bug);
-        assert_eq!(exit(&ended(ReadError::Memory { line: 9, bytes_max: 1 }.into())), Exit::Unknown);
-        assert_eq!(exit(&ended(RunError::Nothing { notes: Vec::new() })), Exit::NothingRun);
+    fn every_file_outcome_maps_to_an_exit_code() {
+        let report_with_error =
+            |outcome| RunReport { files: vec![FileReport { name: "h".to_string(), outcome: Err(outcome) }] };
+        let bad_certificate = RunError::Certificate { key: "k".to_string(), refusal: CertificateError::Illegal(0) };
+        assert_eq!(exit(&report_with_error(bad_certificate)), Exit::Bug);
+        assert_eq!(exit(&report_with_error(ReadError::Memory { line: 9, bytes_max: 1 }.into())), Exit::Unknown);
+        assert_eq!(exit(&report_with_error(RunError::Nothing { notes: Vec::new() })), Exit::NothingRun);
         let damaged = std::io::Error::new(std::io::ErrorKind::InvalidData, "damaged gzip");
-        assert_eq!(exit(&ended(ReadError::from(damaged).into())), Exit::Usage);
-        assert_eq!(exit(&ended(ReadError::Line { line: 9, reason: String::new() }.into())), Exit::Usage);
-        assert_eq!(exit(&ended(ReadError::from(std::io::Error::other("disk")).into())), Exit::Io);
+        assert_eq!(exit(&report_with_error(ReadError::from(damaged).into())), Exit::Usage);
+        assert_eq!(exit(&report_with_error(ReadError::Line { line: 9, reason: String::new() }.into())), Exit::Usage);
+        assert_eq!(exit(&report_with_error(ReadError::from(std::io::Error::other("disk")).into())), Exit::Io);
         assert_eq!(exit(&RunReport::default()), Exit::NothingRun);
     }
 
     #[test]
-    fn flags_name_values_as_people_write_them() {
-        for (text, named) in [
+    fn flag_values_parse_as_integer_null_or_text() {
+        for (text, expected) in [
             ("7", Value::Int(7)),
             ("-1", Value::Int(-1)),
             ("null", Value::Absent),
             ("", Value::text("")),
             ("v7", Value::text("v7")),
         ] {
-            assert_eq!(value(text), named, "{text}");
+            assert_eq!(parse_value(text), expected, "{text}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
-use super::exit::{Ended, Exit};
+use super::exit::{CommandResult, Exit};
 
 /// Print a completion script for a shell
 #[derive(Args, Debug)]
@@ -13,10 +13,10 @@ pub(crate) struct Completion {
 }
 
 impl Completion {
-    pub(crate) fn run(&self) -> Ended {
+    pub(crate) fn run(&self) -> CommandResult {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut crate::Cli::command(), "quorate", &mut script);
-        super::console::finish(std::io::Write::write_all(&mut std::io::stdout(), &script))?;
+        super::console::ignore_broken_pipe(std::io::Write::write_all(&mut std::io::stdout(), &script))?;
         Ok(Exit::Ok)
     }
 }

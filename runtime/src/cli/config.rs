@@ -11,7 +11,7 @@ use quorate_server::config::{NewCluster, PASSWORD_FILE, SECRET_FILE, TOKEN_FILE}
 use serde_json::json;
 
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::Files;
 
 /// Generate configuration files
@@ -73,7 +73,7 @@ impl FromStr for Member {
 }
 
 impl Config {
-    pub(crate) fn run(self, console: &Console) -> Ended {
+    pub(crate) fn run(self, console: &Console) -> CommandResult {
         match self.action {
             Action::New(new) => new.run(console),
         }
@@ -81,43 +81,43 @@ impl Config {
 }
 
 impl New {
-    fn run(self, console: &Console) -> Ended {
+    fn run(self, console: &Console) -> CommandResult {
         let named = (1..).zip(&self.members).map(|(number, member)| {
             let name = member.name.clone().unwrap_or_else(|| format!("n{number}"));
             (name, member.host.clone())
         });
         let cluster = NewCluster::new(&self.cluster, &named.collect::<Vec<_>>())
             .map_err(|problems| Failure::usage(format!("invalid cluster: {problems}")))?;
-        let path = |name: &str| self.place(&format!("{name}.toml"));
-        let there: Vec<String> = cluster
+        let path = |name: &str| self.output_path(&format!("{name}.toml"));
+        let existing: Vec<String> = cluster
             .members()
             .map(|(name, _)| path(name))
             .filter(|path| !self.force && path.exists())
             .map(|path| path.display().to_string())
             .collect();
-        if !there.is_empty() {
-            let there = there.join(", ");
+        if !existing.is_empty() {
+            let existing = existing.join(", ");
             return Err(Failure::usage(format!(
-                "{there}: already exists; nothing was written. Use --force to overwrite, or --out DIR to write \
+                "{existing}: already exists; nothing was written. Use --force to overwrite, or --out DIR to write \
                  elsewhere"
             )));
         }
         let secrets = if cluster.needs_secrets() { &SECRETS[..] } else { &[] };
         Files::default()
-            .writes("--out", secrets.iter().map(|(file, _)| self.place(file)))
+            .writes("--out", secrets.iter().map(|(file, _)| self.output_path(file)))
             .writes("--out", cluster.members().map(|(name, _)| path(name)))
             .check()?;
         std::fs::create_dir_all(&self.out).with_context(|| self.out.display().to_string()).or_exit(Exit::Io)?;
         let mut written = Vec::new();
-        for (file, what) in secrets {
-            let is_new = write_secret(&self.place(file)).or_exit(Exit::Io)?;
-            written.push((self.place(file), if is_new { "new: " } else { "kept: " }, *what));
+        for (file, description) in secrets {
+            let is_new = write_secret(&self.output_path(file)).or_exit(Exit::Io)?;
+            written.push((self.output_path(file), if is_new { "new: " } else { "kept: " }, *description));
         }
         for (at, (name, _)) in cluster.members().enumerate() {
             write(&path(name), &cluster.file(at), self.force).or_exit(Exit::Io)?;
         }
         let text = match console.format {
-            Format::Text => self.told(&cluster, &written),
+            Format::Text => self.describe_output(&cluster, &written),
             Format::Json | Format::Jsonl => {
                 let files: Vec<_> = cluster
                     .members()
@@ -132,12 +132,12 @@ impl New {
     }
 
     /// Returns the output path of a file, without a leading `./`.
-    fn place(&self, file: &str) -> PathBuf {
+    fn output_path(&self, file: &str) -> PathBuf {
         if self.out == Path::new(".") { PathBuf::from(file) } else { self.out.join(file) }
     }
 
     /// Describes the files that were written and how to start the cluster.
-    fn told(&self, cluster: &NewCluster, secrets: &[(PathBuf, &str, &str)]) -> String {
+    fn describe_output(&self, cluster: &NewCluster, secrets: &[(PathBuf, &str, &str)]) -> String {
         let tolerated = match cluster.failures_tolerated() {
             0 => "no member may fail".to_owned(),
             failures => format!("any {failures} may fail"),
@@ -146,16 +146,16 @@ impl New {
         let members = if count == 1 { "1 member".to_owned() } else { format!("{count} members") };
         let mut lines = vec![format!("cluster {}: {members}, {tolerated}", self.cluster)];
         for (name, host) in cluster.members() {
-            lines.push(format!("  {}  for {host}", self.place(&format!("{name}.toml")).display()));
+            lines.push(format!("  {}  for {host}", self.output_path(&format!("{name}.toml")).display()));
         }
-        for (file, state, what) in secrets {
-            lines.push(format!("  {}  {state}{what}", file.display()));
+        for (file, state, description) in secrets {
+            lines.push(format!("  {}  {state}{description}", file.display()));
         }
         if !secrets.is_empty() {
             lines.push("copy each member's file and all the secret files into one directory on its machine".to_owned());
         }
         let (first, _) = cluster.members().next().expect("a cluster has members");
-        let serve = format!("quorate serve --config {}", self.place(&format!("{first}.toml")).display());
+        let serve = format!("quorate serve --config {}", self.output_path(&format!("{first}.toml")).display());
         lines.push(format!("first start, on every member with its own file:  {serve} --set cluster.bootstrap=true"));
         lines.push(format!("every later start:  {serve}"));
         lines.join("\n") + "\n"
@@ -183,17 +183,17 @@ const SECRETS: [(&str, &str); 3] = [
 ];
 
 /// The alphabet for secrets, without characters that are easily confused.
-const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+const SECRET_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 /// Length of a secret in characters, which gives 160 bits.
-const SECRET_LETTERS: usize = 32;
+const SECRET_LENGTH: usize = 32;
 
 /// Writes a new random secret, readable only by its owner. Returns `false` and keeps the file if it exists, because the
 /// secret may be in use.
 fn write_secret(path: &Path) -> anyhow::Result<bool> {
     use std::os::unix::fs::OpenOptionsExt;
-    let mut drawn = [0; SECRET_LETTERS];
-    getrandom::fill(&mut drawn).context("cannot get random numbers from the operating system")?;
-    let secret = drawn.map(|byte| char::from(LETTERS[usize::from(byte) % LETTERS.len()]));
+    let mut random_bytes = [0; SECRET_LENGTH];
+    getrandom::fill(&mut random_bytes).context("cannot get random numbers from the operating system")?;
+    let secret = random_bytes.map(|byte| char::from(SECRET_ALPHABET[usize::from(byte) % SECRET_ALPHABET.len()]));
     let line: String = secret.into_iter().chain(['\n']).collect();
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_read_as_people_write_them() {
+    fn member_parses_with_optional_name() {
         let member = |name: Option<&str>, host: &str| Member { name: name.map(str::to_owned), host: host.to_owned() };
         for (text, expected) in [
             ("n1=10.0.0.1", Some(member(Some("n1"), "10.0.0.1"))),

@@ -69,7 +69,7 @@ pub(crate) struct Console {
     pub(crate) format: Format,
     pub(crate) quiet: bool,
     pub(crate) verbose: u8,
-    bar: bool,
+    show_bar: bool,
     stdout_color: bool,
     stderr_color: bool,
 }
@@ -81,7 +81,7 @@ impl Console {
             format: globals.format,
             quiet: globals.quiet,
             verbose: globals.verbose,
-            bar: !globals.no_progress && !ci && !globals.quiet && io::stderr().is_terminal(),
+            show_bar: !globals.no_progress && !ci && !globals.quiet && io::stderr().is_terminal(),
             stdout_color: is_colored(globals.color, io::stdout().is_terminal()),
             stderr_color: is_colored(globals.color, io::stderr().is_terminal()),
         }
@@ -90,17 +90,17 @@ impl Console {
     /// Prints an informational note to stderr, unless `--quiet` is set.
     pub(crate) fn note(&self, line: impl Display) {
         if !self.quiet {
-            tell(format_args!("{line}\n"));
+            print_stderr(format_args!("{line}\n"));
         }
     }
 
     /// Prints a warning or an error to stderr, even with `--quiet`.
-    pub(crate) fn complain(&self, word: &str, line: impl Display) {
-        tell(format_args!("{}: {line}\n", paint(self.stderr_color, word, AnsiColor::Red)));
+    pub(crate) fn print_diagnostic(&self, label: &str, line: impl Display) {
+        print_stderr(format_args!("{}: {line}\n", paint(self.stderr_color, label, AnsiColor::Red)));
     }
 
     /// Colours the verdict at the start of a stdout line, such as `OK` in green and `FAIL` in red.
-    pub(crate) fn verdict(&self, line: &str) -> String {
+    pub(crate) fn color_verdict(&self, line: &str) -> String {
         let color = match line.split(' ').next() {
             Some("OK") => AnsiColor::Green,
             Some("UNKNOWN" | "DEGRADED") => AnsiColor::Yellow,
@@ -112,7 +112,7 @@ impl Console {
     }
 
     /// Opens the writer for the result: the output file, or stdout.
-    pub(crate) fn result(&self, file: &ResultFile) -> Result<Box<dyn Write>, Failure> {
+    pub(crate) fn result_writer(&self, file: &ResultFile) -> Result<Box<dyn Write>, Failure> {
         match &file.output {
             Some(path) => create(path),
             None => Ok(Box::new(BufWriter::new(io::stdout().lock()))),
@@ -120,7 +120,7 @@ impl Console {
     }
 
     /// Like [`Self::result_writer`], but the writer can be shared between threads.
-    pub(crate) fn result_from_threads(&self, file: &ResultFile) -> Result<Box<dyn Write + Send>, Failure> {
+    pub(crate) fn shared_result_writer(&self, file: &ResultFile) -> Result<Box<dyn Write + Send>, Failure> {
         match &file.output {
             Some(path) => Ok(Box::new(open(path)?)),
             None => Ok(Box::new(io::stdout())),
@@ -129,20 +129,20 @@ impl Console {
 
     /// Writes a complete result to the output file or stdout.
     pub(crate) fn print(&self, file: &ResultFile, text: &str) -> Result<(), Failure> {
-        let mut out = self.result(file)?;
-        finish(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
+        let mut out = self.result_writer(file)?;
+        ignore_broken_pipe(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
     }
 
     /// Creates a progress indicator for `length` units of work.
     pub(crate) fn progress(&self, length: u64, unit: &'static str) -> Progress {
-        let bar = if self.bar { ProgressBar::new(length) } else { ProgressBar::hidden() };
-        if self.bar {
+        let bar = if self.show_bar { ProgressBar::new(length) } else { ProgressBar::hidden() };
+        if self.show_bar {
             bar.set_draw_target(ProgressDrawTarget::term_like_with_hz(Box::new(Terminal::default()), 10));
             let style = ProgressStyle::with_template(" {prefix} {bar:20} {pos}/{len}  {elapsed}  {msg}");
             bar.set_style(style.expect("the progress bar template is valid").progress_chars("██░"));
             bar.set_prefix(unit);
         }
-        let plain = !self.bar && !self.quiet;
+        let plain = !self.show_bar && !self.quiet;
         Progress { bar, plain, unit, length, started: Instant::now(), next_line: PLAIN_INTERVAL }
     }
 }
@@ -163,7 +163,7 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Sets the number of completed units. `message` supplies additional detail.
-    pub(crate) fn at(&mut self, done: u64, message: impl FnOnce() -> String) {
+    pub(crate) fn update(&mut self, done: u64, message: impl FnOnce() -> String) {
         if !self.plain {
             self.bar.set_position(done);
             return self.bar.set_message(message());
@@ -171,13 +171,13 @@ impl Progress {
         let elapsed = self.started.elapsed();
         if elapsed >= self.next_line {
             self.next_line = elapsed + PLAIN_INTERVAL;
-            let (unit, length, elapsed) = (self.unit, self.length, super::units::show(elapsed));
-            tell(format_args!("{unit} {done}/{length}  {elapsed}  {}\n", message()));
+            let (unit, length, elapsed) = (self.unit, self.length, super::units::format_duration(elapsed));
+            print_stderr(format_args!("{unit} {done}/{length}  {elapsed}  {}\n", message()));
         }
     }
 
     /// Runs `print` with the bar hidden, so that its output appears above the bar.
-    pub(crate) fn above(&self, print: impl FnOnce()) {
+    pub(crate) fn print_above(&self, print: impl FnOnce()) {
         self.bar.suspend(print);
     }
 
@@ -187,8 +187,8 @@ impl Progress {
 }
 
 /// Prints text verbatim to stderr. A closed or stalled reader causes no error and does not hold up the command.
-pub(crate) fn tell(text: impl Display) {
-    stderr::stderr().say(text.to_string());
+pub(crate) fn print_stderr(text: impl Display) {
+    stderr::stderr().write_and_flush(text.to_string());
 }
 
 /// Prints one line to stdout, for a command that continues after its reader has exited (`| head`).
@@ -201,17 +201,17 @@ pub(crate) fn print_line(line: impl Display) {
 /// command.
 #[derive(Debug, Default)]
 struct Terminal {
-    drawn: Mutex<String>,
+    buffer: Mutex<String>,
 }
 
 impl Terminal {
-    fn draw(&self, text: impl Display) -> io::Result<()> {
-        write!(self.drawn.lock().unwrap_or_else(PoisonError::into_inner), "{text}").map_err(io::Error::other)
+    fn append(&self, text: impl Display) -> io::Result<()> {
+        write!(self.buffer.lock().unwrap_or_else(PoisonError::into_inner), "{text}").map_err(io::Error::other)
     }
 
     /// Moves the cursor by `count` cells: `A` up, `B` down, `C` right, `D` left.
-    fn travel(&self, places: usize, direction: char) -> io::Result<()> {
-        if places == 0 { Ok(()) } else { self.draw(format_args!("\x1b[{places}{direction}")) }
+    fn move_cursor(&self, count: usize, direction: char) -> io::Result<()> {
+        if count == 0 { Ok(()) } else { self.append(format_args!("\x1b[{count}{direction}")) }
     }
 }
 
@@ -220,29 +220,29 @@ impl TermLike for Terminal {
         Term::stderr().size().1
     }
     fn move_cursor_up(&self, lines: usize) -> io::Result<()> {
-        self.travel(lines, 'A')
+        self.move_cursor(lines, 'A')
     }
     fn move_cursor_down(&self, lines: usize) -> io::Result<()> {
-        self.travel(lines, 'B')
+        self.move_cursor(lines, 'B')
     }
-    fn move_cursor_right(&self, places: usize) -> io::Result<()> {
-        self.travel(places, 'C')
+    fn move_cursor_right(&self, count: usize) -> io::Result<()> {
+        self.move_cursor(count, 'C')
     }
-    fn move_cursor_left(&self, places: usize) -> io::Result<()> {
-        self.travel(places, 'D')
+    fn move_cursor_left(&self, count: usize) -> io::Result<()> {
+        self.move_cursor(count, 'D')
     }
     fn write_line(&self, line: &str) -> io::Result<()> {
-        self.draw(format_args!("{line}\n"))
+        self.append(format_args!("{line}\n"))
     }
     fn write_str(&self, text: &str) -> io::Result<()> {
-        self.draw(text)
+        self.append(text)
     }
     fn clear_line(&self) -> io::Result<()> {
-        self.draw("\r\x1b[2K")
+        self.append("\r\x1b[2K")
     }
     fn flush(&self) -> io::Result<()> {
-        let drawn = std::mem::take(&mut *self.drawn.lock().unwrap_or_else(PoisonError::into_inner));
-        stderr::stderr().push(drawn.into_bytes());
+        let buffered = std::mem::take(&mut *self.buffer.lock().unwrap_or_else(PoisonError::into_inner));
+        stderr::stderr().push(buffered.into_bytes());
         Ok(())
     }
 }
@@ -260,7 +260,7 @@ fn open(path: &Path) -> Result<BufWriter<File>, Failure> {
 }
 
 /// Converts a write result into a command result. A closed pipe (`| head`) is not an error.
-pub(crate) fn finish(written: io::Result<()>) -> Result<(), Failure> {
+pub(crate) fn ignore_broken_pipe(written: io::Result<()>) -> Result<(), Failure> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written.or_exit(Exit::Io),
@@ -268,11 +268,11 @@ pub(crate) fn finish(written: io::Result<()>) -> Result<(), Failure> {
 }
 
 fn is_colored(when: When, is_terminal: bool) -> bool {
-    let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     match when {
         When::Always => true,
         When::Never => false,
-        When::Auto if set("NO_COLOR") => false,
+        When::Auto if is_set("NO_COLOR") => false,
         When::Auto if std::env::var("CLICOLOR_FORCE").is_ok_and(|force| !force.is_empty() && force != "0") => true,
         When::Auto => is_terminal && std::env::var("TERM").map_or(true, |term| term != "dumb"),
     }

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::str::FromStr;
 
 use quorate_core::types::id::NodeId;
-use quorate_sim::{Condition, Difference, EVENTS_MAX, Halt, Journey, Session, VerdictWord, differences};
+use quorate_sim::{Condition, Difference, EVENTS_MAX, Halt, Session, TimeTravel, VerdictWord, differences};
 
-use super::console::{finish, tell};
-use super::exit::{Ended, Exit, Failure, OrExit, words};
+use super::console::{ignore_broken_pipe, print_stderr};
+use super::exit::{CommandResult, Exit, Failure, OrExit, error_message};
 use super::files::Files;
 use super::{units, version};
 
@@ -30,18 +30,18 @@ const HELP: &str = "step [N]         run the next event, or the next N\nback [N]
 
 /// A position in a run: an event number or a virtual time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum RunPosition {
     Step(u64),
     /// Virtual time, in microseconds.
     Time(u64),
 }
 
-impl FromStr for Place {
+impl FromStr for RunPosition {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         match text.parse() {
-            Ok(step) => Ok(Place::Step(step)),
-            Err(_) => units::duration(text).map(|time| Place::Time(time.as_micros() as u64)).map_err(|_| {
+            Ok(step) => Ok(RunPosition::Step(step)),
+            Err(_) => units::duration(text).map(|time| RunPosition::Time(time.as_micros() as u64)).map_err(|_| {
                 format!("'{text}' is not a position in a run; expected an event number, or a time such as 1.5s")
             }),
         }
@@ -49,22 +49,22 @@ impl FromStr for Place {
 }
 
 /// Moves to a position. A time can be reached only by moving forward.
-pub(crate) fn walk_to(journey: &mut Journey, place: Place) -> Halt {
-    match place {
-        Place::Step(step) => journey.go_to(step.min(EVENTS_MAX)),
-        Place::Time(micros) => journey.go_to_time(micros),
+pub(crate) fn seek_to(time_travel: &mut TimeTravel, position: RunPosition) -> Halt {
+    match position {
+        RunPosition::Step(step) => time_travel.go_to(step.min(EVENTS_MAX)),
+        RunPosition::Time(micros) => time_travel.go_to_time(micros),
     }
 }
 
 /// Describes the current position, any violations and the next event.
-pub(crate) fn whereabouts(session: &Session) -> String {
+pub(crate) fn describe_position(session: &Session) -> String {
     let (events, now) = (session.events(), session.now());
     let mut text =
         format!("after event {events}  {}.{:06}s  q:{:016x}\n", now / 1_000_000, now % 1_000_000, session.digest());
     for violation in session.violations() {
         text += &format!("violated  {}: {}\n", violation.property.name(), violation.words);
     }
-    match session.next_moment() {
+    match session.next_event() {
         Some(moment) => text += &format!("next {moment}\n"),
         None => text += "the run has ended\n",
     }
@@ -77,144 +77,149 @@ pub(crate) fn save(session: &Session, file: &Path) -> Result<usize, Failure> {
     if let Some(folder) = file.parent().filter(|folder| !folder.as_os_str().is_empty()) {
         std::fs::create_dir_all(folder).or_exit(Exit::Io)?;
     }
-    let named = |error: io::Error| anyhow::anyhow!("{}: {error}", file.display());
-    std::fs::write(file, &bytes).map_err(named).or_exit(Exit::Io)?;
+    let with_path = |error: io::Error| anyhow::anyhow!("{}: {error}", file.display());
+    std::fs::write(file, &bytes).map_err(with_path).or_exit(Exit::Io)?;
     Ok(bytes.len())
 }
 
 /// The result of one debugger command.
-enum Answer {
+enum CommandOutput {
     Text(String),
-    Complaint(String),
+    Error(String),
     Quit,
 }
 
-struct Walk {
-    journey: Journey,
+struct Debugger {
+    time_travel: TimeTravel,
     conditions: Vec<(String, Condition)>,
     /// The files that `save` must not overwrite.
     inputs: Files,
 }
 
 /// Executes commands until the input ends. The exit code reflects the run up to the current position.
-pub(crate) fn interact(journey: Journey, conditions: Vec<(String, Condition)>, inputs: Files) -> Ended {
-    let mut walk = Walk { journey, conditions, inputs };
+pub(crate) fn run_debugger(
+    time_travel: TimeTravel,
+    conditions: Vec<(String, Condition)>,
+    inputs: Files,
+) -> CommandResult {
+    let mut debugger = Debugger { time_travel, conditions, inputs };
     let prompt = io::stdin().is_terminal();
     let mut last = String::new();
     let show = |text: &str| {
         let mut out = io::stdout().lock();
-        finish(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
+        ignore_broken_pipe(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
     };
-    show(&whereabouts(walk.journey.session()))?;
+    show(&describe_position(debugger.time_travel.session()))?;
     let mut lines = io::stdin().lock().lines();
     loop {
         if prompt {
-            tell(format_args!("{}> ", walk.journey.session().events()));
+            print_stderr(format_args!("{}> ", debugger.time_travel.session().events()));
         }
         let Some(line) = lines.next() else { break };
         let line = line.or_exit(Exit::Io)?;
         if !line.trim().is_empty() {
             last = line.trim().to_string();
         }
-        match walk.obey(&last) {
-            Answer::Text(text) => show(&text)?,
-            Answer::Complaint(words) => tell(format_args!("{words}\n")),
-            Answer::Quit => break,
+        match debugger.execute(&last) {
+            CommandOutput::Text(text) => show(&text)?,
+            CommandOutput::Error(message) => print_stderr(format_args!("{message}\n")),
+            CommandOutput::Quit => break,
         }
     }
-    let broken = !walk.journey.session().violations().is_empty();
-    Ok(if broken { Exit::Violation } else { Exit::Ok })
+    let is_violated = !debugger.time_travel.session().violations().is_empty();
+    Ok(if is_violated { Exit::Violation } else { Exit::Ok })
 }
 
-impl Walk {
-    fn obey(&mut self, line: &str) -> Answer {
+impl Debugger {
+    fn execute(&mut self, line: &str) -> CommandOutput {
         let (command, rest) = line.split_once(' ').map_or((line, ""), |(command, rest)| (command, rest.trim()));
         let number = || if rest.is_empty() { Ok(1) } else { rest.parse::<u64>() };
         match command {
-            "" => Answer::Text(String::new()),
+            "" => CommandOutput::Text(String::new()),
             "step" | "s" => match number() {
-                Ok(count) => Answer::Text(self.step(count)),
-                Err(_) => Answer::Complaint(format!("'{rest}' is not a valid number of steps")),
+                Ok(count) => CommandOutput::Text(self.step(count)),
+                Err(_) => CommandOutput::Error(format!("'{rest}' is not a valid number of steps")),
             },
             "back" | "b" => match number() {
                 Ok(count) => {
-                    let (at, first) = (self.journey.session().events(), self.journey.first());
-                    self.journey.go_to(at.saturating_sub(count).max(first));
-                    self.here()
+                    let (at, first) = (self.time_travel.session().events(), self.time_travel.first());
+                    self.time_travel.go_to(at.saturating_sub(count).max(first));
+                    self.current_position()
                 }
-                Err(_) => Answer::Complaint(format!("'{rest}' is not a valid number of steps")),
+                Err(_) => CommandOutput::Error(format!("'{rest}' is not a valid number of steps")),
             },
             "until" | "u" => match rest.parse() {
-                Ok(place) => {
-                    walk_to(&mut self.journey, place);
-                    self.here()
+                Ok(position) => {
+                    seek_to(&mut self.time_travel, position);
+                    self.current_position()
                 }
-                Err(words) => Answer::Complaint(words),
+                Err(message) => CommandOutput::Error(message),
             },
             "break" => match rest.parse::<Condition>() {
                 Ok(condition) => {
                     self.conditions.push((rest.to_string(), condition));
-                    Answer::Text(format!("break {}: {rest}\n", self.conditions.len()))
+                    CommandOutput::Text(format!("break {}: {rest}\n", self.conditions.len()))
                 }
-                Err(words) => Answer::Complaint(words),
+                Err(message) => CommandOutput::Error(message),
             },
             "breaks" => {
                 let lines = self.conditions.iter().enumerate();
-                Answer::Text(lines.map(|(at, (words, _))| format!("break {}: {words}\n", at + 1)).collect())
+                CommandOutput::Text(lines.map(|(at, (message, _))| format!("break {}: {message}\n", at + 1)).collect())
             }
             "clear" => self.clear(rest),
             "go" | "g" => {
-                let conditions: Vec<Condition> = self.conditions.iter().map(|(_, own)| own.clone()).collect();
-                match self.journey.go_until(&conditions, EVENTS_MAX) {
-                    Halt::Condition(moment) => Answer::Text(format!("stop {moment}\n")),
-                    Halt::There | Halt::Over => self.here(),
+                let conditions: Vec<Condition> =
+                    self.conditions.iter().map(|(_, condition)| condition.clone()).collect();
+                match self.time_travel.go_until(&conditions, EVENTS_MAX) {
+                    Halt::Condition(moment) => CommandOutput::Text(format!("stop {moment}\n")),
+                    Halt::There | Halt::Over => self.current_position(),
                 }
             }
             "show" => self.show(rest),
             "changes" => self.changes(),
             "save" if !rest.is_empty() => match self.save(Path::new(rest)) {
-                Ok(bytes) => Answer::Text(format!("{rest}: {bytes} bytes\n")),
-                Err(failure) => Answer::Complaint(words(&failure.error)),
+                Ok(bytes) => CommandOutput::Text(format!("{rest}: {bytes} bytes\n")),
+                Err(failure) => CommandOutput::Error(error_message(&failure.error)),
             },
-            "help" | "?" => Answer::Text(format!("{HELP}\n")),
-            "quit" | "q" => Answer::Quit,
-            _ => Answer::Complaint(format!("unknown command '{line}'; the commands are:\n{HELP}")),
+            "help" | "?" => CommandOutput::Text(format!("{HELP}\n")),
+            "quit" | "q" => CommandOutput::Quit,
+            _ => CommandOutput::Error(format!("unknown command '{line}'; the commands are:\n{HELP}")),
         }
     }
 
     fn save(&self, file: &Path) -> Result<usize, Failure> {
         self.inputs.clone().writes("save", [file]).check()?;
-        save(self.journey.session(), file)
+        save(self.time_travel.session(), file)
     }
 
-    fn here(&self) -> Answer {
-        Answer::Text(whereabouts(self.journey.session()))
+    fn current_position(&self) -> CommandOutput {
+        CommandOutput::Text(describe_position(self.time_travel.session()))
     }
 
     fn step(&mut self, count: u64) -> String {
         let mut text = String::new();
         for _ in 0..count {
-            let Some(moment) = self.journey.step() else { break };
-            text += &format!("{moment}  q:{:016x}\n", self.journey.session().digest());
+            let Some(moment) = self.time_travel.step() else { break };
+            text += &format!("{moment}  q:{:016x}\n", self.time_travel.session().digest());
         }
-        if self.journey.session().next_moment().is_none() {
-            text += &whereabouts(self.journey.session());
+        if self.time_travel.session().next_event().is_none() {
+            text += &describe_position(self.time_travel.session());
         }
         text
     }
 
-    fn clear(&mut self, rest: &str) -> Answer {
+    fn clear(&mut self, rest: &str) -> CommandOutput {
         match rest.parse::<usize>() {
             _ if rest.is_empty() => self.conditions.clear(),
             Ok(number @ 1..) if number <= self.conditions.len() => drop(self.conditions.remove(number - 1)),
-            Ok(_) | Err(_) => return Answer::Complaint(format!("no breakpoint '{rest}'")),
+            Ok(_) | Err(_) => return CommandOutput::Error(format!("no breakpoint '{rest}'")),
         }
-        Answer::Text(String::new())
+        CommandOutput::Text(String::new())
     }
 
     /// Lists the fields of each node that the last event changed.
-    fn changes(&self) -> Answer {
-        let (now, mut before) = (self.journey.session(), self.journey.clone());
+    fn changes(&self) -> CommandOutput {
+        let (now, mut before) = (self.time_travel.session(), self.time_travel.clone());
         before.go_to(now.events().saturating_sub(1).max(before.first()));
         let mut text = String::new();
         for node in (1..=now.nodes()).map(NodeId) {
@@ -225,14 +230,14 @@ impl Walk {
                 text += &format!("{node} {path}: {} → {}\n", or_nothing(left), or_nothing(right));
             }
         }
-        Answer::Text(if text.is_empty() { "no node changed\n".to_owned() } else { text })
+        CommandOutput::Text(if text.is_empty() { "no node changed\n".to_owned() } else { text })
     }
 
-    fn show(&self, rest: &str) -> Answer {
-        let session = self.journey.session();
+    fn show(&self, rest: &str) -> CommandOutput {
+        let session = self.time_travel.session();
         let node = rest.strip_prefix('n').and_then(|digits| digits.parse().ok()).map(NodeId);
         match (rest, node) {
-            ("" | "next", _) => self.here(),
+            ("" | "next", _) => self.current_position(),
             ("report", _) => {
                 let report = session.clone().report();
                 let verdict = match report.verdict {
@@ -245,17 +250,17 @@ impl Walk {
                 for violation in &report.violations {
                     text += &format!("violated  {}: {}\n", violation.property.name(), violation.words);
                 }
-                Answer::Text(text)
+                CommandOutput::Text(text)
             }
             (key, _) if key.starts_with("key ") => match session.key(key["key ".len()..].trim()) {
-                Some(lines) => Answer::Text(lines.join("\n") + "\n"),
-                None => Answer::Complaint("no operation in this run uses that key".to_owned()),
+                Some(lines) => CommandOutput::Text(lines.join("\n") + "\n"),
+                None => CommandOutput::Error("no operation in this run uses that key".to_owned()),
             },
             (_, Some(node)) if node.0 >= 1 && node.0 <= session.nodes() => {
                 let state = session.node(node).unwrap_or_else(|| "down".to_string());
-                Answer::Text(format!("== {node} after event {}\n{state}\n", session.events()))
+                CommandOutput::Text(format!("== {node} after event {}\n{state}\n", session.events()))
             }
-            _ => Answer::Complaint(format!("cannot show '{rest}'; use show, show n1, show key K or show report")),
+            _ => CommandOutput::Error(format!("cannot show '{rest}'; use show, show n1, show key K or show report")),
         }
     }
 }
@@ -265,9 +270,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_an_event_or_a_time() {
-        assert_eq!("812".parse(), Ok(Place::Step(812)));
-        assert_eq!("1.5s".parse(), Ok(Place::Time(1_500_000)));
-        assert!("soon".parse::<Place>().is_err());
+    fn position_parses_as_event_number_or_time() {
+        assert_eq!("812".parse(), Ok(RunPosition::Step(812)));
+        assert_eq!("1.5s".parse(), Ok(RunPosition::Time(1_500_000)));
+        assert!("soon".parse::<RunPosition>().is_err());
     }
 }

@@ -8,8 +8,8 @@ use crate::cli::exit::{Exit, Failure, OrExit};
 
 /// Returns the exit code for an error reply, based on its prefix. Errors other than usage and authentication errors
 /// count as temporary.
-pub(crate) fn exit_of(refusal: &str) -> Exit {
-    match refusal.split(' ').next() {
+pub(crate) fn error_reply_exit(error_reply: &str) -> Exit {
+    match error_reply.split(' ').next() {
         Some("NOAUTH" | "WRONGPASS") => Exit::Permission,
         Some("ERR" | "LEVEL") => Exit::Usage,
         Some(_) | None => Exit::Temporary,
@@ -20,10 +20,10 @@ pub(crate) fn exit_of(refusal: &str) -> Exit {
 pub(crate) async fn authenticate(
     connection: &mut Connection,
     password: &[u8],
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), Failure> {
-    match connection.authenticate(password, patience).await.or_exit(Exit::Unreachable)? {
+    match connection.authenticate(password, timeout).await.or_exit(Exit::Unreachable)? {
         None => Ok(()),
-        Some(words) => Err(Failure { exit: Exit::Permission, error: anyhow::anyhow!(words) }),
+        Some(message) => Err(Failure { exit: Exit::Permission, error: anyhow::anyhow!(message) }),
     }
 }

@@ -127,19 +127,20 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
 ];
 
 /// Adds the examples to the help of each subcommand.
-pub(crate) fn under(root: Command) -> Command {
+pub(crate) fn with_examples(root: Command) -> Command {
     EXAMPLES.iter().fold(root, |root, (path, lines)| {
         let widest = lines.iter().map(|(line, _)| line.len()).max().unwrap_or(0);
-        let line = |(line, does): &(&str, &str)| format!("  {line:widest$}  {does}").trim_end().to_owned();
+        let line =
+            |(line, description): &(&str, &str)| format!("  {line:widest$}  {description}").trim_end().to_owned();
         let text = format!("Examples:\n{}", lines.iter().map(line).collect::<Vec<_>>().join("\n"));
-        below(root, &path.split(' ').collect::<Vec<_>>(), text)
+        set_after_help(root, &path.split(' ').collect::<Vec<_>>(), text)
     })
 }
 
-fn below(command: Command, path: &[&str], text: String) -> Command {
+fn set_after_help(command: Command, path: &[&str], text: String) -> Command {
     match path.split_first() {
         None => command.after_help(text),
-        Some((name, rest)) => command.mut_subcommand(name, |command| below(command, rest, text)),
+        Some((name, rest)) => command.mut_subcommand(name, |command| set_after_help(command, rest, text)),
     }
 }
 
@@ -149,7 +150,7 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn every_example_is_a_command_line() {
+    fn every_example_parses() {
         for (path, lines) in EXAMPLES {
             for (line, _) in *lines {
                 assert!(

@@ -67,7 +67,7 @@ pub(crate) struct Failure {
 }
 
 /// The result of a command.
-pub(crate) type Ended = Result<Exit, Failure>;
+pub(crate) type CommandResult = Result<Exit, Failure>;
 
 impl Failure {
     pub(crate) fn usage(message: impl std::fmt::Display) -> Self {
@@ -77,14 +77,14 @@ impl Failure {
 
 /// Formats an error with its causes. Skips any cause whose text is already included, since many errors embed their
 /// source.
-pub(crate) fn words(error: &anyhow::Error) -> String {
-    let mut words = error.to_string();
+pub(crate) fn error_message(error: &anyhow::Error) -> String {
+    let mut message = error.to_string();
     for cause in error.chain().skip(1).map(ToString::to_string).filter(|cause| !cause.is_empty()) {
-        if !words.contains(&cause) {
-            words = format!("{words}: {cause}");
+        if !message.contains(&cause) {
+            message = format!("{message}: {cause}");
         }
     }
-    words
+    message
 }
 
 /// Attaches an exit code to an error.
@@ -103,23 +103,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_is_said_once() {
+    fn cause_is_not_repeated_in_message() {
         #[derive(Debug, thiserror::Error)]
         #[error("cannot open d: {source}")]
-        struct Named {
+        struct WithSource {
             source: std::io::Error,
         }
-        let refused = || std::io::Error::other("no space");
-        let told = |error: anyhow::Error| words(&error);
-        assert_eq!(told(Named { source: refused() }.into()), "cannot open d: no space");
-        assert_eq!(told(anyhow::Error::new(refused()).context("cannot open d")), "cannot open d: no space");
+        let io_error = || std::io::Error::other("no space");
+        let format_error = |error: anyhow::Error| error_message(&error);
+        assert_eq!(format_error(WithSource { source: io_error() }.into()), "cannot open d: no space");
+        assert_eq!(format_error(anyhow::Error::new(io_error()).context("cannot open d")), "cannot open d: no space");
     }
 
     #[test]
-    fn each_code_stands_once_in_the_table() {
-        for (at, (exit, code, words)) in Exit::TABLE.iter().enumerate() {
+    fn exit_codes_are_unique_and_ascending() {
+        for (at, (exit, code, description)) in Exit::TABLE.iter().enumerate() {
             assert_eq!(exit.code(), *code);
-            assert!(!words.is_empty());
+            assert!(!description.is_empty());
             assert!(
                 Exit::TABLE[..at].iter().all(|(_, earlier, _)| earlier < code),
                 "exit codes are in ascending order"

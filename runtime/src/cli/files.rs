@@ -25,7 +25,7 @@ pub(crate) struct Files {
 
 impl Files {
     /// Returns the files named by the flags that the store's client commands share.
-    pub(crate) fn of_shared_flags(mut matches: &ArgMatches) -> Self {
+    pub(crate) fn from_shared_flags(mut matches: &ArgMatches) -> Self {
         while let Some((_, subcommand)) = matches.subcommand() {
             matches = subcommand;
         }
@@ -51,7 +51,7 @@ impl Files {
     /// Fails with a usage error if an output would overwrite an input or another output.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         for (index, (flag, output)) in self.outputs.iter().enumerate() {
-            let victim = if let Some(input) = self.inputs.iter().find(|input| is_same_file(input, output)) {
+            let conflict = if let Some(input) = self.inputs.iter().find(|input| is_same_file(input, output)) {
                 format!("the input {}", input.display())
             } else if let Some((other_flag, other)) =
                 self.outputs[..index].iter().find(|(_, other)| is_same_file(other, output))
@@ -61,7 +61,7 @@ impl Files {
                 continue;
             };
             return Err(Failure::usage(format!(
-                "the output {} ({flag}) is the same file as {victim}; nothing was written; choose another path",
+                "the output {} ({flag}) is the same file as {conflict}; nothing was written; choose another path",
                 output.display()
             )));
         }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use clap::Args;
 
-use super::exit::{Ended, Exit, Failure};
+use super::exit::{CommandResult, Exit, Failure};
 use super::terms;
 
 /// Show help for a command, the exit codes or a term used in the output
@@ -15,27 +15,27 @@ pub(crate) struct Help {
 }
 
 impl Help {
-    pub(crate) fn run(&self, root: clap::Command) -> Ended {
+    pub(crate) fn run(&self, root: clap::Command) -> CommandResult {
         let topic: Vec<&str> = self.topic.iter().map(String::as_str).collect();
         let text = match topic[..] {
             ["exit-codes"] => exit_codes(),
             ["terms"] => terms::all(),
-            _ => self.command(root)?,
+            _ => self.command_help(root)?,
         };
-        super::console::finish(std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()))?;
+        super::console::ignore_broken_pipe(std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()))?;
         Ok(Exit::Ok)
     }
 
-    fn command(&self, mut command: clap::Command) -> Result<String, Failure> {
+    fn command_help(&self, mut command: clap::Command) -> Result<String, Failure> {
         command.build();
         for word in &self.topic {
-            let Some(below) = command.find_subcommand(word) else {
+            let Some(subcommand) = command.find_subcommand(word) else {
                 let topic = self.topic.join(" ");
                 let unknown =
                     || Failure::usage(format!("no help topic '{topic}'; try: quorate help, quorate help terms"));
                 return terms::explain(&topic).ok_or_else(unknown);
             };
-            command = below.clone();
+            command = subcommand.clone();
         }
         Ok(command.render_long_help().to_string())
     }
@@ -43,8 +43,8 @@ impl Help {
 
 fn exit_codes() -> String {
     let mut text = String::from("Exit codes:\n\n");
-    for (_, code, words) in Exit::TABLE {
-        writeln!(text, "  {code:>3}  {words}").expect("writing to a String cannot fail");
+    for (_, code, description) in Exit::TABLE {
+        writeln!(text, "  {code:>3}  {description}").expect("writing to a String cannot fail");
     }
     text
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 /// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum OpOutcome {
     Ok,
     /// The operation definitely had no effect.
     Fail,
@@ -32,7 +32,7 @@ pub(crate) struct Operation<'a> {
     pub(crate) value: Option<&'a [u8]>,
     pub(crate) invoked_us: u64,
     pub(crate) returned_us: u64,
-    pub(crate) ending: Ending,
+    pub(crate) ending: OpOutcome,
     pub(crate) version: Option<&'a str>,
     pub(crate) via: Option<&'a str>,
     pub(crate) level: Option<&'a str>,
@@ -41,15 +41,15 @@ pub(crate) struct Operation<'a> {
 /// Writes a history incrementally.
 pub(crate) struct Recorder {
     started: Instant,
-    to: Box<dyn Write>,
+    writer: Box<dyn Write>,
     /// The first write error. Nothing is written after it, and `flush` reports it.
-    failed: Option<io::Error>,
+    first_error: Option<io::Error>,
 }
 
 impl Recorder {
     pub(crate) fn new(to: Box<dyn Write>) -> Self {
-        let mut recorder = Recorder { started: Instant::now(), to, failed: None };
-        recorder.line(r#"{"quorate_history":1,"model":"kv","clock":"us"}"#);
+        let mut recorder = Recorder { started: Instant::now(), writer: to, first_error: None };
+        recorder.write_line(r#"{"quorate_history":1,"model":"kv","clock":"us"}"#);
         recorder
     }
 
@@ -59,20 +59,20 @@ impl Recorder {
     }
 
     pub(crate) fn add(&mut self, operation: &Operation<'_>) {
-        self.line(&line(operation));
+        self.write_line(&line(operation));
     }
 
     /// Flushes the history to its file, or returns an earlier write error.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
-        match self.failed.take() {
+        match self.first_error.take() {
             Some(error) => Err(error),
-            None => self.to.flush(),
+            None => self.writer.flush(),
         }
     }
 
-    fn line(&mut self, line: &str) {
-        if self.failed.is_none() {
-            self.failed = self.to.write_all(line.as_bytes()).and_then(|()| self.to.write_all(b"\n")).err();
+    fn write_line(&mut self, line: &str) {
+        if self.first_error.is_none() {
+            self.first_error = self.writer.write_all(line.as_bytes()).and_then(|()| self.writer.write_all(b"\n")).err();
         }
     }
 }
@@ -94,16 +94,16 @@ fn line(operation: &Operation<'_>) -> String {
             line += &format!(",\"from\":{},\"to\":{}", text(expected), text(value));
             None
         }
-        (Verb::Get, None) if *ending != Ending::Ok => None,
+        (Verb::Get, None) if *ending != OpOutcome::Ok => None,
         (Verb::Get | Verb::Put, value) => Some(text(value)),
     };
     if let Some(value) = value {
         line += &format!(",\"v\":{value}");
     }
     let (result, returned) = match ending {
-        Ending::Ok => ("ok", json!(returned_us)),
-        Ending::Fail => ("fail", json!(returned_us)),
-        Ending::Unknown => ("info", Value::Null),
+        OpOutcome::Ok => ("ok", json!(returned_us)),
+        OpOutcome::Fail => ("fail", json!(returned_us)),
+        OpOutcome::Unknown => ("info", Value::Null),
     };
     line += &format!(",\"inv\":{invoked_us},\"ret\":{returned},\"r\":\"{result}\"");
     for (name, text) in [("ver", version), ("via", via), ("level", level)] {
@@ -117,15 +117,15 @@ fn line(operation: &Operation<'_>) -> String {
 
 /// The changing name of one client: `c3`, then `c3.1`, `c3.2`, ... after each operation with an unknown outcome.
 #[derive(Clone, Debug)]
-pub(crate) struct Names {
+pub(crate) struct ClientName {
     base: String,
-    lives: u32,
+    generation: u32,
     current: String,
 }
 
-impl Names {
+impl ClientName {
     pub(crate) fn new(base: String) -> Self {
-        Names { current: base.clone(), base, lives: 0 }
+        ClientName { current: base.clone(), base, generation: 0 }
     }
 
     pub(crate) fn current(&self) -> &str {
@@ -134,8 +134,8 @@ impl Names {
 
     /// Switches to a new name, because the client's last operation may still be open.
     pub(crate) fn renew(&mut self) {
-        self.lives += 1;
-        self.current = format!("{}.{}", self.base, self.lives);
+        self.generation += 1;
+        self.current = format!("{}.{}", self.base, self.generation);
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_recorded_is_what_the_checker_reads() {
+    fn recorded_history_is_readable_by_the_checker() {
         let operation = |verb, value, ending| Operation {
             client: "c1",
             verb,
@@ -160,12 +160,12 @@ mod tests {
         };
         let mut text = String::new();
         for operation in [
-            operation(Verb::Put, Some(b"v1".as_slice()), Ending::Ok),
-            operation(Verb::Get, Some(b"v1"), Ending::Ok),
-            operation(Verb::Get, None, Ending::Fail),
-            operation(Verb::Delete, None, Ending::Unknown),
-            operation(Verb::Get, None, Ending::Ok),
-            operation(Verb::Put, Some(b"\xff\x00"), Ending::Ok),
+            operation(Verb::Put, Some(b"v1".as_slice()), OpOutcome::Ok),
+            operation(Verb::Get, Some(b"v1"), OpOutcome::Ok),
+            operation(Verb::Get, None, OpOutcome::Fail),
+            operation(Verb::Delete, None, OpOutcome::Unknown),
+            operation(Verb::Get, None, OpOutcome::Ok),
+            operation(Verb::Put, Some(b"\xff\x00"), OpOutcome::Ok),
         ] {
             text += &line(&operation);
             text.push('\n');
@@ -186,8 +186,8 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_does_not_know_goes_on_under_a_new_name() {
-        let mut names = Names::new("c3".to_string());
+    fn client_is_renamed_after_unknown_outcome() {
+        let mut names = ClientName::new("c3".to_string());
         assert_eq!(names.current(), "c3");
         names.renew();
         names.renew();

@@ -5,20 +5,20 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_sim::causality::why;
-use quorate_sim::failure::{Circumstances, block};
-use quorate_sim::{Journey, Session, run};
+use quorate_sim::causality::analyze_causes;
+use quorate_sim::failure::{FailureContext, format_failure};
+use quorate_sim::{Session, TimeTravel, run};
 use quorate_traces::words::counted;
 
-use super::console::{Console, Format, create, finish};
-use super::debugger::{Place, walk_to};
-use super::exit::{Ended, Exit, Failure};
+use super::console::{Console, Format, create, ignore_broken_pipe};
+use super::debugger::{RunPosition, seek_to};
+use super::exit::{CommandResult, Exit, Failure};
 use super::files::Files;
-use super::sim::WallTime;
+use super::sim::WallClockStopwatch;
 use super::sim::select::{Selection, Subject};
-use super::why::needs;
+use super::why::describe_causes;
 use super::{units, version};
-use crate::html::run::Picture;
+use crate::html::run::RunPage;
 
 /// Render a run as an HTML page: the messages between nodes, and the causes of a failure
 #[derive(Args, Debug)]
@@ -35,26 +35,27 @@ pub(super) struct Html {
     #[arg(long, default_value = "5MB", value_parser = units::size, value_name = "SIZE")]
     budget: u64,
     /// Event or time to centre on if the run does not fit [default: the end of a failing run, otherwise the beginning]
-    #[arg(long, value_parser = Place::from_str, value_name = "EVENT|TIME")]
-    at: Option<Place>,
+    #[arg(long, value_parser = RunPosition::from_str, value_name = "EVENT|TIME")]
+    at: Option<RunPosition>,
     /// Time to spend on finding the causes of a failure, by rerunning without each candidate; 0s disables this
     #[arg(long, default_value = "5s", value_parser = units::duration, value_name = "TIME")]
     why: Duration,
 }
 
 impl Html {
-    pub(super) fn run(&self, console: &Console) -> Ended {
+    pub(super) fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads(self.subject.file()).writes("--output", [&self.output]).check()?;
         let (plan, _) = self.selection.plan(&self.subject)?;
         let report = run(&plan);
-        let asked = self.why.as_millis() as u64;
-        let why = if asked > 0 { why(&plan, &WallTime::start(), asked) } else { None };
+        let why_budget_ms = self.why.as_millis() as u64;
+        let why =
+            if why_budget_ms > 0 { analyze_causes(&plan, &WallClockStopwatch::start(), why_budget_ms) } else { None };
         let trace_file = match &self.subject {
             Subject::File(file) => file.display().to_string(),
             Subject::Seed(_) => String::new(),
         };
         let subject = format!("{}{}", self.subject, self.selection.flags());
-        let mut words = match report.first() {
+        let mut summary = match report.first() {
             None => {
                 format!(
                     "all properties hold: {}, {}",
@@ -63,23 +64,24 @@ impl Html {
                 )
             }
             Some(_) => {
-                let about = Circumstances { commit: version::commit_state(), trace_file, ..Circumstances::default() };
-                block(&plan, &report, &about)
+                let circumstances =
+                    FailureContext { commit: version::commit_state(), trace_file, ..FailureContext::default() };
+                format_failure(&plan, &report, &circumstances)
             }
         };
         if let Some(why) = &why {
-            words += &needs(why, (plan.ops.len(), plan.faults.len()));
+            summary += &describe_causes(why, (plan.ops.len(), plan.faults.len()));
         }
-        let around = self.at.map(|place| {
+        let around = self.at.map(|position| {
             let session = Session::new(&plan).map_err(Failure::usage)?;
-            let mut journey = Journey::new(session);
-            walk_to(&mut journey, place);
-            Ok(journey.session().events())
+            let mut time_travel = TimeTravel::new(session);
+            seek_to(&mut time_travel, position);
+            Ok(time_travel.session().events())
         });
-        let picture = Picture {
+        let picture = RunPage {
             plan: &plan,
             report: &report,
-            words,
+            report_text: summary,
             why: why.as_ref(),
             around: around.transpose()?,
             subject: &subject,
@@ -87,7 +89,7 @@ impl Html {
         };
         let html = picture.html().map_err(Failure::usage)?;
         let mut out = create(&self.output)?;
-        finish(out.write_all(html.as_bytes()).and_then(|()| out.flush()))?;
+        ignore_broken_pipe(out.write_all(html.as_bytes()).and_then(|()| out.flush()))?;
         let (file, bytes) = (self.output.display(), html.len() as u64);
         let text = match console.format {
             Format::Text => format!(

@@ -10,15 +10,15 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_console::format::{lasted, show};
+use quorate_console::format::{format_duration, format_elapsed};
 use quorate_core::types::version::Version;
 use serde_json::{Value, json};
 
-use super::error_reply::exit_of;
-use super::kv::Nodes;
+use super::error_reply::error_reply_exit;
+use super::kv::NodeArgs;
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{Ended, Exit, Failure};
-use quorate_server::client::{Reply, pairs, word};
+use crate::cli::exit::{CommandResult, Exit, Failure};
+use quorate_server::client::{Reply, map_entries, reply_text};
 
 /// Inspect individual keys
 #[derive(Args, Debug)]
@@ -37,26 +37,26 @@ enum Action {
 struct Explain {
     key: String,
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeArgs,
     #[command(flatten)]
     file: ResultFile,
 }
 
 /// A replica of the key, and what it reports.
-struct Home {
+struct ReplicaReport {
     name: String,
     region: String,
     address: String,
     is_up: bool,
     /// The replica's role, if the key is in a chain.
     role: Option<String>,
-    held: Option<Result<Held, String>>,
+    copy: Option<Result<LocalCopy, String>>,
     /// The members that hold a hint for this replica.
-    kept_by: Vec<String>,
+    hint_holders: Vec<String>,
 }
 
 /// A replica's local copy of the key.
-struct Held {
+struct LocalCopy {
     version: Version,
     values: i64,
     bytes: i64,
@@ -64,15 +64,15 @@ struct Held {
     age: Option<Duration>,
 }
 
-impl Held {
+impl LocalCopy {
     fn read(reply: Reply) -> Result<Self, String> {
-        if let Reply::Error(words) = reply {
-            return Err(words);
+        if let Reply::Error(message) = reply {
+            return Err(message);
         }
-        let fields = pairs(reply);
-        let told = |name: &str| fields.iter().find(|(field, _)| field == name).map(|(_, value)| value);
-        let number = |name: &str| if let Some(Reply::Integer(number)) = told(name) { Some(*number) } else { None };
-        let version = told("version").and_then(word).and_then(|version| version.parse().ok());
+        let fields = map_entries(reply);
+        let lookup = |name: &str| fields.iter().find(|(field, _)| field == name).map(|(_, value)| value);
+        let number = |name: &str| if let Some(Reply::Integer(number)) = lookup(name) { Some(*number) } else { None };
+        let version = lookup("version").and_then(reply_text).and_then(|version| version.parse().ok());
         let version = version.ok_or("its reply contains no version")?;
         let age = number("age_ms").map(|millis| Duration::from_millis(millis.unsigned_abs()));
         let [values, bytes] = ["values", "bytes"].map(|name| number(name).unwrap_or(0));
@@ -81,7 +81,7 @@ impl Held {
 }
 
 impl Key {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         match &self.action {
             Action::Explain(explain) => explain.run(console),
         }
@@ -89,29 +89,31 @@ impl Key {
 }
 
 impl Explain {
-    fn run(&self, console: &Console) -> Ended {
+    fn run(&self, console: &Console) -> CommandResult {
         let reply = self.nodes.call(&[b"Q.EXPLAIN", self.key.as_bytes()])?;
         let fields = match reply {
-            Reply::Error(words) => {
-                return Err(Failure { exit: exit_of(&words), error: anyhow::anyhow!(words) });
+            Reply::Error(message) => {
+                return Err(Failure { exit: error_reply_exit(&message), error: anyhow::anyhow!(message) });
             }
-            reply => pairs(reply),
+            reply => map_entries(reply),
         };
-        let told = |name: &str| fields.iter().find(|(field, _)| field == name).map(|(_, value)| value);
-        let keyspace = told("keyspace").and_then(word).unwrap_or_default();
-        let number = |name: &str| if let Some(Reply::Integer(number)) = told(name) { *number } else { 0 };
-        let nodes = |name| if let Some(Reply::Array(nodes)) = told(name) { nodes.clone() } else { Vec::new() };
-        let mut homes: Vec<Home> = nodes("homes").into_iter().map(|home| self.home(home)).collect();
-        for keeper in nodes("homes").into_iter().chain(nodes("stand-ins")) {
-            self.say_for_whom(keeper, &mut homes);
+        let lookup = |name: &str| fields.iter().find(|(field, _)| field == name).map(|(_, value)| value);
+        let keyspace = lookup("keyspace").and_then(reply_text).unwrap_or_default();
+        let number = |name: &str| if let Some(Reply::Integer(number)) = lookup(name) { *number } else { 0 };
+        let nodes = |name| if let Some(Reply::Array(nodes)) = lookup(name) { nodes.clone() } else { Vec::new() };
+        let mut replicas: Vec<ReplicaReport> =
+            nodes("homes").into_iter().map(|replica| self.query_replica(replica)).collect();
+        for holder in nodes("homes").into_iter().chain(nodes("stand-ins")) {
+            self.collect_hints(holder, &mut replicas);
         }
-        let place = [number("slot"), number("partition"), number("epoch")];
+        let placement = [number("slot"), number("partition"), number("epoch")];
         let text = match console.format {
-            Format::Text => text(&self.key, &keyspace, place, &homes),
-            Format::Json | Format::Jsonl => format!("{}\n", document(&self.key, &keyspace, place, &homes)),
+            Format::Text => text(&self.key, &keyspace, placement, &replicas),
+            Format::Json | Format::Jsonl => format!("{}\n", document(&self.key, &keyspace, placement, &replicas)),
         };
         console.print(&self.file, &text)?;
-        let behind = homes.iter().filter(|home| is_behind(home, newest(&homes))).map(|home| &home.name[..]);
+        let behind =
+            replicas.iter().filter(|replica| is_behind(replica, newest(&replicas))).map(|replica| &replica.name[..]);
         let behind: Vec<&str> = behind.collect();
         if !behind.is_empty() {
             let names = behind.join(" and ");
@@ -120,59 +122,70 @@ impl Explain {
         Ok(Exit::Ok)
     }
 
-    fn home(&self, told: Reply) -> Home {
-        let fields = pairs(told);
+    fn query_replica(&self, entry: Reply) -> ReplicaReport {
+        let fields = map_entries(entry);
         let text = |name: &str| {
-            fields.iter().find(|(field, _)| field == name).and_then(|(_, value)| word(value)).unwrap_or_default()
+            fields.iter().find(|(field, _)| field == name).and_then(|(_, value)| reply_text(value)).unwrap_or_default()
         };
         let (address, is_up) = (text("address"), text("state") == "up");
         let role = Some(text("role")).filter(|role| !role.is_empty());
         let ask = || self.nodes.at(&address).call(&[b"Q.HELD", self.key.as_bytes()]);
-        let held =
-            (is_up && role.is_none()).then(|| ask().map_err(|failure| failure.error.to_string()).and_then(Held::read));
-        Home { name: text("name"), region: text("region"), address, is_up, role, held, kept_by: Vec::new() }
+        let copy = (is_up && role.is_none())
+            .then(|| ask().map_err(|failure| failure.error.to_string()).and_then(LocalCopy::read));
+        ReplicaReport {
+            name: text("name"),
+            region: text("region"),
+            address,
+            is_up,
+            role,
+            copy,
+            hint_holders: Vec::new(),
+        }
     }
 
     /// Asks a member for which replicas it holds a hint for the key, and records the result. A member that does not
     /// answer is skipped.
-    fn say_for_whom(&self, keeper: Reply, homes: &mut [Home]) {
-        let fields = pairs(keeper);
-        let text = |name: &str| fields.iter().find(|(field, _)| field == name).and_then(|(_, value)| word(value));
+    fn collect_hints(&self, holder: Reply, replicas: &mut [ReplicaReport]) {
+        let fields = map_entries(holder);
+        let text = |name: &str| fields.iter().find(|(field, _)| field == name).and_then(|(_, value)| reply_text(value));
         let (Some(name), Some(address), Some("up")) = (text("name"), text("address"), text("state").as_deref()) else {
             return;
         };
         let Ok(Reply::Array(missed)) = self.nodes.at(&address).call(&[b"Q.MISSED", self.key.as_bytes()]) else {
             return;
         };
-        let missed: Vec<String> = missed.iter().filter_map(word).collect();
-        homes.iter_mut().filter(|home| missed.contains(&home.name)).for_each(|home| home.kept_by.push(name.clone()));
+        let missed: Vec<String> = missed.iter().filter_map(reply_text).collect();
+        replicas
+            .iter_mut()
+            .filter(|replica| missed.contains(&replica.name))
+            .for_each(|replica| replica.hint_holders.push(name.clone()));
     }
 }
 
 /// Describes a replica's copy, relative to the newest copy on any replica.
-fn state(home: &Home, newest: Option<&Held>) -> String {
-    let held = match &home.held {
-        None if home.is_up => return in_chain(home.role.as_deref()).to_owned(),
+fn state(replica: &ReplicaReport, newest: Option<&LocalCopy>) -> String {
+    let copy = match &replica.copy {
+        None if replica.is_up => return describe_chain_role(replica.role.as_deref()).to_owned(),
         None => return "unreachable".to_owned(),
-        Some(Err(words)) => return words.clone(),
-        Some(Ok(held)) => held,
+        Some(Err(message)) => return message.clone(),
+        Some(Ok(copy)) => copy,
     };
-    let what = match held.values {
+    let contents = match copy.values {
         0 => "no value".to_owned(),
-        1 => format!("1 value, {} bytes", held.bytes),
-        values => format!("{values} values, {} bytes", held.bytes),
+        1 => format!("1 value, {} bytes", copy.bytes),
+        values => format!("{values} values, {} bytes", copy.bytes),
     };
-    let written = held.age.map_or(String::new(), |age| format!(", written {} ago", lasted(age)));
-    let lag = newest.and_then(|newest| held.age?.checked_sub(newest.age?));
+    let written = copy.age.map_or(String::new(), |age| format!(", written {} ago", format_elapsed(age)));
+    let lag = newest.and_then(|newest| copy.age?.checked_sub(newest.age?));
     match lag {
-        _ if !is_behind(home, newest) => format!("{what}{written}, current"),
-        Some(lag) => format!("{what}{written}, behind by {}", show(lag)),
-        None => format!("{what}{written}, behind"),
+        _ if !is_behind(replica, newest) => format!("{contents}{written}, current"),
+        Some(lag) => format!("{contents}{written}, behind by {}", format_duration(lag)),
+        None => format!("{contents}{written}, behind"),
     }
 }
 
 /// Describes a chain role.
-fn in_chain(role: Option<&str>) -> &'static str {
+fn describe_chain_role(role: Option<&str>) -> &'static str {
     match role {
         Some("head") => "head of the chain: has all acknowledged writes, and orders new ones",
         Some("serves") => "serving in the chain: has all acknowledged writes",
@@ -181,45 +194,45 @@ fn in_chain(role: Option<&str>) -> &'static str {
     }
 }
 
-fn is_behind(home: &Home, newest: Option<&Held>) -> bool {
-    matches!((&home.held, newest), (Some(Ok(held)), Some(newest)) if held.version < newest.version)
+fn is_behind(replica: &ReplicaReport, newest: Option<&LocalCopy>) -> bool {
+    matches!((&replica.copy, newest), (Some(Ok(copy)), Some(newest)) if copy.version < newest.version)
 }
 
-fn newest(homes: &[Home]) -> Option<&Held> {
-    homes.iter().filter_map(|home| home.held.as_ref()?.as_ref().ok()).max_by_key(|held| held.version)
+fn newest(replicas: &[ReplicaReport]) -> Option<&LocalCopy> {
+    replicas.iter().filter_map(|replica| replica.copy.as_ref()?.as_ref().ok()).max_by_key(|copy| copy.version)
 }
 
 /// Returns the version that a replica holds, if any.
-fn held_version(home: &Home) -> Option<Version> {
-    home.held.as_ref()?.as_ref().ok().map(|held| held.version).filter(|version| !version.is_absent())
+fn local_version(replica: &ReplicaReport) -> Option<Version> {
+    replica.copy.as_ref()?.as_ref().ok().map(|copy| copy.version).filter(|version| !version.is_absent())
 }
 
-fn text(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], homes: &[Home]) -> String {
+fn text(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], replicas: &[ReplicaReport]) -> String {
     let mut text = format!("{key}  keyspace {keyspace}; slot {slot}, partition {partition}, epoch {epoch}\n");
-    let width = homes.iter().map(|home| home.name.len()).max().unwrap_or(0);
-    for home in homes {
-        let Home { name, region, address, .. } = home;
-        let version = held_version(home).map_or(String::new(), |version| format!("  {version}"));
-        let kept = match &home.kept_by[..] {
+    let width = replicas.iter().map(|replica| replica.name.len()).max().unwrap_or(0);
+    for replica in replicas {
+        let ReplicaReport { name, region, address, .. } = replica;
+        let version = local_version(replica).map_or(String::new(), |version| format!("  {version}"));
+        let hints = match &replica.hint_holders[..] {
             [] => String::new(),
-            keepers => format!("  hints held by: {}", keepers.join(", ")),
+            holders => format!("  hints held by: {}", holders.join(", ")),
         };
-        text += &format!("{name:<width$}  {region}  {address}  {}{version}{kept}\n", state(home, newest(homes)));
+        text += &format!("{name:<width$}  {region}  {address}  {}{version}{hints}\n", state(replica, newest(replicas)));
     }
     text
 }
 
-fn document(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], homes: &[Home]) -> Value {
-    let home = |home: &Home| {
-        let version = held_version(home).map(|version| version.to_string());
+fn document(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], replicas: &[ReplicaReport]) -> Value {
+    let replica = |replica: &ReplicaReport| {
+        let version = local_version(replica).map(|version| version.to_string());
         json!({
-            "name": home.name, "region": home.region, "address": home.address, "up": home.is_up, "version": version,
-            "role": home.role, "state": state(home, newest(homes)), "missed_kept_by": home.kept_by,
+            "name": replica.name, "region": replica.region, "address": replica.address, "up": replica.is_up, "version": version,
+            "role": replica.role, "state": state(replica, newest(replicas)), "missed_kept_by": replica.hint_holders,
         })
     };
     json!({
         "schema": "quorate.key/1", "key": key, "keyspace": keyspace, "slot": slot, "partition": partition,
-        "epoch": epoch, "homes": homes.iter().map(home).collect::<Vec<_>>(),
+        "epoch": epoch, "homes": replicas.iter().map(replica).collect::<Vec<_>>(),
     })
 }
 
@@ -228,36 +241,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_holds_something_older_is_behind() {
-        let home = |name: &str, held: Option<Result<Held, String>>| Home {
+    fn replica_with_older_version_is_reported_as_behind() {
+        let replica = |name: &str, copy: Option<Result<LocalCopy, String>>| ReplicaReport {
             name: name.to_owned(),
             region: "eu".to_owned(),
             address: format!("{name}:1"),
-            is_up: held.is_some(),
+            is_up: copy.is_some(),
             role: None,
-            held,
-            kept_by: Vec::new(),
+            copy,
+            hint_holders: Vec::new(),
         };
-        let held = |version: &str, values: i64, seconds: u64| {
+        let copy = |version: &str, values: i64, seconds: u64| {
             let (version, age) = (version.parse().unwrap(), Some(Duration::from_secs(seconds)));
-            Some(Ok(Held { version, values, bytes: 5 * values, age }))
+            Some(Ok(LocalCopy { version, values, bytes: 5 * values, age }))
         };
-        let nothing = Held { version: Version::ABSENT, values: 0, bytes: 0, age: None };
-        let mut homes = [
-            home("n1", held("18.n1.i9.4", 1, 3)),
-            home("n2", held("17.n2.i9.4", 2, 11)),
-            home("n3", Some(Ok(nothing))),
-            home("n4", Some(Err("CLUSTERDOWN".to_owned()))),
-            home("n5", None),
+        let absent = LocalCopy { version: Version::ABSENT, values: 0, bytes: 0, age: None };
+        let mut replicas = [
+            replica("n1", copy("18.n1.i9.4", 1, 3)),
+            replica("n2", copy("17.n2.i9.4", 2, 11)),
+            replica("n3", Some(Ok(absent))),
+            replica("n4", Some(Err("CLUSTERDOWN".to_owned()))),
+            replica("n5", None),
         ];
-        homes[4].kept_by = vec!["n1".to_owned(), "n2".to_owned()];
-        let member = |role: &str| Home { is_up: true, role: Some(role.to_owned()), ..home("n6", None) };
+        replicas[4].hint_holders = vec!["n1".to_owned(), "n2".to_owned()];
+        let member = |role: &str| ReplicaReport { is_up: true, role: Some(role.to_owned()), ..replica("n6", None) };
         assert!(
             text("cas:k", "cas:", [1, 2, 3], &[member("out")]).ends_with("n6:1  out of the chain: waiting to rejoin\n")
         );
-        let said = text("k", "lin:", [1, 2, 3], &homes);
+        let output = text("k", "lin:", [1, 2, 3], &replicas);
         assert_eq!(
-            said.lines().skip(1).collect::<Vec<_>>(),
+            output.lines().skip(1).collect::<Vec<_>>(),
             [
                 "n1  eu  n1:1  1 value, 5 bytes, written 3 s ago, current  18.n1.i9.4",
                 "n2  eu  n2:1  2 values, 10 bytes, written 11 s ago, behind by 8.0 s  17.n2.i9.4",

@@ -11,11 +11,11 @@ use anyhow::anyhow;
 use clap::Args;
 use serde_json::json;
 
-use super::error_reply::exit_of;
-use super::kv::Nodes;
-use crate::cli::console::{Console, Format, ResultFile, finish};
-use crate::cli::exit::{Ended, Exit, Failure};
-use quorate_server::client::{Reply, text_or_base64, word};
+use super::error_reply::error_reply_exit;
+use super::kv::NodeArgs;
+use crate::cli::console::{Console, Format, ResultFile, ignore_broken_pipe};
+use crate::cli::exit::{CommandResult, Exit, Failure};
+use quorate_server::client::{Reply, reply_text, text_or_base64};
 
 /// List the keys of the cluster, one per line, in no particular order
 ///
@@ -28,7 +28,7 @@ pub(crate) struct Keys {
     #[arg(default_value = "*")]
     pattern: String,
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeArgs,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Keys {
 /// The scan of one member.
 struct Scan {
     name: String,
-    node: Nodes,
+    node: NodeArgs,
     /// The position to continue from; `None` once the scan is complete.
     cursor: Option<u64>,
 }
@@ -48,21 +48,21 @@ struct Skipped {
 }
 
 impl Keys {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        let mut out = console.result(&self.file)?;
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        let mut out = console.result_writer(&self.file)?;
         let mut all = Vec::new();
         self.list(|key| match console.format {
-            Format::Text => finish(writeln!(out, "{}", line(key))),
-            Format::Jsonl => finish(writeln!(out, "{}", text_or_base64(key))),
+            Format::Text => ignore_broken_pipe(writeln!(out, "{}", line(key))),
+            Format::Jsonl => ignore_broken_pipe(writeln!(out, "{}", text_or_base64(key))),
             Format::Json => {
                 all.push(text_or_base64(key));
                 Ok(())
             }
         })?;
         if console.format == Format::Json {
-            finish(writeln!(out, "{}", json!({ "schema": "quorate.keys/1", "keys": all })))?;
+            ignore_broken_pipe(writeln!(out, "{}", json!({ "schema": "quorate.keys/1", "keys": all })))?;
         }
-        finish(out.flush())?;
+        ignore_broken_pipe(out.flush())?;
         Ok(Exit::Ok)
     }
 
@@ -75,9 +75,9 @@ impl Keys {
         };
         // Release 0.1.0 does not report its write quorum.
         let write_quorum =
-            if let Some(Reply::Integer(least)) = field(&overview, "write_quorum_min") { *least } else { 1 };
+            if let Some(Reply::Integer(minimum)) = field(&overview, "write_quorum_min") { *minimum } else { 1 };
         let mut skipped = Skipped { reasons: Vec::new(), tolerated: usize::try_from(write_quorum - 1).unwrap_or(0) };
-        let text = |member: &Reply, name: &str| field(member, name).and_then(word).unwrap_or_default();
+        let text = |member: &Reply, name: &str| field(member, name).and_then(reply_text).unwrap_or_default();
         let scan = |member| Scan {
             name: text(member, "name"),
             node: self.nodes.at(&text(member, "address")),
@@ -123,7 +123,7 @@ impl Scan {
         let reply = call(&self.node, &[b"SCAN", cursor.as_bytes(), b"MATCH", pattern.as_bytes(), b"COUNT", b"1000"])?;
         let Reply::Array(page) = reply else { return Err(unexpected("SCAN")) };
         let Ok([next, Reply::Array(keys)]) = <[Reply; 2]>::try_from(page) else { return Err(unexpected("SCAN")) };
-        let next: u64 = word(&next).and_then(|next| next.parse().ok()).ok_or_else(|| unexpected("SCAN"))?;
+        let next: u64 = reply_text(&next).and_then(|next| next.parse().ok()).ok_or_else(|| unexpected("SCAN"))?;
         self.cursor = (next != 0).then_some(next);
         let bytes = |key| if let Reply::BulkString(key) = key { Ok(key) } else { Err(unexpected("SCAN")) };
         keys.into_iter().map(bytes).collect()
@@ -145,9 +145,9 @@ fn partition(cursor: u64) -> u64 {
     cursor >> 32
 }
 
-fn call(node: &Nodes, words: &[&[u8]]) -> Result<Reply, Failure> {
+fn call(node: &NodeArgs, words: &[&[u8]]) -> Result<Reply, Failure> {
     match node.call(words)? {
-        Reply::Error(words) => Err(Failure { exit: exit_of(&words), error: anyhow!(words) }),
+        Reply::Error(words) => Err(Failure { exit: error_reply_exit(&words), error: anyhow!(words) }),
         reply => Ok(reply),
     }
 }
@@ -155,7 +155,7 @@ fn call(node: &Nodes, words: &[&[u8]]) -> Result<Reply, Failure> {
 /// Returns a field of a RESP2 map, which is an array of alternating names and values.
 fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
     let Reply::Array(items) = map else { return None };
-    items.chunks_exact(2).find(|pair| word(&pair[0]).is_some_and(|found| found == name)).map(|pair| &pair[1])
+    items.chunks_exact(2).find(|pair| reply_text(&pair[0]).is_some_and(|found| found == name)).map(|pair| &pair[1])
 }
 
 /// Formats a key for one output line: verbatim, or JSON-encoded if it contains control characters or is not UTF-8.

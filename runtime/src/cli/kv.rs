@@ -11,11 +11,11 @@ use anyhow::Context;
 use clap::Args;
 use serde_json::json;
 
-use super::error_reply::{authenticate, exit_of};
-use crate::cli::console::{Console, Format, ResultFile, finish};
-use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use super::error_reply::{authenticate, error_reply_exit};
+use crate::cli::console::{Console, Format, ResultFile, ignore_broken_pipe};
+use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::units;
-use quorate_server::client::{Answer, Answered, Asked, Connection, Reply, Verb, ask, text_or_base64};
+use quorate_server::client::{Answer, Connection, KeyRequest, KeyResponse, Reply, Verb, send_request, text_or_base64};
 
 /// The flag for the client password.
 #[derive(Args, Clone, Debug)]
@@ -36,7 +36,7 @@ impl PasswordFile {
 
 /// The flags that select the node to connect to.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Nodes {
+pub(crate) struct NodeArgs {
     /// Comma-separated node addresses; the first reachable one is used
     #[arg(long, default_value = "127.0.0.1:6379", value_delimiter = ',', value_name = "HOST:PORT")]
     addr: Vec<String>,
@@ -55,12 +55,12 @@ struct Target {
     #[arg(long, value_name = "LEVEL")]
     level: Option<String>,
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeArgs,
 }
 
 /// The flags of a read.
 #[derive(Args, Debug)]
-struct Look {
+struct ReadArgs {
     /// Causal context from an earlier read or write; the result is at least as new as what that operation saw
     #[arg(long, value_name = "CTX")]
     ctx: Option<String>,
@@ -75,7 +75,7 @@ struct Look {
 pub(crate) struct Get {
     key: String,
     #[command(flatten)]
-    look: Look,
+    look: ReadArgs,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -85,7 +85,7 @@ pub(crate) struct Get {
 pub(crate) struct Siblings {
     key: String,
     #[command(flatten)]
-    look: Look,
+    look: ReadArgs,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -97,7 +97,7 @@ pub(crate) struct Put {
     /// Value to write; - reads it from stdin
     value: String,
     #[command(flatten)]
-    change: Change,
+    change: WriteArgs,
 }
 
 /// Compare-and-set a key in a chain keyspace; exits with 1 and changes nothing if the condition does not hold
@@ -107,15 +107,15 @@ pub(crate) struct Cas {
     /// Value to write; - reads it from stdin
     value: String,
     #[command(flatten)]
-    when: When,
+    when: CasCondition,
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeArgs,
 }
 
 /// The condition of a compare-and-set.
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
-struct When {
+struct CasCondition {
     /// Write only if the current value is VALUE
     #[arg(long, value_name = "VALUE")]
     from: Option<String>,
@@ -132,12 +132,12 @@ struct When {
 pub(crate) struct Del {
     key: String,
     #[command(flatten)]
-    change: Change,
+    change: WriteArgs,
 }
 
 /// The flags shared by `put` and `del`.
 #[derive(Args, Debug)]
-struct Change {
+struct WriteArgs {
     /// Causal context from an earlier read; the write supersedes the values that the read saw
     #[arg(long, value_name = "CTX")]
     ctx: Option<String>,
@@ -148,26 +148,26 @@ struct Change {
     target: Target,
 }
 
-impl Look {
-    fn ask(&self, key: &str) -> Result<Answered, Failure> {
+impl ReadArgs {
+    fn read(&self, key: &str) -> Result<KeyResponse, Failure> {
         let Self { ctx, target } = self;
         let (level, context) = (target.level.as_deref(), ctx.as_deref());
-        target.nodes.ask(Verb::Get, &Asked { key: key.as_bytes(), level, context, ..Asked::default() })
+        target.nodes.send(Verb::Get, &KeyRequest { key: key.as_bytes(), level, context, ..KeyRequest::default() })
     }
 }
 
 impl Get {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        let answered = self.look.ask(&self.key)?;
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        let response = self.look.read(&self.key)?;
         if console.format != Format::Text {
-            console.print(&self.file, &object(&answered))?;
-        } else if let Answer::Value(value) = &answered.answer {
-            let mut out = console.result(&self.file)?;
+            console.print(&self.file, &object(&response))?;
+        } else if let Answer::Value(value) = &response.answer {
+            let mut out = console.result_writer(&self.file)?;
             // Files and pipes get exactly the stored bytes; only a terminal gets a trailing newline.
-            let is_read_by_people = self.file.output.is_none() && std::io::stdout().is_terminal();
-            let end: &[u8] = if is_read_by_people { b"\n" } else { b"" };
-            finish(out.write_all(value).and_then(|()| out.write_all(end)).and_then(|()| out.flush()))?;
-            if let more @ 1.. = answered.siblings.len() {
+            let is_terminal = self.file.output.is_none() && std::io::stdout().is_terminal();
+            let end: &[u8] = if is_terminal { b"\n" } else { b"" };
+            ignore_broken_pipe(out.write_all(value).and_then(|()| out.write_all(end)).and_then(|()| out.flush()))?;
+            if let more @ 1.. = response.siblings.len() {
                 let values = if more == 1 { "one more sibling" } else { "more siblings" };
                 console.note(format!(
                     "this key has {values} ({} values in total): --format json shows them with their ctx; `quorate \
@@ -176,37 +176,37 @@ impl Get {
                 ));
             }
         }
-        Ok(exit(console, &answered))
+        Ok(exit(console, &response))
     }
 }
 
 impl Siblings {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        let answered = self.look.ask(&self.key)?;
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        let response = self.look.read(&self.key)?;
         if console.format != Format::Text {
-            console.print(&self.file, &object(&answered))?;
-        } else if let Answer::Value(first) = &answered.answer {
-            let values = std::iter::once(first).chain(&answered.siblings);
+            console.print(&self.file, &object(&response))?;
+        } else if let Answer::Value(first) = &response.answer {
+            let values = std::iter::once(first).chain(&response.siblings);
             let text: String = values.map(|value| format!("{}\n", line(value))).collect();
             console.print(&self.file, &text)?;
-            if let (1.., Some(context)) = (answered.siblings.len(), &answered.context) {
+            if let (1.., Some(context)) = (response.siblings.len(), &response.context) {
                 console.note(format!("to replace them with one value: quorate put {} VALUE --ctx {context}", self.key));
             }
         }
-        Ok(exit(console, &answered))
+        Ok(exit(console, &response))
     }
 }
 
 impl Put {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        self.change.carry_out(console, Verb::Put, &self.key, &value_of(&self.value)?)
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        self.change.execute(console, Verb::Put, &self.key, &read_value(&self.value)?)
     }
 }
 
 /// Returns the value given on the command line, or all of stdin for `-`.
-fn value_of(typed: &str) -> Result<Vec<u8>, Failure> {
-    if typed != "-" {
-        return Ok(typed.as_bytes().to_vec());
+fn read_value(argument: &str) -> Result<Vec<u8>, Failure> {
+    if argument != "-" {
+        return Ok(argument.as_bytes().to_vec());
     }
     let mut value = Vec::new();
     std::io::Read::read_to_end(&mut std::io::stdin(), &mut value).or_exit(Exit::Io)?;
@@ -214,43 +214,44 @@ fn value_of(typed: &str) -> Result<Vec<u8>, Failure> {
 }
 
 impl Cas {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        let value = value_of(&self.value)?;
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        let value = read_value(&self.value)?;
         let when: &[&[u8]] = match &self.when {
-            When { from: Some(held), .. } => &[b"VALUE", held.as_bytes()],
-            When { version: Some(version), .. } => &[b"VERSION", version.as_bytes()],
-            When { .. } => &[b"NIL"],
+            CasCondition { from: Some(expected), .. } => &[b"VALUE", expected.as_bytes()],
+            CasCondition { version: Some(version), .. } => &[b"VERSION", version.as_bytes()],
+            CasCondition { .. } => &[b"NIL"],
         };
-        let answered =
-            self.nodes.ask(Verb::Cas, &Asked { key: self.key.as_bytes(), value: &value, when, ..Asked::default() })?;
+        let response = self
+            .nodes
+            .send(Verb::Cas, &KeyRequest { key: self.key.as_bytes(), value: &value, when, ..KeyRequest::default() })?;
         if console.format != Format::Text {
-            console.print(&ResultFile::default(), &object(&answered))?;
-        } else if answered.answer == Answer::Unmet {
+            console.print(&ResultFile::default(), &object(&response))?;
+        } else if response.answer == Answer::Unmet {
             console.note("nothing was changed: the key's current value does not satisfy the condition");
         }
-        Ok(exit(console, &answered))
+        Ok(exit(console, &response))
     }
 }
 
 impl Del {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        self.change.carry_out(console, Verb::Delete, &self.key, b"")
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        self.change.execute(console, Verb::Delete, &self.key, b"")
     }
 }
 
-impl Change {
-    fn carry_out(&self, console: &Console, verb: Verb, key: &str, value: &[u8]) -> Ended {
-        let Change { ctx, present, target } = self;
+impl WriteArgs {
+    fn execute(&self, console: &Console, verb: Verb, key: &str, value: &[u8]) -> CommandResult {
+        let WriteArgs { ctx, present, target } = self;
         let (context, presented) = (ctx.as_deref(), present.as_deref());
         let level = target.level.as_deref();
-        let asked = Asked { key: key.as_bytes(), value, level, context, presented, ..Asked::default() };
-        let answered = target.nodes.ask(verb, &asked)?;
+        let request = KeyRequest { key: key.as_bytes(), value, level, context, presented, ..KeyRequest::default() };
+        let response = target.nodes.send(verb, &request)?;
         let text = match console.format {
-            Format::Text => answered.context.as_ref().map_or(String::new(), |context| format!("{context}\n")),
-            Format::Json | Format::Jsonl => object(&answered),
+            Format::Text => response.context.as_ref().map_or(String::new(), |context| format!("{context}\n")),
+            Format::Json | Format::Jsonl => object(&response),
         };
         console.print(&ResultFile::default(), &text)?;
-        Ok(exit(console, &answered))
+        Ok(exit(console, &response))
     }
 }
 
@@ -260,83 +261,83 @@ fn line(value: &[u8]) -> String {
     plain.map_or_else(|| text_or_base64(value).to_string(), str::to_owned)
 }
 
-fn object(answered: &Answered) -> String {
-    let (outcome, value, words) = match &answered.answer {
+fn object(response: &KeyResponse) -> String {
+    let (outcome, value, message) = match &response.answer {
         Answer::Value(value) => ("value", Some(text_or_base64(value)), None),
         Answer::Missing => ("missing", None, None),
         Answer::Stored => ("stored", None, None),
         Answer::Unmet => ("unmet", None, None),
-        Answer::Failed(words) => ("failed", None, Some(words)),
-        Answer::Unknown(words) => ("indeterminate", None, Some(words)),
+        Answer::Failed(message) => ("failed", None, Some(message)),
+        Answer::Unknown(message) => ("indeterminate", None, Some(message)),
     };
     let object = json!({
-        "schema": "quorate.answer/1", "outcome": outcome, "value": value, "error": words,
-        "version": answered.version, "ctx": answered.context, "via": answered.via, "age_ms": answered.age_ms,
-        "sloppy": answered.is_sloppy(), "hints": answered.hints,
-        "siblings": answered.siblings.iter().map(|value| text_or_base64(value)).collect::<Vec<_>>(),
+        "schema": "quorate.answer/1", "outcome": outcome, "value": value, "error": message,
+        "version": response.version, "ctx": response.context, "via": response.via, "age_ms": response.age_ms,
+        "sloppy": response.is_sloppy(), "hints": response.hints,
+        "siblings": response.siblings.iter().map(|value| text_or_base64(value)).collect::<Vec<_>>(),
     });
     format!("{object}\n")
 }
 
 /// Explains the risk of a result from a sloppy quorum.
-fn sloppy_note(answered: &Answered) -> String {
-    let homes = if answered.hints == 1 { "1 replica".to_owned() } else { format!("{} replicas", answered.hints) };
-    let risk = match answered.answer {
+fn sloppy_note(response: &KeyResponse) -> String {
+    let replicas = if response.hints == 1 { "1 replica".to_owned() } else { format!("{} replicas", response.hints) };
+    let risk = match response.answer {
         Answer::Stored => "reads may miss this write until it has been handed off to those replicas",
         _ => "this result may be missing an acknowledged write",
     };
-    format!("sloppy quorum: fallback nodes answered in place of {homes}; {risk}")
+    format!("sloppy quorum: fallback nodes answered in place of {replicas}; {risk}")
 }
 
-fn exit(console: &Console, answered: &Answered) -> Exit {
-    if answered.is_sloppy() {
-        console.note(sloppy_note(answered));
+fn exit(console: &Console, response: &KeyResponse) -> Exit {
+    if response.is_sloppy() {
+        console.note(sloppy_note(response));
     }
-    match &answered.answer {
+    match &response.answer {
         Answer::Value(_) | Answer::Stored => Exit::Ok,
         Answer::Missing | Answer::Unmet => Exit::Violation,
-        Answer::Unknown(words) => {
-            let retry = answered.version.as_ref();
+        Answer::Unknown(message) => {
+            let retry = response.version.as_ref();
             let retry =
                 retry.map_or(String::new(), |version| format!("; to retry the same write, add --present {version}"));
-            console.complain("indeterminate", format!("{words}{retry}"));
+            console.print_diagnostic("indeterminate", format!("{message}{retry}"));
             Exit::Temporary
         }
-        Answer::Failed(words) => {
-            let advice = if words.starts_with("NOAUTH") { " Pass the password with --password-file" } else { "" };
-            console.complain("failed", format!("{words}{advice}"));
-            exit_of(words)
+        Answer::Failed(message) => {
+            let advice = if message.starts_with("NOAUTH") { " Pass the password with --password-file" } else { "" };
+            console.print_diagnostic("failed", format!("{message}{advice}"));
+            error_reply_exit(message)
         }
     }
 }
 
-impl Nodes {
+impl NodeArgs {
     /// Returns the same options, restricted to the node at `address`.
     pub(crate) fn at(&self, address: &str) -> Self {
         Self { addr: vec![address.to_owned()], ..self.clone() }
     }
 
     /// Sends any command and returns the raw reply.
-    pub(crate) fn call(&self, words: &[&[u8]]) -> Result<Reply, Failure> {
+    pub(crate) fn call(&self, arguments: &[&[u8]]) -> Result<Reply, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
-        runtime.block_on(async { self.connect().await?.call(words, self.timeout).await.or_exit(Exit::Unreachable) })
+        runtime.block_on(async { self.connect().await?.call(arguments, self.timeout).await.or_exit(Exit::Unreachable) })
     }
 
-    pub(crate) fn ask(&self, verb: Verb, asked: &Asked<'_>) -> Result<Answered, Failure> {
+    pub(crate) fn send(&self, verb: Verb, request: &KeyRequest<'_>) -> Result<KeyResponse, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
         runtime.block_on(async {
             let mut connection = self.connect().await?;
-            let answered = ask(&mut connection, verb, asked, self.timeout).await;
-            Ok(answered.unwrap_or_else(|error| {
-                let words = format!("no reply received: {error}");
-                let answer = if verb == Verb::Get { Answer::Failed(words) } else { Answer::Unknown(words) };
-                Answered::plain(answer)
+            let response = send_request(&mut connection, verb, request, self.timeout).await;
+            Ok(response.unwrap_or_else(|error| {
+                let message = format!("no reply received: {error}");
+                let answer = if verb == Verb::Get { Answer::Failed(message) } else { Answer::Unknown(message) };
+                KeyResponse::without_metadata(answer)
             }))
         })
     }
 
     async fn connect(&self) -> Result<Connection, Failure> {
-        let mut refused = Vec::new();
+        let mut errors = Vec::new();
         for address in &self.addr {
             match Connection::open(address, self.timeout).await {
                 Ok(mut connection) => {
@@ -345,14 +346,14 @@ impl Nodes {
                     }
                     return Ok(connection);
                 }
-                Err(error) => refused.push(format!("{address}: {error}")),
+                Err(error) => errors.push(format!("{address}: {error}")),
             }
         }
         Err(Failure {
             exit: Exit::Unreachable,
             error: anyhow::anyhow!(
                 "no node could be reached; {}\nStart the node, or name a running one with --addr HOST:PORT",
-                refused.join("; ")
+                errors.join("; ")
             ),
         })
     }

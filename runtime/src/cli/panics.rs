@@ -7,20 +7,20 @@ use std::cell::Cell;
 use std::panic;
 
 thread_local! {
-    static PLACE: Cell<Option<String>> = const { Cell::new(None) };
+    static LAST_LOCATION: Cell<Option<String>> = const { Cell::new(None) };
 }
 
 /// Installs a panic hook that prints nothing and stores the location for [`take_location`].
-pub(crate) fn quiet() {
+pub(crate) fn install_quiet_hook() {
     panic::set_hook(Box::new(|panic| {
-        let place = panic.location().map(|place| format!("{}:{}", place.file(), place.line()));
-        PLACE.set(place);
+        let location = panic.location().map(|location| format!("{}:{}", location.file(), location.line()));
+        LAST_LOCATION.set(location);
     }));
 }
 
 /// Returns and clears the source location of this thread's last panic.
-pub(crate) fn place() -> Option<String> {
-    PLACE.take()
+pub(crate) fn take_location() -> Option<String> {
+    LAST_LOCATION.take()
 }
 
 #[cfg(test)]
@@ -28,12 +28,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_place_of_a_panic_is_kept_once() {
+    fn panic_location_is_returned_once() {
         let previous = panic::take_hook();
-        quiet();
+        install_quiet_hook();
         let _ = panic::catch_unwind(|| panic!("deliberate panic"));
         panic::set_hook(previous);
-        assert!(place().is_some_and(|place| place.contains("panics.rs:")));
-        assert_eq!(place(), None);
+        assert!(take_location().is_some_and(|location| location.contains("panics.rs:")));
+        assert_eq!(take_location(), None);
     }
 }

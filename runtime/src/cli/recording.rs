@@ -11,7 +11,7 @@ use quorate_traces::{LoggedStep, NodeLog, NodeTrace, TraceError};
 
 use super::console::Format;
 use super::exit::{Exit, Failure};
-use super::sim::select::exit_of;
+use super::sim::select::trace_error_exit;
 use super::version;
 
 pub(crate) fn is_recording(file: &Path) -> bool {
@@ -27,7 +27,7 @@ pub(crate) fn load(file: &Path) -> Result<NodeTrace, Failure> {
                 "{name}: this build cannot restore the recorded node, because the layout of its state or messages \
                  differs; replay it with the build that wrote it (core {}), or read its {} steps with `quorate \
                  trace show {name}`",
-                writer(&log),
+                writer_fingerprint(&log),
                 log.steps.len(),
                 name = file.display(),
             ),
@@ -51,7 +51,7 @@ pub(crate) fn show(file: &Path, format: Format) -> Result<String, Failure> {
 }
 
 fn text(log: &NodeLog) -> String {
-    let mut text = format!("node recording  {} steps  core {}\n", log.steps.len(), writer(log));
+    let mut text = format!("node recording  {} steps  core {}\n", log.steps.len(), writer_fingerprint(log));
     for (index, LoggedStep { now, input, effects, .. }) in log.steps.iter().enumerate() {
         writeln!(text, "step {index} at {}us  {input}", now["monotonic"]).expect("writing to a string cannot fail");
         for effect in effects {
@@ -62,10 +62,10 @@ fn text(log: &NodeLog) -> String {
 }
 
 /// Returns the fingerprint of the build that wrote the recording, or `unknown`: `quorate serve` does not record one.
-fn writer(log: &NodeLog) -> &str {
+fn writer_fingerprint(log: &NodeLog) -> &str {
     if log.core.is_empty() { "unknown" } else { &log.core }
 }
 
 fn failure(error: TraceError) -> Failure {
-    Failure { exit: exit_of(&error), error: error.into() }
+    Failure { exit: trace_error_exit(&error), error: error.into() }
 }

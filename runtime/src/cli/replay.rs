@@ -13,15 +13,15 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::Args;
-use quorate_sim::failure::{Circumstances, block};
-use quorate_sim::{Condition, EVENTS_MAX, Halt, Journey, Moment, Report, Session, VerdictWord};
+use quorate_sim::failure::{FailureContext, format_failure};
+use quorate_sim::{Condition, EVENTS_MAX, EventInfo, Halt, Report, Session, TimeTravel, VerdictWord};
 use quorate_traces::PlanTrace;
 use serde_json::json;
 
-use super::console::{Console, Format, ResultFile, finish};
-use super::debugger::{Place, interact, save, walk_to, whereabouts};
-use super::events::{About, Wanted};
-use super::exit::{Ended, Exit, Failure};
+use super::console::{Console, Format, ResultFile, ignore_broken_pipe};
+use super::debugger::{RunPosition, describe_position, run_debugger, save, seek_to};
+use super::events::{EventFilter, EventScope};
+use super::exit::{CommandResult, Exit, Failure};
 use super::files::{Files, STDIN};
 use super::sim::select::{Selection, Subject};
 use super::{panics, recording, version};
@@ -36,7 +36,7 @@ pub(crate) struct Replay {
     selection: Selection,
     /// Stop after this number of events, or at a virtual time such as 1.5s
     #[arg(long, value_name = "STEP|TIME")]
-    until: Option<Place>,
+    until: Option<RunPosition>,
     /// Stop after the first matching event, such as 'event=deliver & node=n2 & kind=Store'; other terms: message=, op=,
     /// fault=, mark=
     #[arg(long = "break", value_name = "EXPR")]
@@ -52,41 +52,41 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        panics::quiet();
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        panics::install_quiet_hook();
         let inputs = Files::default().reads(self.subject.file()).reads(self.interactive.then_some(STDIN));
         inputs.clone().writes("--output", &self.file.output).writes("--save-snapshot", &self.save_snapshot).check()?;
         if let Subject::File(file) = &self.subject
             && recording::is_recording(file)
         {
-            return self.node(file, console);
+            return self.replay_node(file, console);
         }
-        let stops: Result<Vec<Condition>, String> = self.stop.iter().map(|words| words.parse()).collect();
+        let stops: Result<Vec<Condition>, String> = self.stop.iter().map(|expression| expression.parse()).collect();
         let stops = stops.map_err(Failure::usage)?;
-        let (session, trace) = self.selection.begin(&self.subject, console)?;
+        let (session, trace) = self.selection.open_session(&self.subject, console)?;
         if self.interactive {
-            let mut journey = Journey::new(session);
-            if let Some(place) = self.until {
-                walk_to(&mut journey, place);
+            let mut time_travel = TimeTravel::new(session);
+            if let Some(position) = self.until {
+                seek_to(&mut time_travel, position);
             }
-            return interact(journey, self.stop.iter().cloned().zip(stops).collect(), inputs);
+            return run_debugger(time_travel, self.stop.iter().cloned().zip(stops).collect(), inputs);
         }
         // With `--format json` the verdict must be the only document, so no events are printed.
         let start = (console.verbose > 0 && console.format != Format::Json).then(|| session.clone());
-        let (session, halt) = self.walk(session, &stops);
-        let mut out = console.result(&self.file)?;
+        let (session, halt) = self.advance(session, &stops);
+        let mut out = console.result_writer(&self.file)?;
         if let Some(start) = start {
-            Wanted::default().tell(start, session.events(), About::default(), console, &mut *out)?;
+            EventFilter::default().print_events(start, session.events(), EventScope::default(), console, &mut *out)?;
         }
         if let Some(file) = &self.save_snapshot {
             let bytes = save(&session, file)?;
             console.note(format!("{}: {bytes} bytes after event {}", file.display(), session.events()));
         }
-        let early = session.next_moment().is_some();
-        let place = if early { whereabouts(&session) } else { String::new() };
+        let stopped_early = session.next_event().is_some();
+        let position = if stopped_early { describe_position(&session) } else { String::new() };
         let plan = session.plan().clone();
         let report = session.report();
-        let parted = trace.as_ref().and_then(|trace| parted(trace, &report, early));
+        let divergence = trace.as_ref().and_then(|trace| find_divergence(trace, &report, stopped_early));
         let text = match console.format {
             Format::Text => {
                 // The failure block suggests commands that take a trace, not a snapshot.
@@ -94,13 +94,20 @@ impl Replay {
                     (Subject::File(file), Some(_)) => file.display().to_string(),
                     (Subject::File(_) | Subject::Seed(_), _) => String::new(),
                 };
-                let about = Circumstances { commit: version::commit_state(), trace_file, ..Circumstances::default() };
+                let circumstances =
+                    FailureContext { commit: version::commit_state(), trace_file, ..FailureContext::default() };
                 let stop = match &halt {
                     Some(moment) => format!("stop {moment}\n"),
                     None => String::new(),
                 };
-                let text = text(&report, parted.as_deref(), &block(&plan, &report, &about), trace.as_ref(), early);
-                format!("{stop}{text}{place}")
+                let text = text(
+                    &report,
+                    divergence.as_deref(),
+                    &format_failure(&plan, &report, &circumstances),
+                    trace.as_ref(),
+                    stopped_early,
+                );
+                format!("{stop}{text}{position}")
             }
             Format::Json | Format::Jsonl => {
                 let first = report.first();
@@ -110,47 +117,47 @@ impl Replay {
                     "key": first.and_then(|violation| violation.key.as_deref()),
                     "words": first.map(|violation| violation.words.as_str()),
                     "events": report.events, "sim_time_us": report.sim_time,
-                    "digest": format!("q:{:016x}", report.digest), "parted": parted,
+                    "digest": format!("q:{:016x}", report.digest), "parted": divergence,
                     "stopped_at": halt.map(|moment| moment.to_string()),
                 });
                 format!("{object}\n")
             }
         };
-        finish(out.write_all(text.as_bytes()).and_then(|()| out.flush()))?;
+        ignore_broken_pipe(out.write_all(text.as_bytes()).and_then(|()| out.flush()))?;
         Ok(match report.verdict {
-            _ if parted.is_some() => Exit::Diverged,
+            _ if divergence.is_some() => Exit::Diverged,
             VerdictWord::Violation => Exit::Violation,
             // A run that was stopped early on request is not expected to reach a verdict.
-            VerdictWord::Unknown if early => Exit::Ok,
+            VerdictWord::Unknown if stopped_early => Exit::Ok,
             VerdictWord::Unknown => Exit::Unknown,
             VerdictWord::Ok => Exit::Ok,
         })
     }
 
     /// Runs until `--until` or a break condition. Also returns the event that matched a condition, if any.
-    fn walk(&self, mut session: Session, stops: &[Condition]) -> (Session, Option<Moment>) {
+    fn advance(&self, mut session: Session, stops: &[Condition]) -> (Session, Option<EventInfo>) {
         if stops.is_empty()
-            && let None | Some(Place::Step(_)) = self.until
+            && let None | Some(RunPosition::Step(_)) = self.until
         {
-            let step = if let Some(Place::Step(step)) = self.until { step } else { EVENTS_MAX };
-            session.walk_to(step.min(EVENTS_MAX));
+            let step = if let Some(RunPosition::Step(step)) = self.until { step } else { EVENTS_MAX };
+            session.run_to_event(step.min(EVENTS_MAX));
             return (session, None);
         }
-        let mut journey = Journey::new(session);
+        let mut time_travel = TimeTravel::new(session);
         let last = match self.until {
             None => EVENTS_MAX,
-            Some(Place::Step(step)) => step.min(EVENTS_MAX),
-            Some(place @ Place::Time(_)) => {
-                let (from, mut scout) = (journey.session().events(), journey.clone());
-                walk_to(&mut scout, place);
-                scout.session().events().max(from)
+            Some(RunPosition::Step(step)) => step.min(EVENTS_MAX),
+            Some(position @ RunPosition::Time(_)) => {
+                let (from, mut probe) = (time_travel.session().events(), time_travel.clone());
+                seek_to(&mut probe, position);
+                probe.session().events().max(from)
             }
         };
-        let halt = journey.go_until(stops, last);
+        let halt = time_travel.go_until(stops, last);
         let moment = if let Halt::Condition(moment) = halt { Some(moment) } else { None };
-        (journey.into_session(), moment)
+        (time_travel.into_session(), moment)
     }
-    fn node(&self, file: &Path, console: &Console) -> Ended {
+    fn replay_node(&self, file: &Path, console: &Console) -> CommandResult {
         let trace = recording::load(file)?;
         let steps = trace.steps.len();
         let (text, exit) = match trace.replay() {
@@ -168,16 +175,22 @@ impl Replay {
                 (text, Exit::Diverged)
             }
         };
-        console.print(&self.file, &console.verdict(&text))?;
+        console.print(&self.file, &console.color_verdict(&text))?;
         Ok(exit)
     }
 }
 
-fn text(report: &Report, parted: Option<&str>, block: &str, trace: Option<&PlanTrace>, early: bool) -> String {
+fn text(
+    report: &Report,
+    divergence: Option<&str>,
+    block: &str,
+    trace: Option<&PlanTrace>,
+    stopped_early: bool,
+) -> String {
     let mut text = block.to_string();
-    let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
-    if let Some(parted) = parted {
-        line(format!("NONDETERMINISTIC  {parted}"));
+    let mut line = |content: String| writeln!(text, "{content}").expect("writing to a String cannot fail");
+    if let Some(divergence) = divergence {
+        line(format!("NONDETERMINISTIC  {divergence}"));
     }
     if let Some(trace) = trace
         && trace.core != version::core()
@@ -191,7 +204,7 @@ fn text(report: &Report, parted: Option<&str>, block: &str, trace: Option<&PlanT
     let verdict = match report.verdict {
         VerdictWord::Ok => "ok",
         VerdictWord::Violation => "violation",
-        VerdictWord::Unknown if early => "not checked: the run was stopped early",
+        VerdictWord::Unknown if stopped_early => "not checked: the run was stopped early",
         VerdictWord::Unknown => "unknown",
     };
     let directives = trace.map_or(String::new(), |trace| match trace.plan.directives.len() {
@@ -210,20 +223,23 @@ fn text(report: &Report, parted: Option<&str>, block: &str, trace: Option<&PlanT
 
 /// Describes where a run diverges from its recording. Returns `None` if it does not, or if the trace was recorded by a
 /// build of different sources.
-pub(crate) fn parted(trace: &PlanTrace, report: &Report, early: bool) -> Option<String> {
+pub(crate) fn find_divergence(trace: &PlanTrace, report: &Report, stopped_early: bool) -> Option<String> {
     if trace.core.is_empty() || trace.core != version::core() {
         return None;
     }
-    let now = report.checkpoints.iter();
+    let replayed = report.checkpoints.iter();
     for recorded in trace.checkpoints.iter().filter(|recorded| recorded.step <= report.events) {
-        let same = now.clone().find(|now| now.step == recorded.step).is_some_and(|now| now.digest == recorded.digest);
-        if !same {
+        let is_same = replayed
+            .clone()
+            .find(|replayed| replayed.step == recorded.step)
+            .is_some_and(|replayed| replayed.digest == recorded.digest);
+        if !is_same {
             return Some(format!("this run diverged from the recording at or before event {}", recorded.step));
         }
     }
-    let end = trace.end.filter(|_| !early)?;
-    let same = end.end == report.events && end.digest == report.digest;
-    (!same).then(|| {
+    let end = trace.end.filter(|_| !stopped_early)?;
+    let is_same = end.end == report.events && end.digest == report.digest;
+    (!is_same).then(|| {
         format!(
             "this run ends after {} events with q:{:016x}, but the recording ends after {} with q:{:016x}",
             report.events, report.digest, end.end, end.digest

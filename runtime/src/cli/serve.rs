@@ -7,11 +7,11 @@ use std::process::Command;
 use anyhow::Context;
 use clap::Args;
 use quorate_server::config::{Config, Problems, Sections};
-use quorate_server::process::{Ended as Signal, ServeError, Stopped, check_data_dir, locate_data_dir, run};
+use quorate_server::process::{ServeError, ShutdownSignal as Signal, Stopped, check_data_dir, locate_data_dir, run};
 
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::current_exe;
-use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::Files;
 
 /// Run one node of the store
@@ -43,23 +43,23 @@ pub(crate) struct Serve {
 const DEFAULT_FILE: &str = "quorate.toml";
 
 impl Serve {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         if let Some(parent) = self.ends_with {
-            end_with(parent).or_exit(Exit::Io)?;
+            exit_with_parent(parent).or_exit(Exit::Io)?;
         }
         let stdout = ResultFile::default();
         if self.example_config {
             console.print(&stdout, &Config::example())?;
             return Ok(Exit::Ok);
         }
-        let mut config = self.load().map_err(|problems| wrong(&problems))?;
+        let mut config = self.load().map_err(|problems| invalid_config(&problems))?;
         let configured = config.sections.node.data_dir.clone();
-        locate_data_dir(&mut config).map_err(|problems| wrong(&problems))?;
+        locate_data_dir(&mut config).map_err(|problems| invalid_config(&problems))?;
         if self.print_config {
             console.print(&stdout, &config.with_absolute_paths().print())?;
             return Ok(Exit::Ok);
         }
-        let settings = config.check().map_err(|problems| wrong(&problems))?;
+        let settings = config.check().map_err(|problems| invalid_config(&problems))?;
         let Sections { auth, cluster, record, .. } = &settings.sections;
         Files::default()
             .reads([self.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE))])
@@ -68,17 +68,17 @@ impl Serve {
             .check()?;
         if self.check_config {
             for warning in &settings.warnings {
-                console.complain("warning", warning);
+                console.print_diagnostic("warning", warning);
             }
             for warning in check_data_dir(&settings).map_err(failure)? {
-                console.complain("warning", warning);
+                console.print_diagnostic("warning", warning);
             }
             console.note("the configuration is valid");
             return Ok(Exit::Ok);
         }
-        let (again, located) = (self.clone(), config.sections.node.data_dir);
+        let (args, located) = (self.clone(), config.sections.node.data_dir);
         let reload = move || {
-            let mut config = again.load()?;
+            let mut config = args.load()?;
             // The data directory is located only at startup. Reuse the result, so that an unchanged key is not reported
             // as a change.
             if config.sections.node.data_dir == configured {
@@ -90,20 +90,20 @@ impl Serve {
             Ok(Stopped::Asked(Signal::Interrupted)) => Ok(Exit::Interrupted),
             Ok(Stopped::Asked(Signal::Terminated)) => Ok(Exit::Terminated),
             Ok(Stopped::ToRejoin) => {
-                start_again().context("cannot restart automatically; restart the node manually").or_exit(Exit::Io)
+                restart_process().context("cannot restart automatically; restart the node manually").or_exit(Exit::Io)
             }
             Err(error) => Err(failure(error)),
         }
     }
 
     fn load(&self) -> Result<Config, Problems> {
-        let implied = Path::new(DEFAULT_FILE);
-        let file = self.config.as_deref().or_else(|| implied.exists().then_some(implied));
+        let default_file = Path::new(DEFAULT_FILE);
+        let file = self.config.as_deref().or_else(|| default_file.exists().then_some(default_file));
         let text = match file {
             None => None,
             Some(file) => {
-                let named = |error: std::io::Error| Problems(vec![format!("{}: {error}", file.display())]);
-                let text = std::fs::read_to_string(file).map_err(named)?;
+                let with_path = |error: std::io::Error| Problems(vec![format!("{}: {error}", file.display())]);
+                let text = std::fs::read_to_string(file).map_err(with_path)?;
                 Some((file.display().to_string(), text))
             }
         };
@@ -120,20 +120,20 @@ impl Serve {
 
 /// Restarts this process with `exec` and its original arguments. The process ID stays the same, so a supervisor notices
 /// nothing, and no thread or open file survives. Returns only on failure.
-fn start_again() -> std::io::Result<Exit> {
+fn restart_process() -> std::io::Result<Exit> {
     let mut arguments = std::env::args_os();
     Err(Command::new(current_exe::path()?).arg0(arguments.next().unwrap_or_default()).args(arguments).exec())
 }
 
 /// Arranges for SIGKILL when the parent exits, which also terminates a stopped process. This works only on Linux;
 /// elsewhere, a killed parent leaves its children running.
-fn end_with(parent: u32) -> std::io::Result<()> {
+fn exit_with_parent(parent: u32) -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
     {
         use rustix::process::{Signal, getppid, set_parent_process_death_signal};
         set_parent_process_death_signal(Some(Signal::KILL))?;
         // The parent may have exited before the call above.
-        if getppid().is_none_or(|now| now.as_raw_nonzero().get().unsigned_abs() != parent) {
+        if getppid().is_none_or(|current_parent| current_parent.as_raw_nonzero().get().unsigned_abs() != parent) {
             return Err(std::io::Error::other("the parent process has already exited"));
         }
     }
@@ -148,6 +148,6 @@ fn failure(error: ServeError) -> Failure {
 }
 
 /// Builds a usage error that lists all problems, one per line.
-fn wrong(problems: &Problems) -> Failure {
+fn invalid_config(problems: &Problems) -> Failure {
     Failure::usage(format!("invalid configuration:\n  {}", problems.0.join("\n  ")))
 }

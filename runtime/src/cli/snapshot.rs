@@ -23,12 +23,12 @@ pub(crate) fn resume(file: &Path, console: &Console) -> Result<Session, Failure>
         SnapshotError::Format | SnapshotError::Damaged => Failure::usage(format!("{name}: {error}")),
     })?;
     if let Some(rerun) = rerun {
-        report(file, &session, &rerun, console);
+        report_rerun(file, &session, &rerun, console);
     }
     Ok(session)
 }
 
-fn report(file: &Path, session: &Session, rerun: &Rerun, console: &Console) {
+fn report_rerun(file: &Path, session: &Session, rerun: &Rerun, console: &Console) {
     let Rerun { core, saved_events, saved_digest, .. } = rerun;
     let what_happened = format!(
         "{} was written by another build (core {core}, this build {}); re-ran its plan to event {saved_events}",
@@ -43,5 +43,5 @@ fn report(file: &Path, session: &Session, rerun: &Rerun, console: &Console) {
     } else {
         format!("its digest at that event is q:{:016x}, the snapshot's is q:{saved_digest:016x}", session.digest())
     };
-    console.complain("warning", format!("{what_happened}; the run now differs: {difference}"));
+    console.print_diagnostic("warning", format!("{what_happened}; the run now differs: {difference}"));
 }

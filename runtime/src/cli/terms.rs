@@ -93,9 +93,9 @@ fn groups() -> [Group; 3] {
 }
 
 /// Returns the definition of a term, if it exists.
-pub(super) fn explain(word: &str) -> Option<String> {
+pub(super) fn explain(name: &str) -> Option<String> {
     let mut terms = groups().into_iter().flat_map(|(_, terms)| terms);
-    let (term, meaning) = terms.find(|(term, _)| *term == word)?;
+    let (term, meaning) = terms.find(|(term, _)| *term == name)?;
     Some(format!("{term}: {meaning}\n"))
 }
 
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_term_is_explained_once() {
+    fn every_term_is_defined_once() {
         let mut known = std::collections::BTreeSet::new();
         for (term, meaning) in groups().into_iter().flat_map(|(_, terms)| terms) {
             assert!(known.insert(term), "{term} is defined twice");
@@ -129,7 +129,7 @@ mod tests {
     }
 
     /// Returns the number of each mutant whose `Oracle:` header names this property.
-    fn planted(property: Property) -> Vec<String> {
+    fn mutants_for(property: Property) -> Vec<String> {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sim/mutants");
         let files = std::fs::read_dir(folder)
             .expect("the mutants directory exists")
@@ -139,8 +139,8 @@ mod tests {
         let title = |patch| {
             let text: String = std::fs::read_to_string(patch).expect("the patch is readable text");
             let oracles = text.lines().find_map(|line| line.strip_prefix("Oracle: "))?.to_owned();
-            let names = oracles.split(", ").any(|oracle| oracle == property.name());
-            names.then(|| {
+            let names_property = oracles.split(", ").any(|oracle| oracle == property.name());
+            names_property.then(|| {
                 text.lines()
                     .next()
                     .expect("the patch has a title line")
@@ -155,7 +155,7 @@ mod tests {
 
     /// `QUORATE_WRITE_DOCS=1 cargo test -p quorate-runtime terms` regenerates both pages.
     #[test]
-    fn pages_say_what_the_program_says() {
+    fn generated_docs_are_up_to_date() {
         let write = |text: &mut String, line: &str| writeln!(text, "{line}").expect("writing to a String cannot fail");
         let mut glossary = String::from("# Glossary\n\n`quorate help TERM` prints the same definitions.\n");
         for (heading, terms) in groups() {
@@ -168,9 +168,9 @@ mod tests {
              tree before it sweeps seeds.\n\n| property | guarantee | mutants that target it |\n|---|---|---|\n",
         );
         for &property in Property::ALL {
-            let bugs = planted(property);
-            assert!(!bugs.is_empty(), "no mutant targets the property {}", property.name());
-            let row = format!("| {} | {} | {} |", property.name(), property.meaning(), bugs.join(" "));
+            let mutants = mutants_for(property);
+            assert!(!mutants.is_empty(), "no mutant targets the property {}", property.name());
+            let row = format!("| {} | {} | {} |", property.name(), property.meaning(), mutants.join(" "));
             write(&mut properties, &row);
         }
         for (name, text) in [("glossary", glossary), ("properties", properties)] {
@@ -178,9 +178,9 @@ mod tests {
             if std::env::var_os("QUORATE_WRITE_DOCS").is_some() {
                 std::fs::write(&page, &text).expect("the page is writable");
             }
-            let stands = std::fs::read_to_string(&page).expect("the page exists");
+            let committed = std::fs::read_to_string(&page).expect("the page exists");
             assert!(
-                stands == text,
+                committed == text,
                 "{name}.md is out of date; run the test with QUORATE_WRITE_DOCS=1 to regenerate it"
             );
         }

@@ -11,11 +11,11 @@ use quorate_sim::{EVENTS_MAX, Session, record, run};
 use quorate_traces::{PlanTrace, VerdictWord};
 use serde_json::{Value, json};
 
-use super::console::{Console, Format, ResultFile, create, finish};
-use super::events::{About, Wanted};
-use super::exit::{Ended, Exit, Failure, OrExit, words};
+use super::console::{Console, Format, ResultFile, create, ignore_broken_pipe};
+use super::events::{EventFilter, EventScope};
+use super::exit::{CommandResult, Exit, Failure, OrExit, error_message};
 use super::files::Files;
-use super::replay::parted;
+use super::replay::find_divergence;
 use super::sim::select::{Selection, Subject, load};
 use super::{html, panics, recording, units, version, why};
 
@@ -58,7 +58,7 @@ struct Show {
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
     #[command(flatten)]
-    wanted: Wanted,
+    wanted: EventFilter,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -85,8 +85,8 @@ fn node(text: &str) -> Result<NodeId, String> {
 }
 
 impl Trace {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        panics::quiet();
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        panics::install_quiet_hook();
         match &self.command {
             TraceCommand::CheckAll(check) => check.run(console),
             TraceCommand::Show(show) => show.run(console),
@@ -99,7 +99,7 @@ impl Trace {
 }
 
 /// The result of checking one trace.
-struct Checked {
+struct TraceCheck {
     file: PathBuf,
     /// The exit code and reason, if the result is not as expected.
     problem: Option<(Exit, String)>,
@@ -108,7 +108,7 @@ struct Checked {
 }
 
 impl CheckAll {
-    fn run(&self, console: &Console) -> Ended {
+    fn run(&self, console: &Console) -> CommandResult {
         let started = Instant::now();
         if !self.folder.is_dir() {
             let error = anyhow::anyhow!(
@@ -119,36 +119,36 @@ impl CheckAll {
             return Err(Failure { exit: Exit::Io, error });
         }
         let mut files = Vec::new();
-        collect(&self.folder, &mut files)?;
+        collect_traces(&self.folder, &mut files)?;
         files.sort();
         if files.is_empty() {
             let error = anyhow::anyhow!("no traces found in {}", self.folder.display());
             return Err(Failure { exit: Exit::NothingRun, error });
         }
         Files::default().reads(&files).writes("--output", &self.file.output).check()?;
-        let checked: Vec<Checked> = files.into_iter().map(check).collect();
-        let bad = checked.iter().filter(|checked| checked.problem.is_some()).count();
+        let checked: Vec<TraceCheck> = files.into_iter().map(check).collect();
+        let failed = checked.iter().filter(|checked| checked.problem.is_some()).count();
         let digests = checked.iter().filter(|checked| checked.compared_digests).count();
-        let mut out = console.result(&self.file)?;
+        let mut out = console.result_writer(&self.file)?;
         let text = match console.format {
             Format::Text => {
                 let mut text: String = checked.iter().map(|checked| checked.line(console)).collect();
-                let word = if bad == 0 { "OK" } else { "FAIL" };
-                let took = units::show(started.elapsed());
+                let word = if failed == 0 { "OK" } else { "FAIL" };
+                let took = units::format_duration(started.elapsed());
                 let last = format!(
-                    "{word}  {} traces, {bad} not as expected, {digests} digests compared, {took}",
+                    "{word}  {} traces, {failed} not as expected, {digests} digests compared, {took}",
                     checked.len()
                 );
-                text += &console.verdict(&last);
+                text += &console.color_verdict(&last);
                 text + "\n"
             }
             Format::Jsonl => checked.iter().map(|checked| format!("{}\n", checked.object())).collect(),
             Format::Json => {
-                let traces: Vec<Value> = checked.iter().map(Checked::object).collect();
-                format!("{}\n", json!({"schema": "quorate.check-all/1", "bad": bad, "traces": traces}))
+                let traces: Vec<Value> = checked.iter().map(TraceCheck::object).collect();
+                format!("{}\n", json!({"schema": "quorate.check-all/1", "bad": failed, "traces": traces}))
             }
         };
-        finish(out.write_all(text.as_bytes()).and_then(|()| out.flush()))?;
+        ignore_broken_pipe(out.write_all(text.as_bytes()).and_then(|()| out.flush()))?;
         // A mismatch takes precedence over an unreadable trace.
         let exits: Vec<Exit> = checked.iter().filter_map(|checked| Some(checked.problem.as_ref()?.0)).collect();
         let order = [Exit::Violation, Exit::Diverged, Exit::Usage, Exit::Io, Exit::Incompatible];
@@ -156,13 +156,13 @@ impl CheckAll {
     }
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure> {
-    let named = |error: std::io::Error| anyhow::anyhow!("{}: {error}", folder.display());
-    for entry in std::fs::read_dir(folder).map_err(named).or_exit(Exit::Io)? {
-        let path = entry.map_err(named).or_exit(Exit::Io)?.path();
+fn collect_traces(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure> {
+    let with_path = |error: std::io::Error| anyhow::anyhow!("{}: {error}", folder.display());
+    for entry in std::fs::read_dir(folder).map_err(with_path).or_exit(Exit::Io)? {
+        let path = entry.map_err(with_path).or_exit(Exit::Io)?.path();
         let name = path.to_string_lossy();
         if path.is_dir() {
-            collect(&path, files)?;
+            collect_traces(&path, files)?;
         } else if name.ends_with(".trace.jsonl") || recording::is_recording(&path) {
             files.push(path);
         }
@@ -170,15 +170,15 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check(file: PathBuf) -> Checked {
+fn check(file: PathBuf) -> TraceCheck {
     if recording::is_recording(&file) {
         return check_node(file);
     }
     let trace = match load(&file) {
         Ok(trace) => trace,
         Err(failure) => {
-            let problem = Some((failure.exit, words(&failure.error)));
-            return Checked { file, problem, verdict: "unreadable".to_string(), compared_digests: false };
+            let problem = Some((failure.exit, error_message(&failure.error)));
+            return TraceCheck { file, problem, verdict: "unreadable".to_string(), compared_digests: false };
         }
     };
     let report = run(&trace.plan);
@@ -186,13 +186,13 @@ fn check(file: PathBuf) -> Checked {
     let expected = &trace.expect;
     let same_property = expected.property.as_deref().is_none_or(|expected| property == Some(expected));
     let problem = if report.verdict != expected.verdict || !same_property {
-        let words = report.first().map(|violation| violation.words.as_str()).unwrap_or("all properties hold");
+        let message = report.first().map(|violation| violation.words.as_str()).unwrap_or("all properties hold");
         let expected = describe(expected.verdict, expected.property.as_deref());
-        Some((Exit::Violation, format!("expected {expected}, got {}: {words}", describe(report.verdict, property))))
+        Some((Exit::Violation, format!("expected {expected}, got {}: {message}", describe(report.verdict, property))))
     } else {
-        parted(&trace, &report, false).map(|words| (Exit::Diverged, words))
+        find_divergence(&trace, &report, false).map(|message| (Exit::Diverged, message))
     };
-    Checked {
+    TraceCheck {
         file,
         problem,
         verdict: describe(report.verdict, property),
@@ -202,21 +202,21 @@ fn check(file: PathBuf) -> Checked {
 
 /// Checks a node recording. It applies only to the build that wrote it; another build may not even be able to read its
 /// snapshot.
-fn check_node(file: PathBuf) -> Checked {
+fn check_node(file: PathBuf) -> TraceCheck {
     let outcome = recording::load(&file);
     let (problem, verdict, compared_digests) = match outcome {
         Ok(trace) if trace.core != version::core() => (None, "of other sources", false),
         Ok(trace) => match trace.replay() {
             Ok(_) => (None, "every step as recorded", true),
             Err(divergence) => {
-                let words = format!("step {} differs from the recording", divergence.step);
-                (Some((Exit::Diverged, words)), "diverged", true)
+                let message = format!("step {} differs from the recording", divergence.step);
+                (Some((Exit::Diverged, message)), "diverged", true)
             }
         },
         Err(Failure { exit: Exit::Incompatible, .. }) => (None, "of other sources", false),
         Err(Failure { exit, error }) => (Some((exit, error.to_string())), "unreadable", false),
     };
-    Checked { file, problem, verdict: verdict.to_string(), compared_digests }
+    TraceCheck { file, problem, verdict: verdict.to_string(), compared_digests }
 }
 
 fn describe(verdict: VerdictWord, property: Option<&str>) -> String {
@@ -228,24 +228,24 @@ fn describe(verdict: VerdictWord, property: Option<&str>) -> String {
     property.map_or(word.to_string(), |property| format!("{word} of {property}"))
 }
 
-impl Checked {
+impl TraceCheck {
     fn line(&self, console: &Console) -> String {
         let file = self.file.display();
         match &self.problem {
-            None => format!("{}\n", console.verdict(&format!("OK  {file}  {}", self.verdict))),
-            Some((Exit::Incompatible, words)) => format!("STALE  {file}  {words}\n"),
-            Some((_, words)) => format!("{}\n", console.verdict(&format!("FAIL  {file}  {words}"))),
+            None => format!("{}\n", console.color_verdict(&format!("OK  {file}  {}", self.verdict))),
+            Some((Exit::Incompatible, message)) => format!("STALE  {file}  {message}\n"),
+            Some((_, message)) => format!("{}\n", console.color_verdict(&format!("FAIL  {file}  {message}"))),
         }
     }
 
     fn object(&self) -> Value {
-        let (file, problem) = (self.file.display().to_string(), self.problem.as_ref().map(|(_, words)| words));
+        let (file, problem) = (self.file.display().to_string(), self.problem.as_ref().map(|(_, message)| message));
         json!({"file": file, "verdict": self.verdict, "problem": problem, "digests": self.compared_digests})
     }
 }
 
 impl Show {
-    fn run(&self, console: &Console) -> Ended {
+    fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads([&self.trace]).writes("--output", &self.file.output).check()?;
         if recording::is_recording(&self.trace) {
             if self.node.is_some() || self.key.is_some() || self.wanted.events {
@@ -257,8 +257,8 @@ impl Show {
         let trace = load(&self.trace)?;
         if self.wanted.events {
             let session = Session::new(&trace.plan).map_err(Failure::usage)?;
-            let about = About { node: self.node, key: self.key.as_deref() };
-            self.wanted.tell(session, EVENTS_MAX, about, console, &mut *console.result(&self.file)?)?;
+            let scope = EventScope { node: self.node, key: self.key.as_deref() };
+            self.wanted.print_events(session, EVENTS_MAX, scope, console, &mut *console.result_writer(&self.file)?)?;
             return Ok(Exit::Ok);
         }
         let text = match console.format {
@@ -273,7 +273,7 @@ impl Show {
     fn text(&self, trace: &PlanTrace) -> String {
         let PlanTrace { name, core, expect, origin, plan, end, .. } = trace;
         let mut text = String::new();
-        let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
+        let mut line = |message: String| writeln!(text, "{message}").expect("writing to a String cannot fail");
         line(format!(
             "{name}  scenario={}  expects {}",
             plan.scenario,
@@ -289,15 +289,18 @@ impl Show {
             "{} nodes, rf {}, {} partitions, {} racks",
             cluster.nodes, cluster.rf, cluster.partitions, cluster.racks
         ));
-        for space in &cluster.keyspaces {
-            line(format!("keyspace {:?}  {:?}  n={} r={} w={}", space.prefix, space.mode, space.n, space.r, space.w));
+        for keyspace in &cluster.keyspaces {
+            line(format!(
+                "keyspace {:?}  {:?}  n={} r={} w={}",
+                keyspace.prefix, keyspace.mode, keyspace.n, keyspace.r, keyspace.w
+            ));
         }
         let mut rows: Vec<(u64, String)> = Vec::new();
         for op in &plan.ops {
             let key = String::from_utf8_lossy(&op.key.0);
-            let is_named =
-                self.node.is_none_or(|node| op.via == node) && self.key.as_ref().is_none_or(|named| *named == key);
-            if is_named {
+            let is_selected = self.node.is_none_or(|node| op.via == node)
+                && self.key.as_ref().is_none_or(|selected| *selected == key);
+            if is_selected {
                 let value = op.value.as_ref().map(|value| format!(" = {value}")).unwrap_or_default();
                 rows.push((
                     op.at,
@@ -312,8 +315,8 @@ impl Show {
             }
         }
         rows.sort_by_key(|(at, _)| *at);
-        for (at, words) in rows {
-            line(format!("{:>12.6}s  {words}", at as f64 / 1e6));
+        for (at, message) in rows {
+            line(format!("{:>12.6}s  {message}", at as f64 / 1e6));
         }
         for directive in &plan.directives {
             line(format!("{}  {:?}", directive.message, directive.act));
@@ -326,7 +329,7 @@ impl Show {
 }
 
 impl Record {
-    fn run(&self, console: &Console) -> Ended {
+    fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads(self.subject.file()).writes("--output", [&self.output]).check()?;
         let (plan, _) = self.selection.plan(&self.subject)?;
         if self.node.0 > plan.shape.cluster.nodes {
@@ -342,7 +345,7 @@ impl Record {
         };
         trace.core = version::core().to_string();
         let mut out = create(&self.output)?;
-        finish(out.write_all(trace.write().as_bytes()).and_then(|()| out.flush()))?;
+        ignore_broken_pipe(out.write_all(trace.write().as_bytes()).and_then(|()| out.flush()))?;
         console.note(format!("recorded {} steps of {} to {}", trace.steps.len(), self.node, self.output.display()));
         Ok(Exit::Ok)
     }

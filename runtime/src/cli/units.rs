@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-pub(crate) use quorate_console::format::{grouped, show};
+pub(crate) use quorate_console::format::{format_duration, grouped};
 
 #[cfg_attr(not(feature = "store"), allow(dead_code))]
 const SIZES: [(&str, u64); 7] = [
@@ -32,7 +32,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         ("m", 60_000_000_000),
         ("h", 3_600_000_000_000),
     ];
-    scaled(text, &UNITS)
+    parse_with_unit(text, &UNITS)
         .map(Duration::from_nanos)
         .ok_or_else(|| format!("'{text}' is not a duration; expected a number with a unit, such as 250ms, 10s or 2m"))
 }
@@ -40,7 +40,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 /// Parses a size: `256B`, `4KiB`, `1MiB`. A bare number means bytes.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
     let bare = text.parse::<u64>().ok();
-    bare.or_else(|| scaled(text, &SIZES)).ok_or_else(|| {
+    bare.or_else(|| parse_with_unit(text, &SIZES)).ok_or_else(|| {
         format!("'{text}' is not a size; expected a number of bytes, or a number with a unit, such as 4KiB or 1MiB")
     })
 }
@@ -55,22 +55,22 @@ pub(crate) fn count(text: &str) -> Result<u64, String> {
     let plain = text.replace('_', "").parse::<u64>().ok();
     plain
         .or_else(exponent)
-        .or_else(|| scaled(text, &[("k", 1_000), ("M", 1_000_000)]))
+        .or_else(|| parse_with_unit(text, &[("k", 1_000), ("M", 1_000_000)]))
         .ok_or_else(|| format!("'{text}' is not a count; expected a number such as 1000, 1e5 or 10k"))
 }
 
 /// Parses a decimal number followed by one of `units`, rounding down to the base unit.
-fn scaled(text: &str, units: &[(&str, u64)]) -> Option<u64> {
+fn parse_with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let at = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
     let (number, unit) = text.split_at(at);
     let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
-    let (whole, part) = number.split_once('.').unwrap_or((number, "0"));
-    if part.len() > 9 {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    if fraction.len() > 9 {
         return None;
     }
     let whole = whole.parse::<u64>().ok()?.checked_mul(*factor)?;
-    let part = part.parse::<u64>().ok()?.checked_mul(*factor)? / 10u64.pow(part.len() as u32);
-    whole.checked_add(part)
+    let fraction = fraction.parse::<u64>().ok()?.checked_mul(*factor)? / 10u64.pow(fraction.len() as u32);
+    whole.checked_add(fraction)
 }
 
 #[cfg(test)]
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_need_a_unit() {
+    fn duration_requires_a_unit() {
         for (text, nanos) in [
             ("250ms", Some(250_000_000)),
             ("1.5s", Some(1_500_000_000)),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_counts_read_as_people_write_them() {
+    fn sizes_and_counts_parse_with_common_suffixes() {
         for (text, bytes) in [
             ("256", Some(256)),
             ("4KiB", Some(4_096)),

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::console::{Console, Format, ResultFile};
-use super::exit::{Ended, Exit};
+use super::exit::{CommandResult, Exit};
 pub(super) use crate::build_info::{COMMIT, short_commit};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -47,7 +47,7 @@ pub(crate) fn commit_state() -> String {
 }
 
 impl Version {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let profile = if cfg!(debug_assertions) { "debug" } else { "release" };
         let text = match console.format {
             Format::Text => format!(

@@ -8,17 +8,17 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_sim::bisect::{Parting, bisect};
-use quorate_sim::causality::{self, why};
+use quorate_sim::bisect::{Divergence, bisect};
+use quorate_sim::causality::{self, analyze_causes};
 use quorate_sim::run;
 use serde_json::{Value, json};
 
 use super::console::{Console, Format, ResultFile};
-use super::exit::{Ended, Exit, Failure, OrExit};
+use super::exit::{CommandResult, Exit, Failure, OrExit};
 use super::files::Files;
-use super::sim::WallTime;
+use super::sim::WallClockStopwatch;
 use super::sim::select::{Selection, Subject};
-use super::sim::verify::part;
+use super::sim::verify::find_divergence_across_processes;
 use super::units;
 
 /// Maximum number of entries per section in text output.
@@ -40,18 +40,18 @@ pub(super) struct Why {
 }
 
 impl Why {
-    pub(super) fn run(&self, console: &Console) -> Ended {
+    pub(super) fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads(self.subject.file()).writes("--output", &self.file.output).check()?;
         let (plan, _) = self.selection.plan(&self.subject)?;
-        let Some(why) = why(&plan, &WallTime::start(), self.time.as_millis() as u64) else {
+        let Some(why) = analyze_causes(&plan, &WallClockStopwatch::start(), self.time.as_millis() as u64) else {
             let error = anyhow::anyhow!("this run does not fail, so there is nothing to explain");
             return Err(Failure { exit: Exit::NothingRun, error });
         };
         let text = match console.format {
             Format::Text => {
                 let report = run(&plan);
-                let words = report.first().map(|violation| violation.words.as_str()).unwrap_or_default();
-                text(&why, words, (plan.ops.len(), plan.faults.len()))
+                let message = report.first().map(|violation| violation.words.as_str()).unwrap_or_default();
+                text(&why, message, (plan.ops.len(), plan.faults.len()))
             }
             Format::Json | Format::Jsonl => format!("{}\n", object(&why)),
         };
@@ -64,12 +64,17 @@ fn seconds(micros: u64) -> String {
     format!("{}.{:06}s", micros / 1_000_000, micros % 1_000_000)
 }
 
-fn text(why: &causality::Why, words: &str, of: (usize, usize)) -> String {
-    format!("{} is violated after {} events\n  {words}\n{}", why.property.name(), why.events, needs(why, of))
+fn text(why: &causality::CausalAnalysis, message: &str, totals: (usize, usize)) -> String {
+    format!(
+        "{} is violated after {} events\n  {message}\n{}",
+        why.property.name(),
+        why.events,
+        describe_causes(why, totals)
+    )
 }
 
 /// Lists the necessary causes of a failure. `totals` is the number of operations and of faults in the plan.
-pub(super) fn needs(why: &causality::Why, of: (usize, usize)) -> String {
+pub(super) fn describe_causes(why: &causality::CausalAnalysis, totals: (usize, usize)) -> String {
     let mut text = String::new();
     let mut section = |title: String, lines: Vec<String>| {
         writeln!(text, "{title}").expect("writing to a String cannot fail");
@@ -83,9 +88,9 @@ pub(super) fn needs(why: &causality::Why, of: (usize, usize)) -> String {
         .ops
         .iter()
         .map(|op| format!("{}  op {} c{} {:?} {} via {}", seconds(op.at), op.op, op.client, op.what, op.key, op.via));
-    section(format!("necessary operations, {} of {}", why.ops.len(), of.0), ops.collect());
+    section(format!("necessary operations, {} of {}", why.ops.len(), totals.0), ops.collect());
     let faults = why.faults.iter().map(|record| format!("{}  {}", seconds(record.at), record.fault));
-    section(format!("necessary faults, {} of {}", why.faults.len(), of.1), faults.collect());
+    section(format!("necessary faults, {} of {}", why.faults.len(), totals.1), faults.collect());
     if !why.directives.is_empty() {
         let lines = why.directives.iter().map(|directive| format!("{}  {:?}", directive.message, directive.act));
         section("necessary message directives".to_string(), lines.collect());
@@ -112,7 +117,7 @@ pub(super) fn needs(why: &causality::Why, of: (usize, usize)) -> String {
     text
 }
 
-fn object(why: &causality::Why) -> Value {
+fn object(why: &causality::CausalAnalysis) -> Value {
     let message = |(step, at, name): &(u64, u64, quorate_traces::MessageName)| json!({"step": step, "at": at, "m": name.to_string()});
     json!({
         "schema": "quorate.why/1", "property": why.property.name(), "events": why.events,
@@ -142,36 +147,37 @@ pub(super) struct Diff {
 }
 
 impl Diff {
-    pub(super) fn run(&self, console: &Console) -> Ended {
+    pub(super) fn run(&self, console: &Console) -> CommandResult {
         Files::default()
             .reads(self.left.file())
             .reads(self.right.file())
             .writes("--output", &self.file.output)
             .check()?;
         // Load both runs here even with `--apart`, so that an unreadable input is reported with its cause.
-        let (left, _) = self.selection.begin(&self.left, console)?;
-        let (right, _) = self.selection.begin(&self.right, console)?;
+        let (left, _) = self.selection.open_session(&self.left, console)?;
+        let (right, _) = self.selection.open_session(&self.right, console)?;
         if self.apart {
-            return self.run_apart(console);
+            return self.run_in_separate_processes(console);
         }
-        let parting = bisect(left, right);
-        let text = match (console.format, &parting) {
+        let divergence = bisect(left, right);
+        let text = match (console.format, &divergence) {
             (Format::Text, None) => "OK  the two runs are identical\n".to_string(),
-            (Format::Text, Some(parting)) => parting.to_string(),
-            (Format::Json | Format::Jsonl, parting) => format!("{}\n", difference(parting.as_ref())),
+            (Format::Text, Some(divergence)) => divergence.to_string(),
+            (Format::Json | Format::Jsonl, divergence) => format!("{}\n", divergence_json(divergence.as_ref())),
         };
-        console.print(&self.file, &console.verdict(&text))?;
-        Ok(if parting.is_some() { Exit::Violation } else { Exit::Ok })
+        console.print(&self.file, &console.color_verdict(&text))?;
+        Ok(if divergence.is_some() { Exit::Violation } else { Exit::Ok })
     }
 
-    fn run_apart(&self, console: &Console) -> Ended {
+    fn run_in_separate_processes(&self, console: &Console) -> CommandResult {
         let subjects = [&self.left, &self.right].map(ToString::to_string);
-        let parted = part([&subjects[0], &subjects[1]], &self.selection.flags()).or_exit(Exit::Io)?;
+        let divergence = find_divergence_across_processes([&subjects[0], &subjects[1]], &self.selection.flags())
+            .or_exit(Exit::Io)?;
         console.print(
             &self.file,
-            &parted.clone().unwrap_or_else(|| console.verdict("OK  the two runs are identical") + "\n"),
+            &divergence.clone().unwrap_or_else(|| console.color_verdict("OK  the two runs are identical") + "\n"),
         )?;
-        Ok(match parted {
+        Ok(match divergence {
             None => Exit::Ok,
             // The same input produced two different runs.
             Some(_) if self.left == self.right => Exit::Diverged,
@@ -180,9 +186,9 @@ impl Diff {
     }
 }
 
-fn difference(parting: Option<&Parting>) -> Value {
-    let show = |moment: &Option<quorate_sim::Moment>| moment.as_ref().map(|moment| moment.to_string());
-    let parting = parting.map(|parting| {
+fn divergence_json(divergence: Option<&Divergence>) -> Value {
+    let show = |moment: &Option<quorate_sim::EventInfo>| moment.as_ref().map(|moment| moment.to_string());
+    let divergence = divergence.map(|divergence| {
         let node = |(node, fields): &(quorate_core::types::id::NodeId, Vec<quorate_sim::Difference>)| {
             let fields: Vec<Value> = (fields.iter())
                 .map(|field| json!({"path": field.path, "left": field.left, "right": field.right}))
@@ -190,9 +196,9 @@ fn difference(parting: Option<&Parting>) -> Value {
             json!({"node": node.to_string(), "fields": fields})
         };
         json!({
-            "step": parting.step, "left": show(&parting.left), "right": show(&parting.right),
-            "nodes": parting.nodes.iter().map(node).collect::<Vec<_>>(),
+            "step": divergence.step, "left": show(&divergence.left), "right": show(&divergence.right),
+            "nodes": divergence.nodes.iter().map(node).collect::<Vec<_>>(),
         })
     });
-    json!({"schema": "quorate.diff/1", "parting": parting})
+    json!({"schema": "quorate.diff/1", "parting": divergence})
 }

@@ -12,97 +12,98 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 /// Returns whether a key is in the chain keyspace.
-pub(super) fn is_chained(key: &str) -> bool {
+pub(super) fn is_chain_key(key: &str) -> bool {
     key.starts_with("cas:")
 }
 
 /// Observes client operations while one node is lost.
 #[derive(Debug, Default)]
-pub(super) struct Witness {
+pub(super) struct ImpactMonitor {
     /// The number of operations with an unknown outcome, including those on the lost node: for chain keys, and for all
     /// other keys.
     unknown: [Cell<u64>; 2],
-    seen: RefCell<Option<Seen>>,
+    measurement: RefCell<Option<Measurement>>,
 }
 
 #[derive(Debug)]
-struct Seen {
+struct Measurement {
     lost: usize,
     /// The time of the last acknowledged write to a chain, a register and a default key.
     last_writes: [Instant; 3],
-    noticed: Noticed,
+    impact: FaultImpact,
 }
 
 /// The impact of one fault on clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Noticed {
+pub(super) struct FaultImpact {
     /// The impact on chain keys.
-    pub(super) chains: Losses,
+    pub(super) chains: KeyImpact,
     /// The impact on all other keys.
-    pub(super) others: Losses,
+    pub(super) others: KeyImpact,
 }
 
 /// The impact on one class of keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Losses {
+pub(super) struct KeyImpact {
     /// The longest time without an acknowledged write.
-    pub(super) silence: Duration,
+    pub(super) write_gap: Duration,
     /// The number of requests that were rejected or got no reply.
     pub(super) errors: u64,
     /// The number of operations with an unknown outcome, over all clients.
     pub(super) unknown: u64,
 }
 
-impl Witness {
+impl ImpactMonitor {
     /// Starts a measurement for the loss of node `lost`.
     pub(super) fn begin(&self, lost: usize) {
-        let [chains, others] = [0, 1].map(|of| Losses { unknown: self.unknown[of].get(), ..Losses::default() });
-        let noticed = Noticed { chains, others };
-        self.seen.replace(Some(Seen { lost, last_writes: [Instant::now(); 3], noticed }));
+        let [chains, others] =
+            [0, 1].map(|class| KeyImpact { unknown: self.unknown[class].get(), ..KeyImpact::default() });
+        let impact = FaultImpact { chains, others };
+        self.measurement.replace(Some(Measurement { lost, last_writes: [Instant::now(); 3], impact }));
     }
 
     /// Records whether node `via` served an operation. `client_of` is the node that the client is pinned to, if any.
-    pub(super) fn heard(&self, (client_of, via): (Option<usize>, usize), verb: Verb, key: &str, is_served: bool) {
-        if let Some(seen) = &mut *self.seen.borrow_mut()
-            && seen.lost != via
+    pub(super) fn on_reply(&self, (client_of, via): (Option<usize>, usize), verb: Verb, key: &str, is_served: bool) {
+        if let Some(measurement) = &mut *self.measurement.borrow_mut()
+            && measurement.lost != via
         {
             if !is_served {
-                seen.noticed.of(is_chained(key)).errors += u64::from(client_of != Some(seen.lost));
+                measurement.impact.for_keys(is_chain_key(key)).errors += u64::from(client_of != Some(measurement.lost));
             } else if verb != Verb::Get {
-                seen.wrote(if is_chained(key) { 0 } else { 1 + usize::from(!key.starts_with("lin:")) });
+                measurement.on_write(if is_chain_key(key) { 0 } else { 1 + usize::from(!key.starts_with("lin:")) });
             }
         }
     }
 
     /// Records an operation with an unknown outcome.
-    pub(super) fn is_unknown(&self, key: &str) {
-        let count = &self.unknown[usize::from(!is_chained(key))];
+    pub(super) fn on_unknown_outcome(&self, key: &str) {
+        let count = &self.unknown[usize::from(!is_chain_key(key))];
         count.set(count.get() + 1);
     }
 
     /// Ends the measurement and returns the impact since the node was lost.
-    pub(super) fn end(&self) -> Noticed {
-        let mut seen = self.seen.take().expect("a measurement is in progress");
-        (0..3).for_each(|kind| seen.wrote(kind));
-        let mut noticed = seen.noticed;
-        for (of, losses) in [&mut noticed.chains, &mut noticed.others].into_iter().enumerate() {
-            losses.unknown = self.unknown[of].get() - losses.unknown;
+    pub(super) fn end(&self) -> FaultImpact {
+        let mut measurement = self.measurement.take().expect("a measurement is in progress");
+        (0..3).for_each(|kind| measurement.on_write(kind));
+        let mut impact = measurement.impact;
+        for (class, key_impact) in [&mut impact.chains, &mut impact.others].into_iter().enumerate() {
+            key_impact.unknown = self.unknown[class].get() - key_impact.unknown;
         }
-        noticed
+        impact
     }
 }
 
-impl Noticed {
-    fn of(&mut self, chains: bool) -> &mut Losses {
+impl FaultImpact {
+    fn for_keys(&mut self, chains: bool) -> &mut KeyImpact {
         if chains { &mut self.chains } else { &mut self.others }
     }
 }
 
-impl Seen {
-    fn wrote(&mut self, kind: usize) {
+impl Measurement {
+    fn on_write(&mut self, kind: usize) {
         let now = Instant::now();
-        let losses = self.noticed.of(kind == 0);
-        losses.silence = losses.silence.max(now - self.last_writes[kind]);
+        let key_impact = self.impact.for_keys(kind == 0);
+        key_impact.write_gap = key_impact.write_gap.max(now - self.last_writes[kind]);
         self.last_writes[kind] = now;
     }
 }
@@ -112,26 +113,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_clients_of_the_others_notice_and_no_kind_of_write_hides_the_other() {
-        let witness = Witness::default();
-        witness.is_unknown("k");
-        witness.heard((Some(1), 1), Verb::Get, "k", false);
-        witness.begin(1);
+    fn lost_node_is_ignored_and_write_gaps_are_tracked_per_kind() {
+        let monitor = ImpactMonitor::default();
+        monitor.on_unknown_outcome("k");
+        monitor.on_reply((Some(1), 1), Verb::Get, "k", false);
+        monitor.begin(1);
         let pause = Duration::from_millis(30);
         std::thread::sleep(pause);
-        witness.heard((Some(0), 0), Verb::Get, "lin:k", true);
-        witness.heard((Some(1), 1), Verb::Put, "lin:k", true);
-        witness.heard((Some(1), 0), Verb::Put, "k", true);
-        witness.heard((Some(1), 0), Verb::Cas, "cas:k", true);
+        monitor.on_reply((Some(0), 0), Verb::Get, "lin:k", true);
+        monitor.on_reply((Some(1), 1), Verb::Put, "lin:k", true);
+        monitor.on_reply((Some(1), 0), Verb::Put, "k", true);
+        monitor.on_reply((Some(1), 0), Verb::Cas, "cas:k", true);
         std::thread::sleep(pause);
-        witness.heard((Some(1), 1), Verb::Get, "k", false);
-        witness.heard((Some(1), 2), Verb::Get, "k", false);
-        witness.heard((Some(2), 2), Verb::Get, "k", false);
-        witness.is_unknown("k");
-        witness.is_unknown("cas:k");
-        let Noticed { chains, others } = witness.end();
-        assert!(others.silence >= 2 * pause, "no register was written: {others:?}");
-        assert!(chains.silence < others.silence, "a chain was written: {chains:?}");
+        monitor.on_reply((Some(1), 1), Verb::Get, "k", false);
+        monitor.on_reply((Some(1), 2), Verb::Get, "k", false);
+        monitor.on_reply((Some(2), 2), Verb::Get, "k", false);
+        monitor.on_unknown_outcome("k");
+        monitor.on_unknown_outcome("cas:k");
+        let FaultImpact { chains, others } = monitor.end();
+        assert!(others.write_gap >= 2 * pause, "no register was written: {others:?}");
+        assert!(chains.write_gap < others.write_gap, "a chain was written: {chains:?}");
         assert_eq!((others.errors, others.unknown, chains.errors, chains.unknown), (1, 1, 0, 1));
     }
 }

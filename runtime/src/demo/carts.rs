@@ -20,63 +20,69 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::partition_probe::{Behind, Promise, Served};
-use quorate_server::client::{Answer, Answered, Asked, Connection, Verb, ask};
+use super::partition_probe::{AvailabilityCounts, AvailabilityTracker, Guarantee};
+use quorate_server::client::{Answer, Connection, KeyRequest, KeyResponse, Verb, send_request};
 
 const CARTS: u32 = 4;
 /// Number of clients. It is small, so that this workload takes little capacity from the main one.
 const SHOPPERS: u32 = 3;
-const PAUSE: Duration = Duration::from_millis(50);
+const THINK_TIME: Duration = Duration::from_millis(50);
 /// Number of items at which a cart is deleted, so that carts do not grow without bound.
-const FULL: usize = 200;
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const CART_ITEMS_MAX: usize = 200;
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// The cart workload: its clients and the expected contents of each cart.
-pub(super) struct Carts {
+pub(super) struct CartWorkload {
     addresses: Vec<String>,
-    pub(super) behind: Behind,
+    pub(super) availability: AvailabilityTracker,
     /// The items that must be in each cart.
-    wanted: RefCell<BTreeMap<String, Wanted>>,
+    expected: RefCell<BTreeMap<String, ExpectedItems>>,
     stopped: Cell<bool>,
     running: RefCell<Vec<JoinHandle<()>>>,
 }
 
 /// The items that must be in one cart.
 #[derive(Debug, Default)]
-struct Wanted {
+struct ExpectedItems {
     acknowledged: BTreeSet<String>,
     /// Items that were read and deleted before their writer received its acknowledgement.
-    gone: BTreeSet<String>,
+    deleted_early: BTreeSet<String>,
 }
 
-impl Wanted {
-    fn put_in(&mut self, thing: String) {
-        if !self.gone.remove(&thing) {
-            self.acknowledged.insert(thing);
+impl ExpectedItems {
+    fn on_acknowledged(&mut self, item: String) {
+        if !self.deleted_early.remove(&item) {
+            self.acknowledged.insert(item);
         }
     }
 
-    fn take_away(&mut self, seen: &BTreeSet<String>) {
-        self.gone.extend(seen.difference(&self.acknowledged).cloned());
-        self.acknowledged.retain(|thing| !seen.contains(thing));
+    fn on_deleted(&mut self, seen: &BTreeSet<String>) {
+        self.deleted_early.extend(seen.difference(&self.acknowledged).cloned());
+        self.acknowledged.retain(|item| !seen.contains(item));
     }
 }
 
 /// The result of checking the carts.
-pub(super) struct Counted {
+pub(super) struct CartResults {
     /// The number of items checked.
-    pub(super) things: usize,
+    pub(super) items: usize,
     /// The violations found.
     pub(super) findings: Vec<String>,
     /// The requests served during partitions.
-    pub(super) behind: Served,
+    pub(super) availability: AvailabilityCounts,
 }
 
-impl Carts {
+impl CartWorkload {
     /// Starts the clients. `w` is the write quorum.
-    pub(super) fn open(addresses: Vec<String>, w: usize, seed: u64) -> Rc<Self> {
-        let (wanted, stopped, running) = Default::default();
-        let carts = Rc::new(Carts { addresses, behind: Behind::new(Promise::Sloppy { w }), wanted, stopped, running });
+    pub(super) fn start(addresses: Vec<String>, w: usize, seed: u64) -> Rc<Self> {
+        let (expected, stopped, running) = Default::default();
+        let carts = Rc::new(CartWorkload {
+            addresses,
+            availability: AvailabilityTracker::new(Guarantee::Sloppy { w }),
+            expected,
+            stopped,
+            running,
+        });
         for number in 0..SHOPPERS {
             let shopper = Shopper::new(Rc::clone(&carts), number, seed);
             carts.running.borrow_mut().push(spawn_local(shopper.run()));
@@ -85,59 +91,59 @@ impl Carts {
     }
 
     /// Stops the clients after their current operations.
-    pub(super) async fn close(&self) {
+    pub(super) async fn stop(&self) {
         self.stopped.set(true);
         let running = self.running.take();
-        for ended in join_all(running).await {
-            ended.expect("a cart client does not panic");
+        for joined in join_all(running).await {
+            joined.expect("a cart client does not panic");
         }
     }
 
     /// Checks every cart, once all nodes are available again. Retries until `timeout`, because hints must be handed off
     /// without outside help.
-    pub(super) async fn count(self: &Rc<Self>, level: &str, patience: Duration) -> Counted {
+    pub(super) async fn check(self: &Rc<Self>, level: &str, timeout: Duration) -> CartResults {
         let mut reader = Shopper::new(Rc::clone(self), SHOPPERS, 0);
-        let until = Instant::now() + patience;
-        let mut counted = Counted { things: 0, findings: Vec::new(), behind: self.behind.counted() };
-        for (cart, Wanted { acknowledged: wanted, .. }) in self.wanted.take() {
+        let deadline = Instant::now() + timeout;
+        let mut results = CartResults { items: 0, findings: Vec::new(), availability: self.availability.counts() };
+        for (cart, ExpectedItems { acknowledged: expected, .. }) in self.expected.take() {
             let seen = loop {
-                let seen = reader.look(&cart, Some(level)).await.map(|(seen, _)| seen);
-                if seen.as_ref().is_some_and(|seen| seen.is_superset(&wanted)) || Instant::now() > until {
+                let seen = reader.read_cart(&cart, Some(level)).await.map(|(seen, _)| seen);
+                if seen.as_ref().is_some_and(|seen| seen.is_superset(&expected)) || Instant::now() > deadline {
                     break seen;
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(THINK_TIME).await;
             };
-            counted.things += wanted.len();
+            results.items += expected.len();
             match seen {
-                None => counted.findings.push(format!("{cart} could not be read at the end")),
-                Some(seen) => counted.findings.extend(missing(&cart, &wanted, &seen)),
+                None => results.findings.push(format!("{cart} could not be read at the end")),
+                Some(seen) => results.findings.extend(describe_missing(&cart, &expected, &seen)),
             }
         }
-        counted
+        results
     }
 }
 
 /// Describes the expected items that are missing from `seen`, if any.
-fn missing(cart: &str, wanted: &BTreeSet<String>, seen: &BTreeSet<String>) -> Option<String> {
-    let mut lost = wanted.difference(seen);
+fn describe_missing(cart: &str, expected: &BTreeSet<String>, seen: &BTreeSet<String>) -> Option<String> {
+    let mut lost = expected.difference(seen);
     let first = lost.next()?;
     Some(format!("{cart} lost {} acknowledged items, including {first}", 1 + lost.count()))
 }
 
 struct Shopper {
-    carts: Rc<Carts>,
+    carts: Rc<CartWorkload>,
     name: String,
-    put: u64,
+    added: u64,
     rng: ChaCha8Rng,
     connections: Vec<Option<Connection>>,
 }
 
 impl Shopper {
-    fn new(carts: Rc<Carts>, number: u32, seed: u64) -> Self {
+    fn new(carts: Rc<CartWorkload>, number: u32, seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(u64::MAX - u64::from(number));
         let connections = carts.addresses.iter().map(|_| None).collect();
-        Shopper { carts, name: format!("s{number}"), put: 0, rng, connections }
+        Shopper { carts, name: format!("s{number}"), added: 0, rng, connections }
     }
 
     async fn run(mut self) {
@@ -145,72 +151,72 @@ impl Shopper {
             let cart = format!("sib:cart{}", self.rng.random_range(0..CARTS));
             if self.rng.random_range(0..5) == 0 {
                 self.write(&cart, BTreeSet::new(), None).await;
-            } else if let Some((seen, context)) = self.look(&cart, None).await {
-                if seen.len() < FULL {
+            } else if let Some((seen, context)) = self.read_cart(&cart, None).await {
+                if seen.len() < CART_ITEMS_MAX {
                     self.write(&cart, seen, context).await;
                 } else {
-                    self.take_away(&cart, &seen, context).await;
+                    self.delete_cart(&cart, &seen, context).await;
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(THINK_TIME).await;
         }
     }
 
     /// Reads a cart. Returns the items of all its siblings, and the context of the read.
-    async fn look(&mut self, cart: &str, level: Option<&str>) -> Option<(BTreeSet<String>, Option<String>)> {
-        let asked = Asked { key: cart.as_bytes(), level, ..Asked::default() };
-        let Answered { answer, siblings, context, .. } = self.ask(Verb::Get, &asked).await?;
+    async fn read_cart(&mut self, cart: &str, level: Option<&str>) -> Option<(BTreeSet<String>, Option<String>)> {
+        let request = KeyRequest { key: cart.as_bytes(), level, ..KeyRequest::default() };
+        let KeyResponse { answer, siblings, context, .. } = self.send(Verb::Get, &request).await?;
         let first = match answer {
             Answer::Value(value) => Some(value),
             Answer::Missing => None,
             Answer::Stored | Answer::Unmet | Answer::Failed(_) | Answer::Unknown(_) => return None,
         };
         let texts = first.into_iter().chain(siblings).map(|value| String::from_utf8_lossy(&value).into_owned());
-        let things = texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>());
-        Some((things.collect(), context))
+        let items = texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>());
+        Some((items.collect(), context))
     }
 
     /// Writes `items` plus one new item to the cart.
-    async fn write(&mut self, cart: &str, mut things: BTreeSet<String>, context: Option<String>) {
-        self.put += 1;
-        let thing = format!("{}-{}", self.name, self.put);
-        things.insert(thing.clone());
-        let value = things.into_iter().collect::<Vec<_>>().join("\n");
+    async fn write(&mut self, cart: &str, mut items: BTreeSet<String>, context: Option<String>) {
+        self.added += 1;
+        let item = format!("{}-{}", self.name, self.added);
+        items.insert(item.clone());
+        let value = items.into_iter().collect::<Vec<_>>().join("\n");
         let (key, context) = (cart.as_bytes(), context.as_deref());
-        let asked = Asked { key, value: value.as_bytes(), context, ..Asked::default() };
-        let answered = self.ask(Verb::Put, &asked).await;
-        if answered.is_some_and(|answered| answered.answer == Answer::Stored) {
-            self.carts.wanted.borrow_mut().entry(cart.to_owned()).or_default().put_in(thing);
+        let request = KeyRequest { key, value: value.as_bytes(), context, ..KeyRequest::default() };
+        let response = self.send(Verb::Put, &request).await;
+        if response.is_some_and(|response| response.answer == Answer::Stored) {
+            self.carts.expected.borrow_mut().entry(cart.to_owned()).or_default().on_acknowledged(item);
         }
     }
 
-    async fn take_away(&mut self, cart: &str, seen: &BTreeSet<String>, context: Option<String>) {
+    async fn delete_cart(&mut self, cart: &str, seen: &BTreeSet<String>, context: Option<String>) {
         // Stop expecting these items whatever the reply is, because the delete may take effect from now on.
-        self.carts.wanted.borrow_mut().entry(cart.to_owned()).or_default().take_away(seen);
-        let asked = Asked { key: cart.as_bytes(), context: context.as_deref(), ..Asked::default() };
-        self.ask(Verb::Delete, &asked).await;
+        self.carts.expected.borrow_mut().entry(cart.to_owned()).or_default().on_deleted(seen);
+        let request = KeyRequest { key: cart.as_bytes(), context: context.as_deref(), ..KeyRequest::default() };
+        self.send(Verb::Delete, &request).await;
     }
 
     /// Sends a request to a random node. Returns `None` if there was no reply.
-    async fn ask(&mut self, verb: Verb, asked: &Asked<'_>) -> Option<Answered> {
+    async fn send(&mut self, verb: Verb, request: &KeyRequest<'_>) -> Option<KeyResponse> {
         let via = self.rng.random_range(0..self.connections.len());
-        let begun = self.carts.behind.begin(via);
-        let answered = self.ask_node(via, verb, asked).await;
-        if let Some(begun) = begun {
-            self.carts.behind.end(begun, answered.as_ref().is_some_and(Answered::is_served));
+        let tracked = self.carts.availability.begin(via);
+        let response = self.send_to_node(via, verb, request).await;
+        if let Some(tracked) = tracked {
+            self.carts.availability.end(tracked, response.as_ref().is_some_and(KeyResponse::is_served));
         }
-        answered
+        response
     }
 
-    async fn ask_node(&mut self, via: usize, verb: Verb, asked: &Asked<'_>) -> Option<Answered> {
+    async fn send_to_node(&mut self, via: usize, verb: Verb, request: &KeyRequest<'_>) -> Option<KeyResponse> {
         if self.connections[via].is_none() {
-            self.connections[via] = Connection::open(&self.carts.addresses[via], PATIENCE).await.ok();
+            self.connections[via] = Connection::open(&self.carts.addresses[via], REQUEST_TIMEOUT).await.ok();
         }
-        let answered = ask(self.connections[via].as_mut()?, verb, asked, PATIENCE).await.ok();
-        if answered.is_none() {
+        let response = send_request(self.connections[via].as_mut()?, verb, request, REQUEST_TIMEOUT).await.ok();
+        if response.is_none() {
             self.connections[via] = None;
         }
-        answered
+        response
     }
 }
 
@@ -219,19 +225,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_taken_away_before_its_writer_heard_of_it_is_not_missed() {
-        let mut wanted = Wanted::default();
-        wanted.put_in("a".to_owned());
-        wanted.take_away(&BTreeSet::from(["a", "b"].map(str::to_owned)));
-        ["b", "c"].into_iter().for_each(|thing| wanted.put_in(thing.to_owned()));
-        assert_eq!(wanted.acknowledged, BTreeSet::from(["c".to_owned()]));
+    fn item_deleted_before_acknowledgement_is_not_expected() {
+        let mut expected = ExpectedItems::default();
+        expected.on_acknowledged("a".to_owned());
+        expected.on_deleted(&BTreeSet::from(["a", "b"].map(str::to_owned)));
+        ["b", "c"].into_iter().for_each(|item| expected.on_acknowledged(item.to_owned()));
+        assert_eq!(expected.acknowledged, BTreeSet::from(["c".to_owned()]));
     }
 
     #[test]
-    fn what_was_acknowledged_and_is_not_there_is_told() {
-        let set = |things: &[&str]| things.iter().map(|thing| (*thing).to_owned()).collect::<BTreeSet<_>>();
-        assert_eq!(missing("c", &set(&["a", "b"]), &set(&["a", "b", "x"])), None);
-        let lost = missing("c", &set(&["a", "b", "d"]), &set(&["d"])).unwrap();
+    fn missing_acknowledged_items_are_reported() {
+        let set = |items: &[&str]| items.iter().map(|item| (*item).to_owned()).collect::<BTreeSet<_>>();
+        assert_eq!(describe_missing("c", &set(&["a", "b"]), &set(&["a", "b", "x"])), None);
+        let lost = describe_missing("c", &set(&["a", "b", "d"]), &set(&["d"])).unwrap();
         assert_eq!(lost, "c lost 2 acknowledged items, including a");
     }
 }

@@ -12,18 +12,18 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 
 use crate::cli::current_exe;
-use crate::cli::exit::{Ended, Exit};
+use crate::cli::exit::{CommandResult, Exit};
 
 /// The message that tells the helper to keep the directory.
-const STAYS: &[u8] = b"it stays";
+const KEEP_MESSAGE: &[u8] = b"it stays";
 /// Time limit for retrying the removal, since nodes may still write briefly after they were told to exit.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The demo's handle to the cleanup process.
 #[derive(Debug)]
-pub(super) struct Broom(Child);
+pub(super) struct CleanupProcess(Child);
 
-impl Broom {
+impl CleanupProcess {
     pub(super) fn start(folder: &Path) -> anyhow::Result<Self> {
         let executable = current_exe::path().context("cannot find the path of this executable")?;
         let mut command = Command::new(executable);
@@ -33,19 +33,19 @@ impl Broom {
     }
 
     /// Tells the cleanup process to keep the directory.
-    pub(super) fn leave(mut self) -> anyhow::Result<()> {
+    pub(super) fn keep_directory(mut self) -> anyhow::Result<()> {
         let pipe = self.0.stdin.as_mut().expect("the cleanup process has a piped stdin");
-        pipe.write_all(STAYS).context("cannot tell the cleanup process to keep the directory")
+        pipe.write_all(KEEP_MESSAGE).context("cannot tell the cleanup process to keep the directory")
     }
 }
 
 /// Runs the cleanup process.
-pub(super) fn sweep(folder: &Path) -> Ended {
-    let mut said = Vec::new();
+pub(super) fn run_cleanup(folder: &Path) -> CommandResult {
+    let mut message = Vec::new();
     // A read error also means that the demo has exited.
-    let _ = std::io::stdin().read_to_end(&mut said);
-    let deadline = Instant::now() + PATIENCE;
-    while said != STAYS && folder.exists() && Instant::now() < deadline {
+    let _ = std::io::stdin().read_to_end(&mut message);
+    let deadline = Instant::now() + REMOVAL_TIMEOUT;
+    while message != KEEP_MESSAGE && folder.exists() && Instant::now() < deadline {
         if std::fs::remove_dir_all(folder).is_err() {
             std::thread::sleep(Duration::from_millis(50));
         }

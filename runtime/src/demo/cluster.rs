@@ -11,7 +11,7 @@ use futures::future::try_join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use super::log::{NodeLog, Reading};
+use super::log::{NodeLog, ReaderState};
 use super::proxy::Links;
 use crate::cli::current_exe;
 use crate::cli::http;
@@ -39,9 +39,9 @@ impl Layout {
 
 /// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum ProcessState {
     Up,
-    Stopped,
+    Paused,
     Down,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Node {
     pub(super) client: String,
     pub(super) admin: String,
     pub(super) folder: PathBuf,
-    pub(super) state: State,
+    pub(super) state: ProcessState,
     /// Whether a file size limit is simulating a full disk.
     is_full: bool,
     child: Option<Child>,
@@ -79,13 +79,13 @@ struct Ports {
 impl Cluster {
     /// Allocates ports, writes the configuration files and starts the relays. Does not start any node.
     pub(super) async fn prepare(layout: &Layout, folder: &Path) -> anyhow::Result<Self> {
-        let (ports, held) = free_ports(layout.nodes)?;
+        let (ports, reservations) = free_ports(layout.nodes)?;
         let peers: Vec<u16> = ports.iter().map(|ports| ports.peer).collect();
         let links = Links::start(&peers).await.context("cannot start the relays between the nodes")?;
         // The ports were held until now so that nothing else, including the relays, could take them.
-        drop(held);
+        drop(reservations);
         let mut nodes = Vec::new();
-        for (me, mine) in ports.iter().enumerate() {
+        for (me, own_ports) in ports.iter().enumerate() {
             let name = format!("n{}", me + 1);
             let folder = folder.join(&name);
             fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
@@ -93,10 +93,10 @@ impl Cluster {
             fs::write(folder.join(CLOCK_FILE), "+0")?;
             nodes.push(Node {
                 name,
-                client: format!("127.0.0.1:{}", mine.client),
-                admin: format!("127.0.0.1:{}", mine.admin),
+                client: format!("127.0.0.1:{}", own_ports.client),
+                admin: format!("127.0.0.1:{}", own_ports.admin),
                 folder,
-                state: State::Down,
+                state: ProcessState::Down,
                 is_full: false,
                 child: None,
                 log: None,
@@ -116,9 +116,9 @@ impl Cluster {
         self.links.heal();
         for node in &mut self.nodes {
             match node.state {
-                State::Up => {}
-                State::Stopped => node.proceed()?,
-                State::Down => node.start()?,
+                ProcessState::Up => {}
+                ProcessState::Paused => node.resume()?,
+                ProcessState::Down => node.start()?,
             }
         }
         Ok(())
@@ -127,7 +127,7 @@ impl Cluster {
     /// Returns whether some majority of the nodes is running, has disk space and is fully connected.
     pub(super) fn has_quorum(&self) -> bool {
         let (nodes, closed) = (self.nodes.len(), self.links.closed());
-        let is_up = |node: usize| self.nodes[node].state == State::Up && !self.nodes[node].is_full;
+        let is_up = |node: usize| self.nodes[node].state == ProcessState::Up && !self.nodes[node].is_full;
         (0_u32..1 << nodes).filter(|set| set.count_ones() as usize > nodes / 2).any(|set| {
             let has = |node: usize| set & (1 << node) != 0;
             (0..nodes).filter(|node| has(*node)).all(is_up)
@@ -136,18 +136,18 @@ impl Cluster {
     }
 
     /// Returns the number of running nodes with a two-way link to `node`, including itself.
-    pub(super) fn reaches(&self, node: usize) -> usize {
-        self.linked(node).into_iter().filter(|&other| self.nodes[other].state == State::Up).count()
+    pub(super) fn reachable_count(&self, node: usize) -> usize {
+        self.linked_nodes(node).into_iter().filter(|&other| self.nodes[other].state == ProcessState::Up).count()
     }
 
     /// Returns whether the nodes in this node's region are connected to each other and to no other node.
     pub(super) fn is_region_cut_off(&self, node: usize) -> bool {
         let region = self.regions.iter().find(|region| region.contains(&node)).expect("every node is in a region");
-        region.iter().all(|&inside| self.linked(inside) == *region)
+        region.iter().all(|&inside| self.linked_nodes(inside) == *region)
     }
 
     /// Returns the nodes with a two-way link to `node`, including itself.
-    fn linked(&self, node: usize) -> Vec<usize> {
+    fn linked_nodes(&self, node: usize) -> Vec<usize> {
         let closed = self.links.closed();
         let is_cut = |other: usize| {
             closed.iter().any(|&(from, to, _)| (from, to) == (node, other) || (from, to) == (other, node))
@@ -167,9 +167,9 @@ impl Cluster {
 
     /// Waits until every node is ready. If a process keeps exiting on its own, returns an error with the end of its
     /// log.
-    pub(super) async fn ready(&mut self, patience: Duration) -> anyhow::Result<()> {
-        let deadline = Instant::now() + patience;
-        try_join_all(self.nodes.iter_mut().map(|node| node.ready(deadline))).await?;
+    pub(super) async fn wait_until_ready(&mut self, timeout: Duration) -> anyhow::Result<()> {
+        let deadline = Instant::now() + timeout;
+        try_join_all(self.nodes.iter_mut().map(|node| node.wait_until_ready(deadline))).await?;
         Ok(())
     }
 }
@@ -199,7 +199,7 @@ impl Node {
             .with_context(|| format!("starting {}", self.name))?;
         self.log = Some(log);
         self.child = Some(child);
-        self.state = State::Up;
+        self.state = ProcessState::Up;
         self.is_full = false;
         Ok(())
     }
@@ -209,32 +209,32 @@ impl Node {
         if let Some(mut child) = self.child.take() {
             child.kill().await.with_context(|| format!("killing {}", self.name))?;
         }
-        self.state = State::Down;
+        self.state = ProcessState::Down;
         Ok(())
     }
 
     /// Sends SIGTERM and waits for a graceful shutdown, after which all data is durable and has a commit marker.
-    pub(super) async fn end(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn shut_down(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::TERM)?;
         if let Some(mut child) = self.child.take() {
-            let ended = tokio::time::timeout(ENDING_PATIENCE, child.wait()).await;
-            ended.with_context(|| format!("{} did not exit in time", self.name))??;
+            let exited = tokio::time::timeout(SHUTDOWN_TIMEOUT, child.wait()).await;
+            exited.with_context(|| format!("{} did not exit in time", self.name))??;
         }
-        self.state = State::Down;
+        self.state = ProcessState::Down;
         Ok(())
     }
 
     /// Returns the exit status and the end of the log if the process has exited unexpectedly.
-    pub(super) async fn ended(&mut self) -> anyhow::Result<Option<(ExitStatus, String)>> {
+    pub(super) async fn check_exited(&mut self) -> anyhow::Result<Option<(ExitStatus, String)>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let Some(status) = child.try_wait()? else { return Ok(None) };
         self.child = None;
-        self.state = State::Down;
-        Ok(Some((status, self.last_words().await)))
+        self.state = ProcessState::Down;
+        Ok(Some((status, self.final_log_lines().await)))
     }
 
     /// Sets how the process's log output is consumed from now on.
-    pub(super) fn read_log(&self, reading: Reading) {
+    pub(super) fn set_log_reading(&self, reading: ReaderState) {
         if let Some(log) = &self.log {
             log.set(reading);
         }
@@ -247,7 +247,7 @@ impl Node {
         // The child inherited its original limit from this process.
         let Rlimit { current, maximum } = getrlimit(Resource::Fsize);
         let limit = Rlimit { current: bytes_max.or(current), maximum };
-        prlimit(Some(self.process()?), Resource::Fsize, limit)
+        prlimit(Some(self.pid()?), Resource::Fsize, limit)
             .with_context(|| format!("setting the file size limit of {}", self.name))?;
         self.is_full = bytes_max.is_some();
         Ok(())
@@ -259,7 +259,7 @@ impl Node {
     }
 
     /// Offsets the node's wall clock by `seconds`.
-    pub(super) fn move_clock(&self, seconds: i32) -> anyhow::Result<()> {
+    pub(super) fn set_clock_offset(&self, seconds: i32) -> anyhow::Result<()> {
         let file = self.folder.join(CLOCK_FILE);
         fs::write(&file, format!("{seconds:+}")).with_context(|| file.display().to_string())
     }
@@ -272,38 +272,42 @@ impl Node {
     }
 
     /// Pauses the process with SIGSTOP.
-    pub(super) fn stop(&mut self) -> anyhow::Result<()> {
+    pub(super) fn pause(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::STOP)?;
-        self.state = State::Stopped;
+        self.state = ProcessState::Paused;
         Ok(())
     }
 
     /// Resumes the process with SIGCONT.
-    pub(super) fn proceed(&mut self) -> anyhow::Result<()> {
+    pub(super) fn resume(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::CONT)?;
-        self.state = State::Up;
+        self.state = ProcessState::Up;
         Ok(())
     }
 
-    fn process(&self) -> anyhow::Result<Pid> {
+    fn pid(&self) -> anyhow::Result<Pid> {
         let number = self.child.as_ref().and_then(Child::id).and_then(|number| i32::try_from(number).ok());
         number.and_then(Pid::from_raw).with_context(|| format!("{} is not running", self.name))
     }
 
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        kill_process(self.process()?, signal).with_context(|| format!("signalling {}", self.name))
+        kill_process(self.pid()?, signal).with_context(|| format!("signalling {}", self.name))
     }
 
     /// Waits until the node is ready. If the process exits, it is restarted a few times, because an outgoing connection
     /// may have briefly taken one of its ports.
-    pub(super) async fn ready(&mut self, deadline: Instant) -> anyhow::Result<()> {
+    pub(super) async fn wait_until_ready(&mut self, deadline: Instant) -> anyhow::Result<()> {
         let mut restarts = 0;
         loop {
             if is_ready(&self.admin).await {
                 return Ok(());
             }
-            if let Some((status, last_words)) = self.ended().await? {
-                anyhow::ensure!(restarts < RESTARTS_MAX, "{} exited unexpectedly ({status}):\n{last_words}", self.name);
+            if let Some((status, final_log_lines)) = self.check_exited().await? {
+                anyhow::ensure!(
+                    restarts < RESTARTS_MAX,
+                    "{} exited unexpectedly ({status}):\n{final_log_lines}",
+                    self.name
+                );
                 restarts += 1;
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 self.start()?;
@@ -316,16 +320,16 @@ impl Node {
     }
 
     /// Returns whether the node is running and reports that it is fenced because its disk has lost data.
-    pub(super) async fn is_shut_out(&self) -> bool {
+    pub(super) async fn is_fenced_for_data_loss(&self) -> bool {
         // This is polled continuously, so a short timeout is enough: a slow node is asked again.
-        let patience = Duration::from_millis(50);
-        let says_so = |body: &[u8]| String::from_utf8_lossy(body).contains("is fenced: its disk has lost");
-        self.state == State::Up
-            && http::get(&self.admin, "/readyz", None, patience).await.is_ok_and(|answer| says_so(&answer.body))
+        let timeout = Duration::from_millis(50);
+        let reports_loss = |body: &[u8]| String::from_utf8_lossy(body).contains("is fenced: its disk has lost");
+        self.state == ProcessState::Up
+            && http::get(&self.admin, "/readyz", None, timeout).await.is_ok_and(|response| reports_loss(&response.body))
     }
 
     /// Returns the end of the log of a process that has exited.
-    async fn last_words(&mut self) -> String {
+    async fn final_log_lines(&mut self) -> String {
         if let Some(log) = &mut self.log {
             log.finish().await;
         }
@@ -342,13 +346,13 @@ impl Node {
 
 const RESTARTS_MAX: u32 = 3;
 /// Time limit for a graceful shutdown, in which a node answers pending requests and flushes its data.
-const ENDING_PATIENCE: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The file that holds a node's wall-clock offset, in libfaketime's format.
 const CLOCK_FILE: &str = "clock";
 
 /// Queries `/readyz` once.
 pub(super) async fn is_ready(admin: &str) -> bool {
-    http::get(admin, "/readyz", None, Duration::from_secs(1)).await.is_ok_and(|answer| answer.code == 200)
+    http::get(admin, "/readyz", None, Duration::from_secs(1)).await.is_ok_and(|response| response.code == 200)
 }
 
 /// Finds unused ports by binding them all at once. Also returns the listeners, which reserve the ports until they are

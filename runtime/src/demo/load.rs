@@ -15,25 +15,25 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::availability::{Witness, is_chained};
-use super::chaos::AtWork;
-use crate::cli::history_writer::{Ending, Names, Operation, Recorder};
-use quorate_server::client::{Answer, Answered, Asked, Connection, Verb, ask, word};
+use super::availability::{ImpactMonitor, is_chain_key};
+use super::chaos::ActiveFaults;
+use crate::cli::history_writer::{ClientName, OpOutcome, Operation, Recorder};
+use quorate_server::client::{Answer, Connection, KeyRequest, KeyResponse, Verb, reply_text, send_request};
 
 /// The key prefixes for registers, chains and the default keyspace.
 const PREFIXES: [&str; 3] = ["lin:", "cas:", ""];
 /// Number of keys per prefix. It is small, so that clients contend.
-const KEYS: u32 = 12;
+const KEYS_PER_PREFIX: u32 = 12;
 /// Client timeout for a reply. Coordinators time out after two seconds.
-const PATIENCE: Duration = Duration::from_millis(2_500);
-const CONNECT_PATIENCE: Duration = Duration::from_millis(500);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(2_500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of attempts per write, including the first.
-const ATTEMPTS: u32 = 4;
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const ATTEMPTS_MAX: u32 = 4;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Cumulative statistics of the clients.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Done {
+pub(super) struct LoadStats {
     pub(super) operations: u64,
     pub(super) acknowledged_writes: u64,
     pub(super) failed: u64,
@@ -42,7 +42,7 @@ pub(super) struct Done {
     /// The longest time without an acknowledged write, counting only periods with load and an available quorum.
     pub(super) longest_gap: Duration,
     /// The faults that were active during that gap.
-    pub(super) longest_gap_faults: AtWork,
+    pub(super) longest_gap_faults: ActiveFaults,
 }
 
 /// The clients and their shared state.
@@ -52,15 +52,15 @@ pub(super) struct Load {
     /// Total operations per second; 0 pauses the clients.
     rate: Cell<u64>,
     stopped: Cell<bool>,
-    done: Cell<Done>,
+    stats: Cell<LoadStats>,
     /// The time of the last acknowledged write; `None` while writes cannot succeed.
     last_write: Cell<Option<Instant>>,
     /// The faults that have been active since that write.
-    faults: Cell<AtWork>,
+    faults: Cell<ActiveFaults>,
     running: RefCell<Vec<JoinHandle<()>>>,
     /// The keys used at the prompt.
-    named: RefCell<BTreeSet<String>>,
-    pub(super) witness: Witness,
+    manual_keys: RefCell<BTreeSet<String>>,
+    pub(super) witness: ImpactMonitor,
 }
 
 impl Load {
@@ -70,12 +70,12 @@ impl Load {
             addresses,
             rate: Cell::new(0),
             stopped: Cell::new(false),
-            done: Cell::default(),
+            stats: Cell::default(),
             last_write: Cell::new(None),
             faults: Cell::default(),
             running: RefCell::default(),
-            named: RefCell::default(),
-            witness: Witness::default(),
+            manual_keys: RefCell::default(),
+            witness: ImpactMonitor::default(),
         })
     }
 
@@ -86,69 +86,69 @@ impl Load {
     pub(super) fn start(self: &Rc<Self>, clients: u32, is_measured: bool, seed: u64) {
         for number in 0..clients {
             let mut client = Client::new(Rc::clone(self), number, clients, seed);
-            let (node, turn) = (number as usize % self.addresses.len(), number as usize / self.addresses.len());
-            client.bound_to = (is_measured || turn == 0).then_some(node);
-            client.keeps_to = is_measured.then_some(turn % PREFIXES.len());
+            let (node, round) = (number as usize % self.addresses.len(), number as usize / self.addresses.len());
+            client.pinned_node = (is_measured || round == 0).then_some(node);
+            client.pinned_prefix = is_measured.then_some(round % PREFIXES.len());
             self.running.borrow_mut().push(spawn_local(client.run()));
         }
     }
 
     pub(super) fn set_rate(&self, rate: u64) {
         self.rate.set(rate);
-        self.expect_writes(false, AtWork::default());
+        self.expect_writes(false, ActiveFaults::default());
     }
 
     /// Records whether writes can currently be acknowledged (a majority of nodes is running, has disk space and is
     /// connected), and which faults are active.
-    pub(super) fn expect_writes(&self, is_possible: bool, faults: AtWork) {
+    pub(super) fn expect_writes(&self, is_possible: bool, faults: ActiveFaults) {
         if !is_possible || self.last_write.get().is_none() {
             self.last_write.set(is_possible.then(Instant::now));
             self.faults.take();
         }
-        self.faults.set(self.faults.get().and(faults));
+        self.faults.set(self.faults.get().union(faults));
     }
 
-    pub(super) fn done(&self) -> Done {
-        self.done.get()
+    pub(super) fn stats(&self) -> LoadStats {
+        self.stats.get()
     }
 
     /// Stops the clients after their current operations.
     pub(super) async fn stop(&self) {
         self.stopped.set(true);
         let running = self.running.take();
-        for ended in join_all(running).await {
-            ended.expect("a client does not panic");
+        for joined in join_all(running).await {
+            joined.expect("a client does not panic");
         }
     }
 
-    fn count(&self, change: impl FnOnce(&mut Done)) {
-        let mut done = self.done.get();
-        change(&mut done);
-        self.done.set(done);
+    fn update_stats(&self, change: impl FnOnce(&mut LoadStats)) {
+        let mut stats = self.stats.get();
+        change(&mut stats);
+        self.stats.set(stats);
     }
 
-    fn acknowledged(&self) {
+    fn on_write_acknowledged(&self) {
         let last = self.last_write.get();
         let gap = last.map_or(Duration::ZERO, |last| last.elapsed());
         self.last_write.set(last.map(|_| Instant::now()));
         let faults = self.faults.take();
-        self.count(|done| {
-            done.acknowledged_writes += 1;
-            if gap > done.longest_gap {
-                (done.longest_gap, done.longest_gap_faults) = (gap, faults);
+        self.update_stats(|stats| {
+            stats.acknowledged_writes += 1;
+            if gap > stats.longest_gap {
+                (stats.longest_gap, stats.longest_gap_faults) = (gap, faults);
             }
         });
     }
 
     /// Returns all keys that clients have used.
     pub(super) fn keys(&self) -> BTreeSet<String> {
-        let own = (0..KEYS).flat_map(|number| PREFIXES.map(|prefix| format!("{prefix}k{number}")));
-        own.chain(self.named.borrow().iter().cloned()).collect()
+        let generated = (0..KEYS_PER_PREFIX).flat_map(|number| PREFIXES.map(|prefix| format!("{prefix}k{number}")));
+        generated.chain(self.manual_keys.borrow().iter().cloned()).collect()
     }
 }
 
 /// One logical operation, which may take several attempts.
-struct Wish<'a> {
+struct PlannedOp<'a> {
     verb: Verb,
     key: &'a str,
     value: String,
@@ -160,24 +160,24 @@ struct Wish<'a> {
 /// One client.
 pub(super) struct Client {
     load: Rc<Load>,
-    names: Names,
+    names: ClientName,
     /// The prefix of the values that this client writes.
-    mark: String,
+    value_prefix: String,
     /// The number of clients that share the rate. This client sends one of every `client_count` operations.
-    share: u32,
+    client_count: u32,
     rng: ChaCha8Rng,
     connections: Vec<Option<Connection>>,
     written: u64,
     /// The last value seen for each chain key, used as the expected value of a compare-and-set.
-    held: BTreeMap<String, Option<Vec<u8>>>,
+    last_seen: BTreeMap<String, Option<Vec<u8>>>,
     /// The client ID that a node assigned for request IDs. `sequence` is the last sequence number used.
-    name: Option<String>,
+    client_id: Option<String>,
     sequence: u64,
     /// The node that this client is pinned to; unpinned clients pick a node for each operation. Without pinned clients,
     /// all would soon be waiting for a paused node, and none would observe that the others are still available.
-    bound_to: Option<usize>,
+    pinned_node: Option<usize>,
     /// The kind of key that this client is restricted to, as an index into `PREFIXES`.
-    keeps_to: Option<usize>,
+    pinned_prefix: Option<usize>,
 }
 
 impl Client {
@@ -185,29 +185,29 @@ impl Client {
     fn new(load: Rc<Load>, number: u32, clients: u32, seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(u64::from(number) + 1);
-        let names = Names::new(format!("c{number}"));
-        let mark = number.to_string();
-        Client { names, mark, share: clients, rng, ..Client::idle(load) }
+        let names = ClientName::new(format!("c{number}"));
+        let value_prefix = number.to_string();
+        Client { names, value_prefix, client_count: clients, rng, ..Client::idle(load) }
     }
 
     /// Creates a client that is driven by its caller, one operation at a time.
     pub(super) fn named(load: Rc<Load>, name: &str) -> Self {
-        Client { names: Names::new(name.to_string()), mark: name.to_string(), ..Client::idle(load) }
+        Client { names: ClientName::new(name.to_string()), value_prefix: name.to_string(), ..Client::idle(load) }
     }
 
     fn idle(load: Rc<Load>) -> Self {
         Client {
-            names: Names::new(String::new()),
-            mark: String::new(),
-            share: 1,
+            names: ClientName::new(String::new()),
+            value_prefix: String::new(),
+            client_count: 1,
             rng: ChaCha8Rng::seed_from_u64(0),
             connections: load.addresses.iter().map(|_| None).collect(),
             written: 0,
-            held: BTreeMap::new(),
-            name: None,
+            last_seen: BTreeMap::new(),
+            client_id: None,
             sequence: 0,
-            bound_to: None,
-            keeps_to: None,
+            pinned_node: None,
+            pinned_prefix: None,
             load,
         }
     }
@@ -221,21 +221,21 @@ impl Client {
                 continue;
             }
             // A delayed client does not catch up: this load is for finding bugs, not for benchmarking.
-            due = Instant::now().max(due + Duration::from_secs_f64(f64::from(self.share) / rate as f64));
+            due = Instant::now().max(due + Duration::from_secs_f64(f64::from(self.client_count) / rate as f64));
             self.random_operation().await;
         }
     }
 
     async fn random_operation(&mut self) {
-        let number = self.rng.random_range(0..KEYS);
-        let any = self.rng.random_range(0..PREFIXES.len());
-        let kind = self.keeps_to.unwrap_or(any);
+        let number = self.rng.random_range(0..KEYS_PER_PREFIX);
+        let random = self.rng.random_range(0..PREFIXES.len());
+        let kind = self.pinned_prefix.unwrap_or(random);
         let key = format!("{}k{number}", PREFIXES[kind]);
-        let any = self.rng.random_range(0..self.connections.len());
-        let via = self.bound_to.unwrap_or(any);
+        let random = self.rng.random_range(0..self.connections.len());
+        let via = self.pinned_node.unwrap_or(random);
         let verb = match self.rng.random_range(0..20) {
             0..9 => Verb::Get,
-            9..15 if is_chained(&key) => Verb::Cas,
+            9..15 if is_chain_key(&key) => Verb::Cas,
             9..19 => Verb::Put,
             _ => Verb::Delete,
         };
@@ -243,11 +243,11 @@ impl Client {
     }
 
     /// Reads a key, or writes `value` to it, on behalf of the prompt. The operation is part of the checked history.
-    pub(super) async fn by_hand(&mut self, key: &str, value: Option<&str>, via: usize) -> Option<Answered> {
-        self.load.named.borrow_mut().insert(key.to_owned());
+    pub(super) async fn manual_operation(&mut self, key: &str, value: Option<&str>, via: usize) -> Option<KeyResponse> {
+        self.load.manual_keys.borrow_mut().insert(key.to_owned());
         let verb = if value.is_some() { Verb::Put } else { Verb::Get };
         let value = value.unwrap_or_default().to_owned();
-        self.carry_out(&Wish { verb, key, value, expected: None, level: None }, via).await
+        self.execute(&PlannedOp { verb, key, value, expected: None, level: None }, via).await
     }
 
     /// Executes one operation with retries, and records it. Written values are unique. Returns `None` if there was no
@@ -258,66 +258,77 @@ impl Client {
         key: &str,
         via: usize,
         level: Option<&str>,
-    ) -> Option<Answered> {
+    ) -> Option<KeyResponse> {
         self.written += u64::from(matches!(verb, Verb::Put | Verb::Cas));
-        let value = format!("{}-{}", self.mark, self.written);
-        let expected = self.held.get(key).cloned().flatten();
-        let wish = Wish { verb, key, value, expected, level };
-        let answered = self.carry_out(&wish, via).await;
-        if let Some(answered) = answered.as_ref().filter(|_| is_chained(key)) {
-            let held = match (verb, &answered.answer) {
+        let value = format!("{}-{}", self.value_prefix, self.written);
+        let expected = self.last_seen.get(key).cloned().flatten();
+        let planned = PlannedOp { verb, key, value, expected, level };
+        let response = self.execute(&planned, via).await;
+        if let Some(response) = response.as_ref().filter(|_| is_chain_key(key)) {
+            let seen = match (verb, &response.answer) {
                 (_, Answer::Value(value)) => Some(value.clone()),
-                (Verb::Put | Verb::Cas, Answer::Stored) => Some(wish.value.into_bytes()),
+                (Verb::Put | Verb::Cas, Answer::Stored) => Some(planned.value.into_bytes()),
                 _ => None,
             };
-            self.held.insert(key.to_owned(), held);
+            self.last_seen.insert(key.to_owned(), seen);
         }
-        answered
+        response
     }
 
-    async fn carry_out(&mut self, wish: &Wish<'_>, via: usize) -> Option<Answered> {
-        let Wish { verb, key, value, expected, level } = wish;
+    async fn execute(&mut self, planned: &PlannedOp<'_>, via: usize) -> Option<KeyResponse> {
+        let PlannedOp { verb, key, value, expected, level } = planned;
         let invoked_us = self.load.recorder.borrow().now_us();
-        let when = expected.as_ref().map_or(vec![&b"NIL"[..]], |held| vec![&b"VALUE"[..], held]);
-        let asked =
-            Asked { key: key.as_bytes(), value: value.as_bytes(), when: &when, level: *level, ..Asked::default() };
-        let name = if is_chained(key) && *verb != Verb::Get { Some(self.name(via).await?) } else { None };
+        let when = expected.as_ref().map_or(vec![&b"NIL"[..]], |seen| vec![&b"VALUE"[..], seen]);
+        let request = KeyRequest {
+            key: key.as_bytes(),
+            value: value.as_bytes(),
+            when: &when,
+            level: *level,
+            ..KeyRequest::default()
+        };
+        let client_id = if is_chain_key(key) && *verb != Verb::Get { Some(self.client_id(via).await?) } else { None };
         self.sequence += 1;
-        let id = name.as_deref().map(|name| (name, self.sequence));
-        let (mut via, mut open, mut presented) = (via, false, None::<String>);
-        for attempt in 0..ATTEMPTS {
+        let id = client_id.as_deref().map(|client_id| (client_id, self.sequence));
+        let (mut via, mut is_open, mut presented) = (via, false, None::<String>);
+        for attempt in 0..ATTEMPTS_MAX {
             if attempt > 0 {
-                self.load.count(|done| done.retried += 1);
-                tokio::time::sleep(RETRY_PAUSE).await;
+                self.load.update_stats(|stats| stats.retried += 1);
+                tokio::time::sleep(RETRY_DELAY).await;
                 via = self.rng.random_range(0..self.connections.len());
             }
             let Some(connection) = self.connection(via).await else {
                 // This attempt sent nothing.
-                if open {
+                if is_open {
                     continue;
                 } else {
                     return None;
                 };
             };
-            let asked = Asked { presented: presented.as_deref(), id, ..asked };
-            let answer = ask(connection, *verb, &asked, PATIENCE).await;
-            let is_served = answer.as_ref().is_ok_and(Answered::is_served);
-            self.load.witness.heard((self.bound_to, via), *verb, key, is_served);
+            let request = KeyRequest { presented: presented.as_deref(), id, ..request };
+            let answer = send_request(connection, *verb, &request, REPLY_TIMEOUT).await;
+            let is_served = answer.as_ref().is_ok_and(KeyResponse::is_served);
+            self.load.witness.on_reply((self.pinned_node, via), *verb, key, is_served);
             match answer {
                 Err(_) => {
                     self.connections[via] = None;
-                    open = true;
+                    is_open = true;
                 }
-                Ok(Answered { answer: Answer::Unknown(_), version, .. }) => {
-                    open = true;
+                Ok(KeyResponse { answer: Answer::Unknown(_), version, .. }) => {
+                    is_open = true;
                     presented = version.or(presented).filter(|_| id.is_none());
                 }
                 // The rejection of a retry says nothing about the outcome of the earlier attempt.
-                Ok(Answered { answer: Answer::Failed(_), .. }) if open => {}
-                Ok(answered) => {
-                    let is_done = !matches!(answered.answer, Answer::Failed(_) | Answer::Unmet);
-                    self.record(wish, invoked_us, if is_done { Ending::Ok } else { Ending::Fail }, &answered, via);
-                    return Some(answered);
+                Ok(KeyResponse { answer: Answer::Failed(_), .. }) if is_open => {}
+                Ok(response) => {
+                    let is_applied = !matches!(response.answer, Answer::Failed(_) | Answer::Unmet);
+                    self.record(
+                        planned,
+                        invoked_us,
+                        if is_applied { OpOutcome::Ok } else { OpOutcome::Fail },
+                        &response,
+                        via,
+                    );
+                    return Some(response);
                 }
             }
             // An unanswered read observed nothing. A write without a version or request ID cannot be retried as the
@@ -326,53 +337,61 @@ impl Client {
                 break;
             }
         }
-        let answered = Answered { version: presented, ..Answered::plain(Answer::Unknown(String::new())) };
-        let ending = if *verb == Verb::Get { Ending::Fail } else { Ending::Unknown };
-        self.record(wish, invoked_us, ending, &answered, via);
-        if ending == Ending::Unknown {
+        let response =
+            KeyResponse { version: presented, ..KeyResponse::without_metadata(Answer::Unknown(String::new())) };
+        let ending = if *verb == Verb::Get { OpOutcome::Fail } else { OpOutcome::Unknown };
+        self.record(planned, invoked_us, ending, &response, via);
+        if ending == OpOutcome::Unknown {
             self.names.renew();
         }
         None
     }
 
     /// Returns the client ID for the request IDs of chain writes, registering one on first use.
-    async fn name(&mut self, via: usize) -> Option<String> {
-        if self.name.is_none() {
-            let Ok(told) = self.connection(via).await?.call(&[b"Q.REGISTER"], PATIENCE).await else {
+    async fn client_id(&mut self, via: usize) -> Option<String> {
+        if self.client_id.is_none() {
+            let Ok(reply) = self.connection(via).await?.call(&[b"Q.REGISTER"], REPLY_TIMEOUT).await else {
                 self.connections[via] = None;
                 return None;
             };
-            self.name = word(&told);
+            self.client_id = reply_text(&reply);
         }
-        self.name.clone()
+        self.client_id.clone()
     }
 
     async fn connection(&mut self, via: usize) -> Option<&mut Connection> {
         if self.connections[via].is_none() {
-            self.connections[via] = Connection::open(&self.load.addresses[via], CONNECT_PATIENCE).await.ok();
+            self.connections[via] = Connection::open(&self.load.addresses[via], CONNECT_TIMEOUT).await.ok();
         }
         self.connections[via].as_mut()
     }
 
-    fn record(&mut self, wish: &Wish<'_>, invoked_us: u64, ending: Ending, answered: &Answered, via: usize) {
-        let Wish { verb, key, value: written, expected, level } = wish;
-        self.load.count(|done| {
-            done.operations += 1;
-            done.failed += u64::from(matches!(answered.answer, Answer::Failed(_)));
-            done.unknown += u64::from(ending == Ending::Unknown);
+    fn record(
+        &mut self,
+        planned: &PlannedOp<'_>,
+        invoked_us: u64,
+        ending: OpOutcome,
+        response: &KeyResponse,
+        via: usize,
+    ) {
+        let PlannedOp { verb, key, value: written, expected, level } = planned;
+        self.load.update_stats(|stats| {
+            stats.operations += 1;
+            stats.failed += u64::from(matches!(response.answer, Answer::Failed(_)));
+            stats.unknown += u64::from(ending == OpOutcome::Unknown);
         });
-        if ending == Ending::Unknown {
-            self.load.witness.is_unknown(key);
+        if ending == OpOutcome::Unknown {
+            self.load.witness.on_unknown_outcome(key);
         }
-        if *verb != Verb::Get && ending == Ending::Ok {
-            self.load.acknowledged();
+        if *verb != Verb::Get && ending == OpOutcome::Ok {
+            self.load.on_write_acknowledged();
         }
-        if *verb == Verb::Cas && matches!(answered.answer, Answer::Failed(_)) {
+        if *verb == Verb::Cas && matches!(response.answer, Answer::Failed(_)) {
             // In the history, a failed compare-and-set means that the key held another value. This one was rejected
             // without a comparison, so it is not recorded.
             return;
         }
-        let value = match (verb, &answered.answer) {
+        let value = match (verb, &response.answer) {
             (Verb::Put | Verb::Cas, _) => Some(written.as_bytes()),
             (Verb::Get, Answer::Value(value)) => Some(value.as_slice()),
             (Verb::Get | Verb::Delete, _) => None,
@@ -388,7 +407,7 @@ impl Client {
             invoked_us,
             returned_us,
             ending,
-            version: answered.version.as_deref(),
+            version: response.version.as_deref(),
             via: Some(&format!("n{}", via + 1)),
             level: *level,
         });

@@ -10,62 +10,63 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::partition_probe::{Behind, Promise, Served};
-use quorate_server::client::{Asked, Connection, Verb, ask};
+use super::partition_probe::{AvailabilityCounts, AvailabilityTracker, Guarantee};
+use quorate_server::client::{Connection, KeyRequest, Verb, send_request};
 
-const PAUSE: Duration = Duration::from_millis(50);
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const THINK_TIME: Duration = Duration::from_millis(50);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Number of keys per client, so that its requests cover several partitions.
-const KEYS: u64 = 16;
+const KEYS_PER_CLIENT: u64 = 16;
 
 /// The `local_quorum` clients and their availability counts.
-pub(super) struct Locals {
-    pub(super) behind: Behind,
+pub(super) struct LocalQuorumWorkload {
+    pub(super) availability: AvailabilityTracker,
     stopped: Cell<bool>,
     running: RefCell<Vec<JoinHandle<()>>>,
 }
 
-impl Locals {
+impl LocalQuorumWorkload {
     /// Starts one client for each node address.
-    pub(super) fn open(addresses: Vec<String>) -> Rc<Self> {
+    pub(super) fn start(addresses: Vec<String>) -> Rc<Self> {
         let (stopped, running) = Default::default();
-        let locals = Rc::new(Locals { behind: Behind::new(Promise::Local), stopped, running });
+        let workload =
+            Rc::new(LocalQuorumWorkload { availability: AvailabilityTracker::new(Guarantee::Local), stopped, running });
         for (via, address) in addresses.into_iter().enumerate() {
-            locals.running.borrow_mut().push(spawn_local(Rc::clone(&locals).run(via, address)));
+            workload.running.borrow_mut().push(spawn_local(Rc::clone(&workload).run(via, address)));
         }
-        locals
+        workload
     }
 
     /// Stops the clients after their current operations, and returns their availability during partitions.
-    pub(super) async fn close(&self) -> Served {
+    pub(super) async fn stop(&self) -> AvailabilityCounts {
         self.stopped.set(true);
-        for ended in join_all(self.running.take()).await {
-            ended.expect("a client does not panic");
+        for joined in join_all(self.running.take()).await {
+            joined.expect("a client does not panic");
         }
-        self.behind.counted()
+        self.availability.counts()
     }
 
     async fn run(self: Rc<Self>, via: usize, address: String) {
         let mut connection = None;
         for count in (0..).take_while(|_| !self.stopped.get()) {
-            let (key, value) = (format!("local:{via}:{}", count / 2 % KEYS), count.to_string());
+            let (key, value) = (format!("local:{via}:{}", count / 2 % KEYS_PER_CLIENT), count.to_string());
             let (verb, level) = (if count % 2 == 0 { Verb::Put } else { Verb::Get }, Some("local_quorum"));
-            let asked = Asked { key: key.as_bytes(), value: value.as_bytes(), level, ..Asked::default() };
-            let begun = self.behind.begin(via);
+            let request = KeyRequest { key: key.as_bytes(), value: value.as_bytes(), level, ..KeyRequest::default() };
+            let tracked = self.availability.begin(via);
             if connection.is_none() {
-                connection = Connection::open(&address, PATIENCE).await.ok();
+                connection = Connection::open(&address, REQUEST_TIMEOUT).await.ok();
             }
-            let answered = match &mut connection {
-                Some(open) => ask(open, verb, &asked, PATIENCE).await.ok(),
+            let response = match &mut connection {
+                Some(open) => send_request(open, verb, &request, REQUEST_TIMEOUT).await.ok(),
                 None => None,
             };
-            if answered.is_none() {
+            if response.is_none() {
                 connection = None;
             }
-            if let Some(begun) = begun {
-                self.behind.end(begun, answered.is_some_and(|answered| answered.is_served()));
+            if let Some(tracked) = tracked {
+                self.availability.end(tracked, response.is_some_and(|response| response.is_served()));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(THINK_TIME).await;
         }
     }
 }

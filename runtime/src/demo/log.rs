@@ -15,23 +15,23 @@ use tokio::task::{JoinHandle, spawn_local};
 
 /// The state of the pipe's reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reading {
-    On,
+pub(super) enum ReaderState {
+    Active,
     /// The reader is paused, so the pipe fills up.
-    Stopped,
+    Paused,
     /// The pipe is closed, so every write fails until the process exits.
-    Gone,
+    Closed,
 }
 
 /// The reader of one process's output.
 #[derive(Debug)]
 pub(super) struct NodeLog {
-    reading: watch::Sender<Reading>,
-    copying: JoinHandle<()>,
+    reading: watch::Sender<ReaderState>,
+    copy_task: JoinHandle<()>,
 }
 
 /// Time limit for copying the last lines of a process that has exited.
-const LAST_LINES_PATIENCE: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NodeLog {
     /// Creates a pipe whose contents are appended to `file`. Returns the write end for the process.
@@ -40,31 +40,31 @@ impl NodeLog {
         let file = File::options().create(true).append(true).open(file).with_context(name)?;
         let (reader, writer) = std::io::pipe().context("cannot create a pipe for the node's log")?;
         let reader = pipe::Receiver::from_owned_fd(reader.into()).context("cannot create a pipe for the node's log")?;
-        let (reading, state) = watch::channel(Reading::On);
-        let copying = spawn_local(copy(reader, file, state));
-        Ok((Self { reading, copying }, writer))
+        let (reading, state) = watch::channel(ReaderState::Active);
+        let copy_task = spawn_local(copy(reader, file, state));
+        Ok((Self { reading, copy_task }, writer))
     }
 
-    pub(super) fn set(&self, reading: Reading) {
+    pub(super) fn set(&self, reading: ReaderState) {
         self.reading.send_replace(reading);
     }
 
     /// Waits until all output of the exited process has been written to the file.
     pub(super) async fn finish(&mut self) {
-        self.set(Reading::On);
+        self.set(ReaderState::Active);
         // A closed reader has already finished. A timeout only costs some lines in a report.
-        let _ = tokio::time::timeout(LAST_LINES_PATIENCE, &mut self.copying).await;
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, &mut self.copy_task).await;
     }
 }
 
-async fn copy(mut from: pipe::Receiver, mut to: File, mut reading: watch::Receiver<Reading>) {
+async fn copy(mut from: pipe::Receiver, mut to: File, mut reading: watch::Receiver<ReaderState>) {
     let mut buffer = vec![0; 16 << 10];
     loop {
         // An error means that the `NodeLog` was dropped.
-        let Ok(state) = reading.wait_for(|reading| *reading != Reading::Stopped).await.map(|state| *state) else {
+        let Ok(state) = reading.wait_for(|reading| *reading != ReaderState::Paused).await.map(|state| *state) else {
             return;
         };
-        if state == Reading::Gone {
+        if state == ReaderState::Closed {
             return;
         }
         let length = tokio::select! {

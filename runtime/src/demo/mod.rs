@@ -28,23 +28,23 @@ use quorate_checker::Verdict;
 use serde_json::json;
 use tokio::sync::watch;
 
-use crate::cli::console::{self, Console, Format, ResultFile, print_line, tell};
-use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::console::{self, Console, Format, ResultFile, print_line, print_stderr};
+use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::{Files, resolve};
 use crate::cli::history_writer::Recorder;
 use crate::cli::interrupt::interrupted;
-use crate::cli::units::{self, grouped, show};
-use carts::{Carts, Counted};
-use chaos::{Chaos, Kind, Kinds, Until, clock_library};
-use cleanup::Broom;
+use crate::cli::units::{self, format_duration, grouped};
+use carts::{CartResults, CartWorkload};
+use chaos::{Chaos, Kind, Kinds, Until, find_libfaketime};
+use cleanup::CleanupProcess;
 use cluster::{Cluster, Layout};
 use load::{Client, Load};
-use local_quorum::Locals;
-use partition_probe::{Behind, Served};
+use local_quorum::LocalQuorumWorkload;
+use partition_probe::{AvailabilityCounts, AvailabilityTracker};
 use proxy::Flow;
 use quorate_server::client::{Answer, Verb};
-use repl::converse;
-use verify::{Judgement, Plain};
+use repl::run_prompt;
+use verify::{DefaultKeyModel, Verification};
 
 /// Run a local cluster, inject faults, and check the history of its clients
 ///
@@ -114,13 +114,13 @@ enum Scenario {
 }
 
 /// Time limit for the nodes to become ready.
-const READY_PATIENCE: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The name of the client that reads every key at the end.
-const LAST_READER: &str = "last";
+const FINAL_READER: &str = "last";
 
 /// The result of a demo.
 struct Outcome {
-    judgement: Judgement,
+    result: Verification,
     headline: String,
     /// The measured impact of individual faults, if any.
     table: String,
@@ -128,9 +128,9 @@ struct Outcome {
 }
 
 impl Demo {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         if let Some(folder) = &self.broom {
-            return cleanup::sweep(folder);
+            return cleanup::run_cleanup(folder);
         }
         let seed = self.seed.unwrap_or_else(rand_seed);
         let folder = self
@@ -147,32 +147,32 @@ impl Demo {
         std::fs::create_dir_all(&folder).or_exit(Exit::Io)?;
         // Use an absolute path, so that the child processes do not depend on their working directory.
         let folder = folder.canonicalize().or_exit(Exit::Io)?;
-        let is_passing = self.dir.is_none() && !self.keep;
-        let broom = is_passing.then(|| Broom::start(&folder)).transpose().or_exit(Exit::Io)?;
+        let is_temporary = self.dir.is_none() && !self.keep;
+        let cleaner = is_temporary.then(|| CleanupProcess::start(&folder)).transpose().or_exit(Exit::Io)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
         let tasks = tokio::task::LocalSet::new();
         let (stopped, stop) = watch::channel(None);
-        let ended = tasks.block_on(&runtime, async {
-            let second = async {
+        let demo_result = tasks.block_on(&runtime, async {
+            let second_signal = async {
                 let exit = interrupted().await;
                 stopped.send_replace(Some(exit));
                 console.note("\nstopping and checking the history; press Ctrl-C again to exit immediately");
                 interrupted().await
             };
             tokio::select! {
-                ended = self.play(console, &folder, seed, Stop(stop)) => ended,
-                exit = second => Ok((None, exit)),
+                demo_result = self.run_demo(console, &folder, seed, Stop(stop)) => demo_result,
+                exit = second_signal => Ok((None, exit)),
             }
         });
-        let failed = !matches!(ended, Ok((_, Exit::Ok | Exit::Interrupted | Exit::Terminated)));
-        let is_expected = self.scenario.is_some() && matches!(ended, Ok((_, Exit::Violation)));
+        let failed = !matches!(demo_result, Ok((_, Exit::Ok | Exit::Interrupted | Exit::Terminated)));
+        let is_expected = self.scenario.is_some() && matches!(demo_result, Ok((_, Exit::Violation)));
         if self.keep || (failed && !is_expected) {
-            broom.map_or(Ok(()), Broom::leave).or_exit(Exit::Io)?;
+            cleaner.map_or(Ok(()), CleanupProcess::keep_directory).or_exit(Exit::Io)?;
             console.note(format!("files kept in {}", folder.display()));
         } else if self.dir.is_none() {
             std::fs::remove_dir_all(&folder).or_exit(Exit::Io)?;
         }
-        let (outcome, exit) = ended?;
+        let (outcome, exit) = demo_result?;
         if let Some(outcome) = outcome {
             self.print(console, &outcome)?;
         }
@@ -199,20 +199,20 @@ impl Demo {
     }
 
     fn print(&self, console: &Console, outcome: &Outcome) -> Result<(), Failure> {
-        let Outcome { judgement, headline, table, object } = outcome;
+        let Outcome { result, headline, table, object } = outcome;
         let text = match console.format {
             Format::Json | Format::Jsonl => format!("{object}\n"),
             Format::Text => {
-                let mut text: String = judgement.findings.iter().map(|finding| format!("{finding}\n")).collect();
+                let mut text: String = result.findings.iter().map(|finding| format!("{finding}\n")).collect();
                 text += table;
-                text += &console.verdict(headline);
+                text += &console.color_verdict(headline);
                 text + "\n"
             }
         };
         console.print(&self.file, &text)
     }
 
-    async fn play(
+    async fn run_demo(
         &self,
         console: &Console,
         folder: &Path,
@@ -224,64 +224,65 @@ impl Demo {
         let mut cluster = Cluster::prepare(&layout, folder).await.or_exit(Exit::Io)?;
         cluster.nodes.iter_mut().try_for_each(cluster::Node::start).or_exit(Exit::Io)?;
         tokio::select! {
-            ready = cluster.ready(READY_PATIENCE) => ready.or_exit(Exit::Unreachable)?,
+            ready = cluster.wait_until_ready(READY_TIMEOUT) => ready.or_exit(Exit::Unreachable)?,
             exit = stop.wait() => return Ok((None, exit)),
         }
         let history = self.history_file(folder);
         let recorder = Recorder::new(console::create(&history)?);
         let load = Load::new(recorder, cluster.addresses());
-        let mut facts = Facts { seed, started: Instant::now(), chaos: None, carts: None, locals: None };
-        introduce(console, &cluster, &layout);
+        let mut stats = RunStats { seed, started: Instant::now(), chaos: None, carts: None, locals: None };
+        print_introduction(console, &cluster, &layout);
         if self.scenario == Some(Scenario::UnsafeQuorum) {
             unsafe_quorum(console, &cluster, &load).await?;
-            let outcome = facts.judge(&load, &history, Plain::Linearizable, None)?;
+            let outcome = stats.check(&load, &history, DefaultKeyModel::Linearizable, None)?;
             return Ok((Some(outcome.0), outcome.1));
         }
-        load.start(self.clients, kinds.take_turns(), seed);
-        let carts = self.chaos.then(|| Carts::open(cluster.addresses(), layout.w, seed));
+        load.start(self.clients, kinds.is_sequential(), seed);
+        let carts = self.chaos.then(|| CartWorkload::start(cluster.addresses(), layout.w, seed));
         if self.chaos {
             // With fewer replicas than regions, some region has no replica of a key.
-            let locals = (regions > 1 && rf >= regions).then(|| Locals::open(cluster.addresses()));
-            let behind = carts.iter().map(|carts| &carts.behind).chain(locals.iter().map(|locals| &locals.behind));
-            let behind: Vec<&Behind> = behind.collect();
+            let locals = (regions > 1 && rf >= regions).then(|| LocalQuorumWorkload::start(cluster.addresses()));
+            let trackers =
+                carts.iter().map(|carts| &carts.availability).chain(locals.iter().map(|locals| &locals.availability));
+            let trackers: Vec<&AvailabilityTracker> = trackers.collect();
             load.set_rate(self.rate.max(1));
-            facts.chaos = Some(
-                self.break_things(console, &mut cluster, (&load, &behind), (kinds, seed), &stop)
+            stats.chaos = Some(
+                self.inject_faults(console, &mut cluster, (&load, &trackers), (kinds, seed), &stop)
                     .await
                     .or_exit(Exit::Bug)?,
             );
             load.set_rate(0);
             if let Some(locals) = &locals {
-                facts.locals = Some(locals.close().await);
+                stats.locals = Some(locals.stop().await);
             }
         }
         if !self.yes && stop.exit().is_none() {
             tokio::select! {
-                talked = converse(console, &mut cluster, &load, &history) => talked?,
+                prompt_result = run_prompt(console, &mut cluster, &load, &history) => prompt_result?,
                 _ = stop.wait() => {}
             }
         }
         load.stop().await;
         if let Some(carts) = &carts {
-            carts.close().await;
+            carts.stop().await;
         }
         let exit = stop.exit().unwrap_or(Exit::Ok);
-        if load.done().operations == 0 {
+        if load.stats().operations == 0 {
             console.note("no verdict: no operation was sent from the prompt or by `load`");
             return Ok((None, exit));
         }
         cluster.heal().or_exit(Exit::Bug)?;
-        cluster.ready(READY_PATIENCE).await.or_exit(Exit::Bug)?;
+        cluster.wait_until_ready(READY_TIMEOUT).await.or_exit(Exit::Bug)?;
         // A node may reject reads of data that a flipped bit has corrupted. The other replicas have that data and form
         // a quorum.
-        let is_harmed = facts.chaos.as_ref().is_some_and(|chaos| chaos.count(Kind::Flip) > 0);
-        let level = if is_harmed { "quorum" } else { "all" };
-        read_everything(&load, nodes, level).await;
+        let has_corruption = stats.chaos.as_ref().is_some_and(|chaos| chaos.count(Kind::Flip) > 0);
+        let level = if has_corruption { "quorum" } else { "all" };
+        read_all_keys(&load, nodes, level).await;
         if let Some(carts) = &carts {
-            facts.carts = Some(carts.count(level, READY_PATIENCE).await);
+            stats.carts = Some(carts.check(level, READY_TIMEOUT).await);
         }
-        let (outcome, judged) = facts.judge(&load, &history, Plain::Lww, Some(LAST_READER))?;
-        Ok((Some(outcome), if judged == Exit::Ok { exit } else { judged }))
+        let (outcome, check_exit) = stats.check(&load, &history, DefaultKeyModel::Lww, Some(FINAL_READER))?;
+        Ok((Some(outcome), if check_exit == Exit::Ok { exit } else { check_exit }))
     }
 
     /// Derives the cluster layout and the fault kinds from the flags.
@@ -295,11 +296,11 @@ impl Demo {
         let (r, w) = if self.scenario.is_some() { (1, 1) } else { (rf / 2 + 1, rf / 2 + 1) };
         let rf = if self.scenario.is_some() { nodes } else { rf };
         let mut kinds = self.faults.clone();
-        let missing = if self.chaos { kinds.drop_missing() } else { Vec::new() };
-        for (kind, why) in missing {
-            console.note(format!("skipping {} ({why})", kind.counted()));
+        let unavailable = if self.chaos { kinds.remove_unsupported() } else { Vec::new() };
+        for (kind, reason) in unavailable {
+            console.note(format!("skipping {} ({reason})", kind.plural_label()));
         }
-        if kinds.take_turns() && (!self.chaos || nodes < 3) {
+        if kinds.is_sequential() && (!self.chaos || nodes < 3) {
             return Err(Failure::usage(
                 "leader faults need --chaos and enough nodes to elect another leader: -n 3 or more",
             ));
@@ -307,41 +308,41 @@ impl Demo {
         if regions == 1 && kinds.iter().eq([Kind::Region]) {
             return Err(Failure::usage("region faults need more than one region: --regions 2 or more"));
         }
-        let clock = clock_library().filter(|_| self.chaos && kinds.has(Kind::Clock));
+        let clock = find_libfaketime().filter(|_| self.chaos && kinds.has(Kind::Clock));
         Ok((Layout { nodes, regions, rf, r, w, clock }, kinds))
     }
 
-    async fn break_things(
+    async fn inject_faults(
         &self,
         console: &Console,
         cluster: &mut Cluster,
-        (load, behind): (&Rc<Load>, &[&Behind]),
+        (load, trackers): (&Rc<Load>, &[&AvailabilityTracker]),
         (kinds, seed): (Kinds, u64),
         stop: &Stop,
-    ) -> anyhow::Result<chaos::Done> {
+    ) -> anyhow::Result<chaos::ChaosResults> {
         let until = self.kills.map_or(Until::Time(self.time), Until::Kills);
         let length = self.kills.map_or(self.time.as_secs().max(1), u64::from);
         let mut progress = console.progress(length, "chaos");
-        let counted = kinds.clone();
+        let counted_kinds = kinds.clone();
         let started = Instant::now();
-        let said = |line: &str| {
+        let log_event = |line: &str| {
             if console.verbose > 0 {
-                tell(format_args!("{:>8}  {line}\n", show(started.elapsed())));
+                print_stderr(format_args!("{:>8}  {line}\n", format_duration(started.elapsed())));
             }
         };
-        let watched = Rc::clone(load);
-        let done = Chaos::new(cluster, &load.witness, (kinds, seed), &said)
+        let observed_load = Rc::clone(load);
+        let done = Chaos::new(cluster, &load.witness, (kinds, seed), &log_event)
             .run(
                 until,
                 || stop.exit().is_some(),
                 |done, cluster, faults| {
-                    watched.expect_writes(cluster.has_quorum(), faults);
-                    behind.iter().for_each(|behind| behind.look(cluster, faults));
-                    let kills = u64::from(done.kills(&counted));
+                    observed_load.expect_writes(cluster.has_quorum(), faults);
+                    trackers.iter().for_each(|trackers| trackers.observe(cluster, faults));
+                    let kills = u64::from(done.kills(&counted_kinds));
                     let at = if self.kills.is_some() { kills } else { started.elapsed().as_secs() };
-                    progress.at(at.min(length), || {
-                        let load = watched.done();
-                        format!("{}; {} operations, {} unknown", done.words(), load.operations, load.unknown)
+                    progress.update(at.min(length), || {
+                        let load = observed_load.stats();
+                        format!("{}; {} operations, {} unknown", done.describe(), load.operations, load.unknown)
                     });
                 },
             )
@@ -371,7 +372,7 @@ impl Stop {
 }
 
 /// Prints the cluster's addresses and example commands to copy.
-fn introduce(console: &Console, cluster: &Cluster, layout: &Layout) {
+fn print_introduction(console: &Console, cluster: &Cluster, layout: &Layout) {
     if console.quiet || console.format != Format::Text {
         return;
     }
@@ -401,7 +402,7 @@ fn introduce(console: &Console, cluster: &Cluster, layout: &Layout) {
 
 /// Runs the `unsafe-quorum` scenario: both sides of a network partition accept writes and serve stale reads.
 async fn unsafe_quorum(console: &Console, cluster: &Cluster, load: &Rc<Load>) -> Result<(), Failure> {
-    let missing = |what: &str| Failure { exit: Exit::Bug, error: anyhow::anyhow!("{what} got no reply") };
+    let no_reply = |what: &str| Failure { exit: Exit::Bug, error: anyhow::anyhow!("{what} got no reply") };
     let nodes = cluster.nodes.len();
     if nodes < 2 {
         return Err(Failure::usage("a network partition needs at least two nodes: -n 2 or more"));
@@ -410,33 +411,33 @@ async fn unsafe_quorum(console: &Console, cluster: &Cluster, load: &Rc<Load>) ->
     let mut other = Client::named(Rc::clone(load), "other");
     let others: Vec<usize> = (1..nodes).collect();
     for key in ["cart", "stock"] {
-        one.operation(Verb::Put, key, 0, Some("all")).await.ok_or_else(|| missing("the first write"))?;
+        one.operation(Verb::Put, key, 0, Some("all")).await.ok_or_else(|| no_reply("the first write"))?;
     }
     cluster.links.cut(&[0], &others, Flow::Stalled);
     console.note("partitioned n1 from all other nodes");
     other
         .operation(Verb::Put, "cart", 1, None)
         .await
-        .ok_or_else(|| missing("a write on the other side of the partition"))?;
-    one.operation(Verb::Get, "cart", 0, None).await.ok_or_else(|| missing("a read on n1"))?;
-    one.operation(Verb::Put, "stock", 0, None).await.ok_or_else(|| missing("a write on n1"))?;
+        .ok_or_else(|| no_reply("a write on the other side of the partition"))?;
+    one.operation(Verb::Get, "cart", 0, None).await.ok_or_else(|| no_reply("a read on n1"))?;
+    one.operation(Verb::Put, "stock", 0, None).await.ok_or_else(|| no_reply("a write on n1"))?;
     other
         .operation(Verb::Get, "stock", 1, None)
         .await
-        .ok_or_else(|| missing("a read on the other side of the partition"))?;
+        .ok_or_else(|| no_reply("a read on the other side of the partition"))?;
     cluster.links.heal();
     Ok(())
 }
 
 /// Performs the final read of every key, at `level` for keys whose level can be chosen.
-async fn read_everything(load: &Rc<Load>, nodes: usize, level: &str) {
-    let mut reader = Client::named(Rc::clone(load), LAST_READER);
-    let deadline = Instant::now() + READY_PATIENCE;
+async fn read_all_keys(load: &Rc<Load>, nodes: usize, level: &str) {
+    let mut reader = Client::named(Rc::clone(load), FINAL_READER);
+    let deadline = Instant::now() + READY_TIMEOUT;
     for (at, key) in load.keys().into_iter().enumerate() {
         let level = (!verify::is_linearizable(&key)).then_some(level);
         loop {
-            let answered = reader.operation(Verb::Get, &key, at % nodes, level).await;
-            if answered.is_some_and(|answered| !matches!(answered.answer, Answer::Failed(_)))
+            let response = reader.operation(Verb::Get, &key, at % nodes, level).await;
+            if response.is_some_and(|response| !matches!(response.answer, Answer::Failed(_)))
                 || Instant::now() > deadline
             {
                 break;
@@ -447,67 +448,77 @@ async fn read_everything(load: &Rc<Load>, nodes: usize, level: &str) {
 }
 
 /// The run statistics that accompany the verdict.
-struct Facts {
+struct RunStats {
     seed: u64,
     started: Instant,
-    chaos: Option<chaos::Done>,
-    carts: Option<Counted>,
+    chaos: Option<chaos::ChaosResults>,
+    carts: Option<CartResults>,
     /// The requests at a local consistency level in isolated regions.
-    locals: Option<Served>,
+    locals: Option<AvailabilityCounts>,
 }
 
-impl Facts {
-    fn judge(&self, load: &Load, file: &Path, plain: Plain, reader: Option<&str>) -> Result<(Outcome, Exit), Failure> {
+impl RunStats {
+    fn check(
+        &self,
+        load: &Load,
+        file: &Path,
+        default_model: DefaultKeyModel,
+        reader: Option<&str>,
+    ) -> Result<(Outcome, Exit), Failure> {
         load.recorder.borrow_mut().flush().or_exit(Exit::Io)?;
-        let mut judgement = verify::judge(file, plain, reader).or_exit(Exit::Io)?;
-        judgement.add(self.chaos.iter().flat_map(|chaos| chaos.findings.iter().cloned()));
-        judgement.add(self.carts.iter().flat_map(|carts| carts.findings.iter().cloned()));
-        let (done, took) = (load.done(), self.started.elapsed());
-        let (word, exit) = match judgement.verdict {
+        let mut result = verify::verify_file(file, default_model, reader).or_exit(Exit::Io)?;
+        result.add(self.chaos.iter().flat_map(|chaos| chaos.findings.iter().cloned()));
+        result.add(self.carts.iter().flat_map(|carts| carts.findings.iter().cloned()));
+        let (done, took) = (load.stats(), self.started.elapsed());
+        let (label, exit) = match result.verdict {
             Verdict::Ok => ("OK", Exit::Ok),
             Verdict::Violation => ("FAIL", Exit::Violation),
             Verdict::Unknown => ("UNKNOWN", Exit::Unknown),
         };
-        let mut headline = format!("{word}  {} operations in {}", grouped(judgement.operations as u64), show(took));
+        let mut headline =
+            format!("{label}  {} operations in {}", grouped(result.operations as u64), format_duration(took));
         if let Some(chaos) = &self.chaos {
             let faults = done.longest_gap_faults.names().join(", ");
             headline += &format!(
                 " with {} (seed {}), {} unknown{}; longest time without an acknowledged write {} (during: {})",
-                chaos.words(),
+                chaos.describe(),
                 self.seed,
                 done.unknown,
-                chaos.slowest_restart().map(|took| format!("; slowest restart {}", show(took))).unwrap_or_default(),
-                show(done.longest_gap),
+                chaos
+                    .slowest_restart()
+                    .map(|took| format!("; slowest restart {}", format_duration(took)))
+                    .unwrap_or_default(),
+                format_duration(done.longest_gap),
                 if faults.is_empty() { "no fault" } else { &faults },
             );
         }
-        let linear = match judgement.verdict {
+        let linearizable_label = match result.verdict {
             Verdict::Ok => "linearizable",
             Verdict::Violation | Verdict::Unknown => "checked for linearizability",
         };
-        headline += &format!("; {} keys {linear}", judgement.linearizable_keys);
-        if judgement.lww_keys > 0 {
-            let (keys, writes) = (judgement.lww_keys, grouped(judgement.ledger as u64));
+        headline += &format!("; {} keys {linearizable_label}", result.linearizable_keys);
+        if result.lww_keys > 0 {
+            let (keys, writes) = (result.lww_keys, grouped(result.writes_checked as u64));
             headline += &format!(", {keys} lww keys: {writes} acknowledged writes verified");
         }
         if let Some(carts) = &self.carts {
-            headline += &format!(", {} items in sibling carts", grouped(carts.things as u64));
-            headline.extend(carts.behind.words("requests during partitions").map(|words| format!(" ({words})")));
+            headline += &format!(", {} items in sibling carts", grouped(carts.items as u64));
+            headline.extend(carts.availability.describe("requests during partitions").map(|text| format!(" ({text})")));
         }
-        let locals = self.locals.and_then(|locals| locals.words("local_quorum requests in isolated regions"));
-        headline.extend(locals.map(|words| format!(", {words}")));
-        if judgement.lww_keys > 0 {
-            headline += &format!(", {} findings", judgement.findings.len());
+        let locals = self.locals.and_then(|locals| locals.describe("local_quorum requests in isolated regions"));
+        headline.extend(locals.map(|text| format!(", {text}")));
+        if result.lww_keys > 0 {
+            headline += &format!(", {} findings", result.findings.len());
         }
         let object = json!({
-            "schema": "quorate.demo/1", "verdict": judgement.verdict.name(), "findings": judgement.findings,
-            "operations": judgement.operations, "acknowledged_writes": done.acknowledged_writes,
+            "schema": "quorate.demo/1", "verdict": result.verdict.name(), "findings": result.findings,
+            "operations": result.operations, "acknowledged_writes": done.acknowledged_writes,
             "failed": done.failed, "unknown": done.unknown, "retried": done.retried,
-            "linearizable_keys": judgement.linearizable_keys, "lww_keys": judgement.lww_keys,
-            "things_in_carts": self.carts.as_ref().map(|carts| carts.things),
-            "behind_cuts": self.carts.as_ref().map(|carts| carts.behind.object()),
-            "in_cut_off_regions": self.locals.map(Served::object),
-            "ledger_writes": judgement.ledger, "us": took.as_micros() as u64,
+            "linearizable_keys": result.linearizable_keys, "lww_keys": result.lww_keys,
+            "things_in_carts": self.carts.as_ref().map(|carts| carts.items),
+            "behind_cuts": self.carts.as_ref().map(|carts| carts.availability.to_json()),
+            "in_cut_off_regions": self.locals.map(AvailabilityCounts::to_json),
+            "ledger_writes": result.writes_checked, "us": took.as_micros() as u64,
             "longest_gap_us": done.longest_gap.as_micros() as u64,
             "longest_gap_faults": done.longest_gap_faults.names(),
             "chaos": self.chaos.as_ref().map(|chaos| json!({
@@ -515,12 +526,12 @@ impl Facts {
                 "cuts": chaos.count(Kind::Cut), "lost_logs": chaos.count(Kind::Log),
                 "full_disks": chaos.count(Kind::Full), "flipped_bits": chaos.count(Kind::Flip),
                 "clock_jumps": chaos.count(Kind::Clock), "region_cuts": chaos.count(Kind::Region),
-                "memory_early_bytes": chaos.memory.early, "memory_end_bytes": chaos.memory.end(),
+                "memory_early_bytes": chaos.memory.warm_up_peaks, "memory_end_bytes": chaos.memory.final_bytes(),
                 "slowest_restart_us": chaos.slowest_restart().unwrap_or_default().as_micros() as u64,
-                "restarts": chaos.restarts.len(), "costs": chaos.costs.object(),
+                "restarts": chaos.restarts.len(), "costs": chaos.costs.to_json(),
             })),
         });
         let table = self.chaos.as_ref().map(|chaos| chaos.costs.table()).unwrap_or_default();
-        Ok((Outcome { judgement, headline, table, object }, exit))
+        Ok((Outcome { result, headline, table, object }, exit))
     }
 }

@@ -6,7 +6,7 @@ use crate::cli::units;
 
 /// One prompt command. Node indices start at 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Line {
+pub(super) enum PromptCommand {
     /// `get cart`, `get cart on n2`.
     Get(String, Option<usize>),
     /// `put cart two apples`, `put cart apple on n2`.
@@ -30,7 +30,7 @@ pub(super) enum Line {
     Status,
     Help,
     Quit,
-    Nothing,
+    Empty,
 }
 
 pub(super) const HELP: &str = "put cart apple        write a key; get cart reads it; add 'on n2' to use that node\nstatus                show \
@@ -40,48 +40,50 @@ pub(super) const HELP: &str = "put cart apple        write a key; get cart reads
      them\ncheck                 check the history recorded so far\nquit                  check the history and \
      exit, like Ctrl-C";
 
-impl FromStr for Line {
+impl FromStr for PromptCommand {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+        let (command, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
         let rest = rest.trim();
-        let alone = |line: Line| if rest.is_empty() { Ok(line) } else { Err(format!("'{word}' takes no arguments")) };
-        match word {
-            "get" | "put" => operation(word, rest),
-            "kill" => node(rest).map(Line::Kill),
-            "start" => node(rest).map(Line::Start),
-            "stop" => node(rest).map(Line::Stop),
-            "cont" => node(rest).map(Line::Continue),
+        let without_arguments = |line: PromptCommand| {
+            if rest.is_empty() { Ok(line) } else { Err(format!("'{command}' takes no arguments")) }
+        };
+        match command {
+            "get" | "put" => operation(command, rest),
+            "kill" => node(rest).map(PromptCommand::Kill),
+            "start" => node(rest).map(PromptCommand::Start),
+            "stop" => node(rest).map(PromptCommand::Stop),
+            "cont" => node(rest).map(PromptCommand::Continue),
             "partition" => {
                 let (left, right) = rest.split_once('/').ok_or("usage: partition n1,n2 / n3")?;
                 let (left, right) = (nodes(left)?, nodes(right)?);
                 match left.iter().find(|node| right.contains(node)) {
                     Some(both) => Err(format!("n{} is on both sides of the partition", both + 1)),
-                    None => Ok(Line::Partition(left, right)),
+                    None => Ok(PromptCommand::Partition(left, right)),
                 }
             }
-            "load" if rest == "off" => Ok(Line::Load(0)),
-            "load" => units::count(rest.strip_suffix("/s").unwrap_or(rest)).map(Line::Load),
-            "heal" => alone(Line::Heal),
-            "check" => alone(Line::Check),
-            "status" => alone(Line::Status),
-            "help" | "?" => alone(Line::Help),
-            "quit" | "exit" => alone(Line::Quit),
-            "" => Ok(Line::Nothing),
-            _ => Err(format!("unknown command '{word}'; try help")),
+            "load" if rest == "off" => Ok(PromptCommand::Load(0)),
+            "load" => units::count(rest.strip_suffix("/s").unwrap_or(rest)).map(PromptCommand::Load),
+            "heal" => without_arguments(PromptCommand::Heal),
+            "check" => without_arguments(PromptCommand::Check),
+            "status" => without_arguments(PromptCommand::Status),
+            "help" | "?" => without_arguments(PromptCommand::Help),
+            "quit" | "exit" => without_arguments(PromptCommand::Quit),
+            "" => Ok(PromptCommand::Empty),
+            _ => Err(format!("unknown command '{command}'; try help")),
         }
     }
 }
 
 /// Parses `get KEY [on NODE]` or `put KEY VALUE [on NODE]`.
-fn operation(word: &str, rest: &str) -> Result<Line, String> {
-    let named = rest.rsplit_once(" on ").and_then(|(rest, name)| Some((rest.trim_end(), node(name.trim()).ok()?)));
-    let (rest, node) = named.map_or((rest, None), |(rest, node)| (rest, Some(node)));
+fn operation(command: &str, rest: &str) -> Result<PromptCommand, String> {
+    let with_node = rest.rsplit_once(" on ").and_then(|(rest, name)| Some((rest.trim_end(), node(name.trim()).ok()?)));
+    let (rest, node) = with_node.map_or((rest, None), |(rest, node)| (rest, Some(node)));
     let (key, value) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
-    match (word, key, value.trim()) {
-        ("get", key, "") if !key.is_empty() => Ok(Line::Get(key.to_owned(), node)),
-        ("put", key, value) if !value.is_empty() => Ok(Line::Put(key.to_owned(), value.to_owned(), node)),
+    match (command, key, value.trim()) {
+        ("get", key, "") if !key.is_empty() => Ok(PromptCommand::Get(key.to_owned(), node)),
+        ("put", key, value) if !value.is_empty() => Ok(PromptCommand::Put(key.to_owned(), value.to_owned(), node)),
         ("get", ..) => Err("usage: get KEY, or get KEY on n2".to_owned()),
         _ => Err("usage: put KEY VALUE, or put KEY VALUE on n2".to_owned()),
     }
@@ -102,14 +104,23 @@ fn nodes(text: &str) -> Result<Vec<usize>, String> {
     Ok(nodes)
 }
 
-impl Line {
+impl PromptCommand {
     /// Returns the highest node index that the command names.
     pub(super) fn largest_node(&self) -> Option<usize> {
         match self {
-            Line::Get(_, node) | Line::Put(_, _, node) => *node,
-            Line::Kill(node) | Line::Start(node) | Line::Stop(node) | Line::Continue(node) => Some(*node),
-            Line::Partition(left, right) => left.iter().chain(right).max().copied(),
-            Line::Heal | Line::Load(_) | Line::Check | Line::Status | Line::Help | Line::Quit | Line::Nothing => None,
+            PromptCommand::Get(_, node) | PromptCommand::Put(_, _, node) => *node,
+            PromptCommand::Kill(node)
+            | PromptCommand::Start(node)
+            | PromptCommand::Stop(node)
+            | PromptCommand::Continue(node) => Some(*node),
+            PromptCommand::Partition(left, right) => left.iter().chain(right).max().copied(),
+            PromptCommand::Heal
+            | PromptCommand::Load(_)
+            | PromptCommand::Check
+            | PromptCommand::Status
+            | PromptCommand::Help
+            | PromptCommand::Quit
+            | PromptCommand::Empty => None,
         }
     }
 }
@@ -119,33 +130,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_reads_as_it_is_typed() {
+    fn every_command_parses() {
         for (text, line) in [
-            ("get cart", Line::Get("cart".to_owned(), None)),
-            ("get cart on n2", Line::Get("cart".to_owned(), Some(1))),
-            ("put cart two  apples", Line::Put("cart".to_owned(), "two  apples".to_owned(), None)),
-            ("put cart apple on n3", Line::Put("cart".to_owned(), "apple".to_owned(), Some(2))),
-            ("put lamp light on desk", Line::Put("lamp".to_owned(), "light on desk".to_owned(), None)),
-            ("kill n2", Line::Kill(1)),
-            ("  start   n1 ", Line::Start(0)),
-            ("stop n10", Line::Stop(9)),
-            ("cont n3", Line::Continue(2)),
-            ("partition n1,n2 / n3", Line::Partition(vec![0, 1], vec![2])),
-            ("partition n2, n1,n2/n3", Line::Partition(vec![0, 1], vec![2])),
-            ("heal", Line::Heal),
-            ("load 1000/s", Line::Load(1_000)),
-            ("load 5k", Line::Load(5_000)),
-            ("load off", Line::Load(0)),
-            ("check", Line::Check),
-            ("quit", Line::Quit),
-            ("", Line::Nothing),
+            ("get cart", PromptCommand::Get("cart".to_owned(), None)),
+            ("get cart on n2", PromptCommand::Get("cart".to_owned(), Some(1))),
+            ("put cart two  apples", PromptCommand::Put("cart".to_owned(), "two  apples".to_owned(), None)),
+            ("put cart apple on n3", PromptCommand::Put("cart".to_owned(), "apple".to_owned(), Some(2))),
+            ("put lamp light on desk", PromptCommand::Put("lamp".to_owned(), "light on desk".to_owned(), None)),
+            ("kill n2", PromptCommand::Kill(1)),
+            ("  start   n1 ", PromptCommand::Start(0)),
+            ("stop n10", PromptCommand::Stop(9)),
+            ("cont n3", PromptCommand::Continue(2)),
+            ("partition n1,n2 / n3", PromptCommand::Partition(vec![0, 1], vec![2])),
+            ("partition n2, n1,n2/n3", PromptCommand::Partition(vec![0, 1], vec![2])),
+            ("heal", PromptCommand::Heal),
+            ("load 1000/s", PromptCommand::Load(1_000)),
+            ("load 5k", PromptCommand::Load(5_000)),
+            ("load off", PromptCommand::Load(0)),
+            ("check", PromptCommand::Check),
+            ("quit", PromptCommand::Quit),
+            ("", PromptCommand::Empty),
         ] {
             assert_eq!(text.parse(), Ok(line), "{text}");
         }
     }
 
     #[test]
-    fn what_is_not_understood_is_said() {
+    fn malformed_commands_are_rejected() {
         for text in [
             "get",
             "get cart apple",
@@ -161,7 +172,7 @@ mod tests {
             "heal n1",
             "fly",
         ] {
-            assert!(text.parse::<Line>().is_err(), "{text}");
+            assert!(text.parse::<PromptCommand>().is_err(), "{text}");
         }
     }
 }

@@ -33,12 +33,12 @@ pub(super) enum Flow {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Flows {
     nodes: usize,
-    of: Vec<Flow>,
+    states: Vec<Flow>,
 }
 
 impl Flows {
     fn get(&self, from: usize, to: usize) -> Flow {
-        self.of[from * self.nodes + to]
+        self.states[from * self.nodes + to]
     }
 }
 
@@ -55,7 +55,7 @@ impl Links {
     /// Starts one relay for each ordered pair of nodes. `peer_ports` are the ports on which the nodes will listen.
     pub(super) async fn start(peer_ports: &[u16]) -> io::Result<Self> {
         let nodes = peer_ports.len();
-        let (state, _) = watch::channel(Flows { nodes, of: vec![Flow::Open; nodes * nodes] });
+        let (state, _) = watch::channel(Flows { nodes, states: vec![Flow::Open; nodes * nodes] });
         let mut ports = vec![0; nodes * nodes];
         for from in 0..nodes {
             for to in (0..nodes).filter(|to| *to != from) {
@@ -77,7 +77,7 @@ impl Links {
 
     /// Sets the state of one direction.
     pub(super) fn set(&self, from: usize, to: usize, flow: Flow) {
-        self.state.send_modify(|flows| flows.of[from * flows.nodes + to] = flow);
+        self.state.send_modify(|flows| flows.states[from * flows.nodes + to] = flow);
     }
 
     /// Sets both directions of every link between two groups to `flow`.
@@ -92,7 +92,7 @@ impl Links {
 
     /// Opens all links.
     pub(super) fn heal(&self) {
-        self.state.send_modify(|flows| flows.of.fill(Flow::Open));
+        self.state.send_modify(|flows| flows.states.fill(Flow::Open));
     }
 
     /// Returns the directions that are not open.
@@ -112,14 +112,14 @@ struct Relay {
 }
 
 /// Timeout for a relay's connection to the real peer.
-const DIAL_PATIENCE: Duration = Duration::from_secs(2);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Relay {
     async fn accept(self: Rc<Self>, listener: TcpListener) {
         loop {
             match listener.accept().await {
-                Ok((near, _)) => {
-                    spawn_local(Rc::clone(&self).connect(near));
+                Ok((inbound, _)) => {
+                    spawn_local(Rc::clone(&self).connect(inbound));
                 }
                 // Most likely out of file descriptors. The dialling node retries, so keep accepting.
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -127,35 +127,35 @@ impl Relay {
         }
     }
 
-    async fn connect(self: Rc<Self>, near: tokio::net::TcpStream) {
-        let (there, back) = ((self.from, self.to), (self.to, self.from));
+    async fn connect(self: Rc<Self>, inbound: tokio::net::TcpStream) {
+        let (forward, backward) = ((self.from, self.to), (self.to, self.from));
         let mut state = self.state.clone();
         // While a direction is stalled, the handshake packets count as lost, so do not connect yet.
-        if !opened(&mut state, there).await || !opened(&mut state, back).await {
+        if !wait_until_open(&mut state, forward).await || !wait_until_open(&mut state, backward).await {
             return;
         }
-        let Ok(far) = dial(&self.target, DIAL_PATIENCE).await else { return };
-        if near.set_nodelay(true).is_err() {
+        let Ok(outbound) = dial(&self.target, DIAL_TIMEOUT).await else { return };
+        if inbound.set_nodelay(true).is_err() {
             return;
         }
-        let (near_read, near_write) = near.into_split();
-        let (far_read, far_write) = far.into_split();
+        let (inbound_read, inbound_write) = inbound.into_split();
+        let (outbound_read, outbound_write) = outbound.into_split();
         // Close the whole connection when either direction ends.
         tokio::select! {
-            () = pump(near_read, far_write, self.state.clone(), there) => {}
-            () = pump(far_read, near_write, self.state.clone(), back) => {}
+            () = forward_bytes(inbound_read, outbound_write, self.state.clone(), forward) => {}
+            () = forward_bytes(outbound_read, inbound_write, self.state.clone(), backward) => {}
         }
     }
 }
 
 /// Waits while a direction is stalled. Returns `true` if it is open and `false` if it is severed.
-async fn opened(state: &mut watch::Receiver<Flows>, (from, to): (usize, usize)) -> bool {
+async fn wait_until_open(state: &mut watch::Receiver<Flows>, (from, to): (usize, usize)) -> bool {
     let settled = state.wait_for(|flows| flows.get(from, to) != Flow::Stalled).await;
     settled.is_ok_and(|flows| flows.get(from, to) == Flow::Open)
 }
 
 /// Forwards one direction until it is severed or either end closes.
-async fn pump(
+async fn forward_bytes(
     mut read: OwnedReadHalf,
     mut write: OwnedWriteHalf,
     mut state: watch::Receiver<Flows>,
@@ -163,7 +163,7 @@ async fn pump(
 ) {
     let mut buffer = vec![0; 64 << 10];
     loop {
-        if !opened(&mut state, pair).await {
+        if !wait_until_open(&mut state, pair).await {
             return;
         }
         let length = tokio::select! {
@@ -210,22 +210,22 @@ mod tests {
         tokio::task::LocalSet::new().block_on(&runtime, test);
     }
 
-    async fn says(stream: &mut TcpStream, byte: u8) -> bool {
+    async fn is_echoed(stream: &mut TcpStream, byte: u8) -> bool {
         stream.write_all(&[byte]).await.unwrap();
         let mut answer = [0];
         matches!(timeout(SHORT, stream.read_exact(&mut answer)).await, Ok(Ok(_))) && answer == [byte]
     }
 
     #[test]
-    fn a_stalled_link_holds_what_is_said_until_it_is_healed() {
+    fn stalled_link_delays_data_until_healed() {
         run(async {
             let (port, _echo) = echo_listener().await;
             let links = Links::start(&[1, port]).await.unwrap();
             let mut stream = TcpStream::connect(("127.0.0.1", links.port(0, 1))).await.unwrap();
-            assert!(says(&mut stream, 1).await);
+            assert!(is_echoed(&mut stream, 1).await);
             links.cut(&[0], &[1], Flow::Stalled);
             assert_eq!(links.closed().len(), 2);
-            assert!(!says(&mut stream, 2).await, "a stalled link forwards nothing");
+            assert!(!is_echoed(&mut stream, 2).await, "a stalled link forwards nothing");
             links.heal();
             let mut answer = [0];
             timeout(SHORT, stream.read_exact(&mut answer))
@@ -237,34 +237,34 @@ mod tests {
     }
 
     #[test]
-    fn a_severed_link_closes_its_connections_and_takes_no_new_ones() {
+    fn severed_link_closes_existing_and_new_connections() {
         run(async {
             let (port, _echo) = echo_listener().await;
             let links = Links::start(&[1, port]).await.unwrap();
             let address = ("127.0.0.1", links.port(0, 1));
             let mut stream = TcpStream::connect(address).await.unwrap();
-            assert!(says(&mut stream, 1).await);
+            assert!(is_echoed(&mut stream, 1).await);
             links.cut(&[0], &[1], Flow::Severed);
             assert_eq!(timeout(SHORT, stream.read(&mut [0])).await.expect("the connection is closed").unwrap_or(0), 0);
             let mut second = TcpStream::connect(address).await.unwrap();
             assert_eq!(timeout(SHORT, second.read(&mut [0])).await.expect("the connection is closed").unwrap_or(0), 0);
             links.heal();
             let mut third = TcpStream::connect(address).await.unwrap();
-            assert!(says(&mut third, 3).await);
+            assert!(is_echoed(&mut third, 3).await);
         });
     }
 
     #[test]
-    fn one_direction_can_be_cut_alone() {
+    fn link_can_be_blocked_in_one_direction() {
         run(async {
             let (port, _echo) = echo_listener().await;
             let links = Links::start(&[1, port]).await.unwrap();
             let mut stream = TcpStream::connect(("127.0.0.1", links.port(0, 1))).await.unwrap();
-            assert!(says(&mut stream, 1).await);
+            assert!(is_echoed(&mut stream, 1).await);
             links.set(1, 0, Flow::Stalled);
-            assert!(!says(&mut stream, 2).await, "the echo does not come back");
+            assert!(!is_echoed(&mut stream, 2).await, "the echo does not come back");
             links.heal();
-            assert!(!says(&mut stream, 3).await, "the earlier echo arrives first");
+            assert!(!is_echoed(&mut stream, 3).await, "the earlier echo arrives first");
         });
     }
 }

@@ -7,20 +7,20 @@ use std::time::Instant;
 
 use tokio::sync::mpsc;
 
-use super::READY_PATIENCE;
-use super::cluster::{Cluster, State};
+use super::READY_TIMEOUT;
+use super::cluster::{Cluster, ProcessState};
 use super::load::{Client, Load};
-use super::prompt::{self, Line};
+use super::prompt::{self, PromptCommand};
 use super::proxy::Flow;
-use super::verify::{self, Plain};
-use crate::cli::cluster::screen;
-use crate::cli::console::{Console, print_line, tell};
-use crate::cli::exit::{Failure, words};
-use crate::cli::units::{grouped, show};
-use quorate_server::client::{Answer, Answered};
+use super::verify::{self, DefaultKeyModel};
+use crate::cli::cluster::status_screen;
+use crate::cli::console::{Console, print_line, print_stderr};
+use crate::cli::exit::{Failure, error_message};
+use crate::cli::units::{format_duration, grouped};
+use quorate_server::client::{Answer, KeyResponse};
 
 /// Runs the prompt until `quit` or the end of the input.
-pub(super) async fn converse(
+pub(super) async fn run_prompt(
     console: &Console,
     cluster: &mut Cluster,
     load: &Rc<Load>,
@@ -37,76 +37,78 @@ pub(super) async fn converse(
         }
     });
     let is_terminal = std::io::stdin().is_terminal();
-    let mut hand = Client::named(Rc::clone(load), "you");
+    let mut client = Client::named(Rc::clone(load), "you");
     if is_terminal {
-        tell(format_args!("{}\n", prompt::HELP));
+        print_stderr(format_args!("{}\n", prompt::HELP));
     }
     loop {
         if is_terminal {
-            tell("> ");
+            print_stderr("> ");
         }
         let Some(line) = lines.recv().await else { return Ok(()) };
-        match line.parse::<Line>() {
-            Ok(Line::Quit) => return Ok(()),
+        match line.parse::<PromptCommand>() {
+            Ok(PromptCommand::Quit) => return Ok(()),
             Ok(line) if line.largest_node().is_some_and(|node| node >= cluster.nodes.len()) => {
-                console
-                    .complain("error", format!("no such node: this cluster has nodes n1 to n{}", cluster.nodes.len()));
+                console.print_diagnostic(
+                    "error",
+                    format!("no such node: this cluster has nodes n1 to n{}", cluster.nodes.len()),
+                );
             }
-            Ok(line) => match act(&line, console, cluster, load, history, &mut hand).await {
-                Ok(words) if words.is_empty() => {}
-                Ok(words) => print_line(words),
-                Err(error) => console.complain("error", words(&error)),
+            Ok(line) => match execute(&line, console, cluster, load, history, &mut client).await {
+                Ok(text) if text.is_empty() => {}
+                Ok(text) => print_line(text),
+                Err(error) => console.print_diagnostic("error", error_message(&error)),
             },
-            Err(problem) => console.complain("error", problem),
+            Err(problem) => console.print_diagnostic("error", problem),
         }
     }
 }
 
-async fn act(
-    line: &Line,
+async fn execute(
+    line: &PromptCommand,
     console: &Console,
     cluster: &mut Cluster,
     load: &Rc<Load>,
     history: &Path,
-    hand: &mut Client,
+    client: &mut Client,
 ) -> anyhow::Result<String> {
-    let said = match line {
-        Line::Get(key, node) => {
+    let output = match line {
+        PromptCommand::Get(key, node) => {
             let via = node.unwrap_or_else(|| first_up(cluster));
-            answer(hand.by_hand(key, None, via).await, via)
+            format_response(client.manual_operation(key, None, via).await, via)
         }
-        Line::Put(key, value, node) => {
+        PromptCommand::Put(key, value, node) => {
             let via = node.unwrap_or_else(|| first_up(cluster));
-            answer(hand.by_hand(key, Some(value), via).await, via)
+            format_response(client.manual_operation(key, Some(value), via).await, via)
         }
-        Line::Kill(node) => {
+        PromptCommand::Kill(node) => {
             cluster.nodes[*node].kill().await?;
             format!("n{} was killed", node + 1)
         }
-        Line::Start(node) => {
-            anyhow::ensure!(cluster.nodes[*node].state == State::Down, "n{} is already running", node + 1);
+        PromptCommand::Start(node) => {
+            anyhow::ensure!(cluster.nodes[*node].state == ProcessState::Down, "n{} is already running", node + 1);
             cluster.nodes[*node].start()?;
             let started = Instant::now();
-            cluster.nodes[*node].ready(started + READY_PATIENCE).await?;
-            format!("n{} is ready after {}", node + 1, show(started.elapsed()))
+            cluster.nodes[*node].wait_until_ready(started + READY_TIMEOUT).await?;
+            format!("n{} is ready after {}", node + 1, format_duration(started.elapsed()))
         }
-        Line::Stop(node) => {
-            cluster.nodes[*node].stop()?;
+        PromptCommand::Stop(node) => {
+            cluster.nodes[*node].pause()?;
             format!("n{} is paused", node + 1)
         }
-        Line::Continue(node) => {
-            cluster.nodes[*node].proceed()?;
+        PromptCommand::Continue(node) => {
+            cluster.nodes[*node].resume()?;
             format!("n{} has resumed", node + 1)
         }
-        Line::Partition(left, right) => {
+        PromptCommand::Partition(left, right) => {
             cluster.links.cut(left, right, Flow::Stalled);
             format!("{} link directions are blocked", cluster.links.closed().len())
         }
-        Line::Heal => {
+        PromptCommand::Heal => {
             cluster.links.heal();
             "all links are open".to_string()
         }
-        Line::Load(rate) => {
+        PromptCommand::Load(rate) => {
             load.set_rate(*rate);
             if *rate == 0 {
                 "the load is stopped".to_string()
@@ -114,50 +116,50 @@ async fn act(
                 format!("{} operations per second", grouped(*rate))
             }
         }
-        Line::Check => {
+        PromptCommand::Check => {
             load.recorder.borrow_mut().flush()?;
-            let judgement = verify::judge(history, Plain::Lww, None)?;
-            let mut words: Vec<String> = judgement.findings.clone();
-            words.push(format!("{} so far: {} operations", judgement.verdict.name(), judgement.operations));
-            words.join("\n")
+            let result = verify::verify_file(history, DefaultKeyModel::Lww, None)?;
+            let mut text: Vec<String> = result.findings.clone();
+            text.push(format!("{} so far: {} operations", result.verdict.name(), result.operations));
+            text.join("\n")
         }
-        Line::Status => status(console, cluster, load).await,
-        Line::Help => prompt::HELP.to_string(),
-        Line::Quit | Line::Nothing => String::new(),
+        PromptCommand::Status => status(console, cluster, load).await,
+        PromptCommand::Help => prompt::HELP.to_string(),
+        PromptCommand::Quit | PromptCommand::Empty => String::new(),
     };
-    Ok(said)
+    Ok(output)
 }
 
 /// Returns the first running node, which is used if a command names none.
 fn first_up(cluster: &Cluster) -> usize {
-    cluster.nodes.iter().position(|node| node.state == State::Up).unwrap_or(0)
+    cluster.nodes.iter().position(|node| node.state == ProcessState::Up).unwrap_or(0)
 }
 
-fn answer(answered: Option<Answered>, via: usize) -> String {
-    match answered.map(|answered| answered.answer) {
+fn format_response(response: Option<KeyResponse>, via: usize) -> String {
+    match response.map(|response| response.answer) {
         Some(Answer::Value(value)) => String::from_utf8_lossy(&value).into_owned(),
         Some(Answer::Missing) => "(no value)".to_owned(),
         Some(Answer::Stored) => "stored".to_owned(),
         Some(Answer::Unmet) => "not stored: the condition does not hold".to_owned(),
-        Some(Answer::Failed(words)) => format!("rejected: {words}"),
-        Some(Answer::Unknown(words)) => format!("outcome unknown: {words}"),
+        Some(Answer::Failed(text)) => format!("rejected: {text}"),
+        Some(Answer::Unknown(text)) => format!("outcome unknown: {text}"),
         None => format!("no reply from n{}; a write may or may not have been applied", via + 1),
     }
 }
 
 async fn status(console: &Console, cluster: &Cluster, load: &Load) -> String {
     let admins = cluster.nodes.iter().map(|node| node.admin.clone()).collect();
-    let mut text = screen(admins, console).await.unwrap_or_else(|| "no node is reachable\n".to_owned());
-    let stopped = cluster.nodes.iter().filter(|node| node.state == State::Stopped);
+    let mut text = status_screen(admins, console).await.unwrap_or_else(|| "no node is reachable\n".to_owned());
+    let stopped = cluster.nodes.iter().filter(|node| node.state == ProcessState::Paused);
     stopped.for_each(|node| text += &format!("{} is paused; cont {0} resumes it\n", node.name));
     for (from, to, flow) in cluster.links.closed() {
         text += &format!("the link from n{} to n{} is blocked ({flow:?}); heal restores all links\n", from + 1, to + 1);
     }
-    let done = load.done();
+    let stats = load.stats();
     text + &format!(
         "clients: {} operations, {} failed, {} unknown",
-        grouped(done.operations),
-        done.failed,
-        done.unknown
+        grouped(stats.operations),
+        stats.failed,
+        stats.unknown
     )
 }

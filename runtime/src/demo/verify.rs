@@ -19,7 +19,7 @@ use quorate_core::types::version::Version;
 
 /// The model against which keys in the default keyspace are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Plain {
+pub(super) enum DefaultKeyModel {
     /// The guarantees of lww with R + W > N.
     Lww,
     /// Linearizability.
@@ -28,7 +28,7 @@ pub(super) enum Plain {
 
 /// The result of the verification.
 #[derive(Debug)]
-pub(super) struct Judgement {
+pub(super) struct Verification {
     pub(super) verdict: Verdict,
     /// Descriptions of the violations, most severe first.
     pub(super) findings: Vec<String>,
@@ -36,32 +36,36 @@ pub(super) struct Judgement {
     pub(super) linearizable_keys: usize,
     pub(super) lww_keys: usize,
     /// The number of acknowledged writes to lww keys that were checked against the final reads.
-    pub(super) ledger: usize,
+    pub(super) writes_checked: usize,
 }
 
-impl Judgement {
+impl Verification {
     /// Adds violations that were found outside the history.
     pub(super) fn add(&mut self, findings: impl Iterator<Item = String>) {
-        let known = self.findings.len();
+        let count_before = self.findings.len();
         self.findings.extend(findings);
-        if self.findings.len() > known {
+        if self.findings.len() > count_before {
             self.verdict = Verdict::Violation;
         }
     }
 }
 
 /// Checks a recorded history. `last_reader` names the client that performed the final reads, if there were any.
-pub(super) fn judge(file: &Path, plain: Plain, last_reader: Option<&str>) -> anyhow::Result<Judgement> {
+pub(super) fn verify_file(
+    file: &Path,
+    model: DefaultKeyModel,
+    last_reader: Option<&str>,
+) -> anyhow::Result<Verification> {
     let history = read_jsonl(std::fs::File::open(file)?)?;
-    Ok(judge_history(&history, plain, last_reader))
+    Ok(verify_history(&history, model, last_reader))
 }
 
-fn judge_history(history: &History, plain: Plain, last_reader: Option<&str>) -> Judgement {
-    let is_strict = |key: KeyId| plain == Plain::Linearizable || is_linearizable(history.key_name(key));
+fn verify_history(history: &History, model: DefaultKeyModel, last_reader: Option<&str>) -> Verification {
+    let is_strict = |key: KeyId| model == DefaultKeyModel::Linearizable || is_linearizable(history.key_name(key));
     let by_key = history.by_key();
     // The value of a sibling key does not come from a single write. The cart workload checks those keys.
-    let is_judged = |key: &KeyId| !history.key_name(*key).starts_with("sib:");
-    let keys = (0..by_key.keys() as u32).map(KeyId).filter(is_judged);
+    let is_checked = |key: &KeyId| !history.key_name(*key).starts_with("sib:");
+    let keys = (0..by_key.keys() as u32).map(KeyId).filter(is_checked);
     let (strict, lww): (Vec<_>, Vec<_>) = keys.partition(|key| is_strict(*key));
     let operations: Vec<_> = strict.iter().flat_map(|key| by_key.of(*key)).copied().collect();
     let subset = history.subset(&operations);
@@ -71,29 +75,29 @@ fn judge_history(history: &History, plain: Plain, last_reader: Option<&str>) -> 
         findings.push(format!("{} is not linearizable: {}", subset.key_name(first.key), first.words));
         findings.extend(first.operations.iter().map(|id| format!("  {}", describe(&subset, *id))));
     }
-    let mut ledger = 0;
+    let mut writes_checked = 0;
     for key in &lww {
         let operations: Vec<_> = by_key.of(*key).iter().map(|id| history.operation(*id)).collect();
         let name = history.key_name(*key);
         if let Some(reader) = last_reader {
             let reader = history.clients().find(reader);
             let is_last = |operation: &Operation| Some(operation.client.0) == reader && operation.kind == Kind::Read;
-            ledger += lost_writes(&operations, is_last, name, &mut findings);
+            writes_checked += find_lost_writes(&operations, is_last, name, &mut findings);
         }
-        stale_reads(&operations, name, history, &mut findings);
-        hidden_writes(&operations, name, history, &mut findings);
+        find_stale_reads(&operations, name, history, &mut findings);
+        find_hidden_writes(&operations, name, history, &mut findings);
     }
     let verdict = match (findings.is_empty(), report.verdict) {
         (true, verdict) => verdict,
         (false, _) => Verdict::Violation,
     };
-    Judgement {
+    Verification {
         verdict,
         findings,
         operations: history.len(),
         linearizable_keys: strict.len(),
         lww_keys: lww.len(),
-        ledger,
+        writes_checked,
     }
 }
 
@@ -108,7 +112,7 @@ fn version_of(operation: &Operation) -> Option<Version> {
 }
 
 /// Compares the final reads of a key with its acknowledged writes. Returns the number of writes checked.
-fn lost_writes(
+fn find_lost_writes(
     operations: &[&Operation],
     is_last: impl Fn(&Operation) -> bool,
     key: &str,
@@ -134,12 +138,12 @@ fn lost_writes(
                 read.value
             ));
         }
-        let wrote_it = |write: &&&Operation| match version_of(write) {
+        let is_source = |write: &&&Operation| match version_of(write) {
             Some(version) => version == seen && write.value == read.value,
             // The write's coordinator died before it reported the version.
             None => write.outcome == Outcome::Unknown && write.value == read.value,
         };
-        if !seen.is_absent() && !operations.iter().filter(is_write).any(|write| wrote_it(&write)) {
+        if !seen.is_absent() && !operations.iter().filter(is_write).any(|write| is_source(&write)) {
             findings.push(format!("{key} has the final value {} ({seen}), which no client wrote", read.value));
         }
     }
@@ -147,10 +151,10 @@ fn lost_writes(
 }
 
 /// Finds a read that returned an older version than an operation that completed before the read began.
-fn stale_reads(operations: &[&Operation], key: &str, history: &History, findings: &mut Vec<String>) {
-    let shown = operations.iter().filter(|operation| operation.outcome == Outcome::Ok);
+fn find_stale_reads(operations: &[&Operation], key: &str, history: &History, findings: &mut Vec<String>) {
+    let completed = operations.iter().filter(|operation| operation.outcome == Outcome::Ok);
     let mut by_start: Vec<(&Operation, Version)> =
-        shown.map(|operation| (*operation, version_of(operation).unwrap_or_default())).collect();
+        completed.map(|operation| (*operation, version_of(operation).unwrap_or_default())).collect();
     by_start.sort_by_key(|(operation, _)| operation.invoke);
     let mut ended: BinaryHeap<Reverse<(Time, usize)>> = BinaryHeap::new();
     let mut newest: Option<usize> = None;
@@ -178,7 +182,7 @@ fn stale_reads(operations: &[&Operation], key: &str, history: &History, findings
 /// Finds a read that returned a write although a later, non-overlapping write was acknowledged before the read began.
 ///
 /// This is the effect of trusting a wrong clock. For its client the later write is lost, whatever the versions say.
-fn hidden_writes(operations: &[&Operation], key: &str, history: &History, findings: &mut Vec<String>) {
+fn find_hidden_writes(operations: &[&Operation], key: &str, history: &History, findings: &mut Vec<String>) {
     let mut writes: Vec<(&Operation, Version)> = (operations.iter())
         .filter(|operation| operation.kind == Kind::Write && operation.outcome == Outcome::Ok)
         .filter_map(|write| Some((*write, version_of(write)?)))
@@ -228,30 +232,30 @@ pub(super) fn values_are_unique(history: &History) -> bool {
 mod tests {
     use super::*;
 
-    fn judged(lines: &str, plain: Plain) -> Judgement {
+    fn verify_lines(lines: &str, model: DefaultKeyModel) -> Verification {
         let history = read_jsonl(lines.as_bytes()).unwrap();
         assert!(values_are_unique(&history));
-        judge_history(&history, plain, Some("last"))
+        verify_history(&history, model, Some("last"))
     }
 
-    const GOOD: &str = r#"
+    const VALID_HISTORY: &str = r#"
 {"p":"a","f":"put","k":"k","v":"1","inv":0,"ret":1,"r":"ok","ver":"10.n1.i1.1"}
 {"p":"b","f":"put","k":"k","v":"2","inv":2,"ret":3,"r":"ok","ver":"20.n2.i1.1"}
 {"p":"last","f":"get","k":"k","v":"2","inv":10,"ret":11,"r":"ok","ver":"20.n2.i1.1"}"#;
 
     #[test]
-    fn a_history_that_keeps_its_promises_is_ok() {
-        let judgement = judged(GOOD, Plain::Lww);
-        assert_eq!((judgement.verdict, judgement.ledger), (Verdict::Ok, 2), "{:?}", judgement.findings);
-        assert_eq!(judged(GOOD, Plain::Linearizable).verdict, Verdict::Ok);
+    fn valid_history_passes() {
+        let result = verify_lines(VALID_HISTORY, DefaultKeyModel::Lww);
+        assert_eq!((result.verdict, result.writes_checked), (Verdict::Ok, 2), "{:?}", result.findings);
+        assert_eq!(verify_lines(VALID_HISTORY, DefaultKeyModel::Linearizable).verdict, Verdict::Ok);
     }
 
     #[test]
-    fn each_broken_promise_is_found() {
+    fn each_kind_of_lww_violation_is_found() {
         let last = |line: &str| {
-            GOOD.lines().filter(|line| !line.contains("last")).collect::<Vec<_>>().join("\n") + "\n" + line
+            VALID_HISTORY.lines().filter(|line| !line.contains("last")).collect::<Vec<_>>().join("\n") + "\n" + line
         };
-        for (title, history, word) in [
+        for (title, history, expected_text) in [
             (
                 "an acknowledged write is lost",
                 last(r#"{"p":"last","f":"get","k":"k","v":"1","inv":10,"ret":11,"r":"ok","ver":"10.n1.i1.1"}"#),
@@ -275,7 +279,7 @@ mod tests {
             (
                 "a read returned an older version",
                 format!(
-                    "{GOOD}\n{}",
+                    "{VALID_HISTORY}\n{}",
                     r#"{"p":"c","f":"get","k":"k","v":"1","inv":5,"ret":6,"r":"ok","ver":"10.n1.i1.1"}"#
                 ),
                 "after b wrote",
@@ -290,34 +294,35 @@ mod tests {
                 "whose write had ended before c wrote 3",
             ),
         ] {
-            let judgement = judged(&history, Plain::Lww);
-            assert_eq!(judgement.verdict, Verdict::Violation, "{title}");
+            let result = verify_lines(&history, DefaultKeyModel::Lww);
+            assert_eq!(result.verdict, Verdict::Violation, "{title}");
             assert!(
-                judgement.findings.iter().any(|finding| finding.contains(word)),
+                result.findings.iter().any(|finding| finding.contains(expected_text)),
                 "{title}: {:?}",
-                judgement.findings
+                result.findings
             );
         }
     }
 
     #[test]
-    fn an_unknown_write_may_be_what_is_there_at_the_end() {
+    fn indeterminate_write_may_be_the_final_value() {
         let history = format!(
             "{}\n{}\n{}",
-            GOOD.lines().filter(|line| !line.contains("last")).collect::<Vec<_>>().join("\n"),
+            VALID_HISTORY.lines().filter(|line| !line.contains("last")).collect::<Vec<_>>().join("\n"),
             r#"{"p":"c","f":"put","k":"k","v":"3","inv":4,"ret":null,"r":"info"}"#,
             r#"{"p":"last","f":"get","k":"k","v":"3","inv":10,"ret":11,"r":"ok","ver":"30.n3.i1.1"}"#,
         );
-        assert_eq!(judged(&history, Plain::Lww).verdict, Verdict::Ok);
+        assert_eq!(verify_lines(&history, DefaultKeyModel::Lww).verdict, Verdict::Ok);
     }
 
     #[test]
-    fn register_keys_are_the_checkers() {
-        let history =
-            GOOD.replace("\"k\":\"k\"", "\"k\":\"lin:k\"").replace("\"v\":\"2\",\"inv\":10", "\"v\":\"1\",\"inv\":10");
+    fn register_keys_are_checked_for_linearizability() {
+        let history = VALID_HISTORY
+            .replace("\"k\":\"k\"", "\"k\":\"lin:k\"")
+            .replace("\"v\":\"2\",\"inv\":10", "\"v\":\"1\",\"inv\":10");
         let history =
             history.replace(r#""inv":10,"ret":11,"r":"ok","ver":"20.n2.i1.1""#, r#""inv":10,"ret":11,"r":"ok""#);
-        let judgement = judged(&history, Plain::Lww);
-        assert_eq!((judgement.verdict, judgement.linearizable_keys), (Verdict::Violation, 1));
+        let result = verify_lines(&history, DefaultKeyModel::Lww);
+        assert_eq!((result.verdict, result.linearizable_keys), (Verdict::Violation, 1));
     }
 }

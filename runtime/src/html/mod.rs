@@ -37,9 +37,9 @@ pub(crate) struct Page<'a> {
     /// The text next to the verdict.
     pub(crate) headline: &'a str,
     /// The report as the command line prints it.
-    pub(crate) words: &'a str,
+    pub(crate) report_text: &'a str,
     /// A note on the content omitted from this file, with the command that includes it.
-    pub(crate) left_out: Option<String>,
+    pub(crate) omission_note: Option<String>,
     /// The HTML elements that the script fills in.
     pub(crate) body: &'static str,
     pub(crate) script: &'static str,
@@ -49,18 +49,18 @@ pub(crate) struct Page<'a> {
 impl Page<'_> {
     /// Renders the complete HTML file.
     pub(crate) fn html(&self) -> String {
-        let left_out = self.left_out.as_ref().map(|words| format!("<p id=\"left-out\">{}</p>", escape(words)));
+        let left_out = self.omission_note.as_ref().map(|note| format!("<p id=\"left-out\">{}</p>", escape(note)));
         format!(
             include_str!("shell.html"),
             title = escape(self.title),
             style = include_str!("shell.css"),
             verdict = escape(self.verdict),
             headline = escape(self.headline),
-            words = escape(self.words.trim_end()),
+            words = escape(self.report_text.trim_end()),
             left_out = left_out.unwrap_or_default(),
             body = self.body,
             version = escape(&format!("quorate {} ({})", env!("CARGO_PKG_VERSION"), build_info::short_commit())),
-            data = embed(self.data),
+            data = embed_json(self.data),
             shell = include_str!("shell.js"),
             script = self.script,
         )
@@ -69,13 +69,13 @@ impl Page<'_> {
 
 /// Serializes JSON for embedding in a script element. Only `<` can close the element or start a comment in it, so that
 /// character is escaped.
-fn embed(data: &Value) -> String {
+fn embed_json(data: &Value) -> String {
     data.to_string().replace('<', "\\u003c")
 }
 
 /// Renders the page with as many of `all` parts as fit in `bytes_max`, and returns that count and the HTML. Each
 /// attempt estimates the count from the size of the previous one.
-fn fitted(bytes_max: u64, all: usize, page: impl Fn(usize) -> String) -> (usize, String) {
+fn fit_to_budget(bytes_max: u64, all: usize, page: impl Fn(usize) -> String) -> (usize, String) {
     let mut parts = all;
     loop {
         let html = page(parts);
@@ -90,7 +90,7 @@ fn fitted(bytes_max: u64, all: usize, page: impl Fn(usize) -> String) -> (usize,
 }
 
 /// Delta-encodes a sequence. The differences of increasing numbers are shorter than the numbers.
-fn steps(numbers: impl IntoIterator<Item = i64>) -> Vec<i64> {
+fn delta_encode(numbers: impl IntoIterator<Item = i64>) -> Vec<i64> {
     let mut last = 0;
     numbers.into_iter().map(|number| number - std::mem::replace(&mut last, number)).collect()
 }
@@ -103,29 +103,29 @@ mod tests {
     const HOSTILE: &str = "</script><script>alert(1)</script><!--<img src=x onerror=alert(2)>\" & '\u{2028}";
 
     #[test]
-    fn foreign_text_never_becomes_markup() {
+    fn untrusted_text_is_escaped() {
         let page = Page {
             title: HOSTILE,
             verdict: HOSTILE,
             headline: HOSTILE,
-            words: HOSTILE,
-            left_out: Some(HOSTILE.to_owned()),
+            report_text: HOSTILE,
+            omission_note: Some(HOSTILE.to_owned()),
             body: "",
             script: "",
             data: &json!({ HOSTILE: HOSTILE }),
         };
         let html = page.html();
-        let harmless = Page {
+        let empty_page = Page {
             title: "",
             verdict: "",
             headline: "",
-            words: "",
-            left_out: Some(String::new()),
+            report_text: "",
+            omission_note: Some(String::new()),
             data: &json!({}),
             ..page
         };
         let tags = |html: &str| html.matches('<').count();
-        assert_eq!(tags(&html), tags(&harmless.html()), "{html}");
+        assert_eq!(tags(&html), tags(&empty_page.html()), "{html}");
         let data = html.split("id=\"data\">").nth(1).unwrap().split("</script>").next().unwrap();
         assert_eq!(
             serde_json::from_str::<Value>(data).unwrap(),
@@ -135,57 +135,62 @@ mod tests {
     }
 
     #[test]
-    fn a_page_takes_in_what_fits() {
+    fn page_includes_as_many_parts_as_fit() {
         let page = |parts: usize| "x".repeat(100 + parts * 10);
-        assert_eq!(fitted(10_000, 50, page).0, 50);
-        let (parts, html) = fitted(1_000, 5_000, page);
+        assert_eq!(fit_to_budget(10_000, 50, page).0, 50);
+        let (parts, html) = fit_to_budget(1_000, 5_000, page);
         assert!((60..=90).contains(&parts) && html.len() <= 1_000, "{parts}");
-        assert_eq!(fitted(10, 5_000, page).0, 0, "the fixed part of the page is kept even if it exceeds the budget");
+        assert_eq!(
+            fit_to_budget(10, 5_000, page).0,
+            0,
+            "the fixed part of the page is kept even if it exceeds the budget"
+        );
     }
 
     /// Returns the contrast ratio of two colours, from 1 to 21, as defined by the Web Content Accessibility Guidelines.
     fn contrast(one: &str, other: &str) -> f64 {
-        let light = |hex: &str| {
+        let luminance = |hex: &str| {
             let digits = hex.trim_start_matches('#');
-            let wide = if digits.len() == 3 {
+            let six_digits = if digits.len() == 3 {
                 digits.chars().flat_map(|digit| [digit; 2]).collect()
             } else {
                 digits.to_owned()
             };
-            let part = |at: usize| {
-                let part =
-                    f64::from(u8::from_str_radix(&wide[at..at + 2], 16).expect("the colour is hexadecimal")) / 255.0;
-                if part <= 0.04045 { part / 12.92 } else { ((part + 0.055) / 1.055).powf(2.4) }
+            let channel = |at: usize| {
+                let channel =
+                    f64::from(u8::from_str_radix(&six_digits[at..at + 2], 16).expect("the colour is hexadecimal"))
+                        / 255.0;
+                if channel <= 0.04045 { channel / 12.92 } else { ((channel + 0.055) / 1.055).powf(2.4) }
             };
-            0.2126 * part(0) + 0.7152 * part(2) + 0.0722 * part(4) + 0.05
+            0.2126 * channel(0) + 0.7152 * channel(2) + 0.0722 * channel(4) + 0.05
         };
-        let (one, other) = (light(one), light(other));
+        let (one, other) = (luminance(one), luminance(other));
         one.max(other) / one.min(other)
     }
 
     #[test]
-    fn every_text_can_be_read_by_day_and_by_night() {
+    fn text_contrast_is_sufficient_in_light_and_dark_themes() {
         let schemes: Vec<&str> = include_str!("shell.css").split(":root {").skip(1).collect();
         assert_eq!(schemes.len(), 2);
         for scheme in schemes {
-            let of = |name: &str| {
+            let color = |name: &str| {
                 let rest = scheme.split(&format!("--{name}: ")).nth(1).expect("the CSS variable is defined");
                 rest.split(';').next().expect("the CSS variable has a value")
             };
             for name in ["ink", "soft", "ok", "bad", "unknown", "need"] {
-                for ground in ["bg", "panel"] {
-                    let contrast = contrast(of(name), of(ground));
-                    assert!(contrast >= 4.5, "{name} on {ground}: {contrast:.1}");
+                for background in ["bg", "panel"] {
+                    let contrast = contrast(color(name), color(background));
+                    assert!(contrast >= 4.5, "{name} on {background}: {contrast:.1}");
                 }
             }
-            for ground in ["okfill", "badfill"] {
-                assert!(contrast(of("ink"), of(ground)) >= 7.0, "labels inside bars need high contrast");
+            for background in ["okfill", "badfill"] {
+                assert!(contrast(color("ink"), color(background)) >= 7.0, "labels inside bars need high contrast");
             }
         }
     }
 
     #[test]
-    fn scripts_and_styles_are_small_and_ask_for_nothing() {
+    fn scripts_and_styles_are_small_and_self_contained() {
         let shell = include_str!("shell.js").len() + include_str!("shell.css").len();
         for (name, script) in [("run", run::SCRIPT), ("history", history::SCRIPT), ("sweep", sweep::SCRIPT)] {
             assert!(shell + script.len() <= 40_000, "{name}: {} bytes", shell + script.len());
@@ -194,8 +199,8 @@ mod tests {
             .into_iter()
             .chain([run::SCRIPT, history::SCRIPT, sweep::SCRIPT])
         {
-            for word in ["http:", "https:", "innerHTML", "document.write", "eval(", "url("] {
-                assert!(!text.contains(word), "{word}");
+            for forbidden in ["http:", "https:", "innerHTML", "document.write", "eval(", "url("] {
+                assert!(!text.contains(forbidden), "{forbidden}");
             }
         }
     }

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use quorate_core::types::id::NodeId;
-use quorate_sim::causality::Why;
-use quorate_sim::{Deed, Ending, OpRecord, Plan, Report};
+use quorate_sim::causality::CausalAnalysis;
+use quorate_sim::{Action, Ending, OpRecord, Plan, Report};
 use quorate_traces::MessageName;
 use quorate_traces::names::Blob;
 use quorate_traces::words::counted;
 use serde_json::{Value, json};
 
-use super::recording::{Film, Shot, record};
-use super::strings::Strings;
-use super::{Page, fitted, steps};
+use super::recording::{RecordedEvent, RunRecording, record};
+use super::strings::StringTable;
+use super::{Page, delta_encode, fit_to_budget};
 
 pub(super) const SCRIPT: &str = include_str!("run.js");
 
@@ -27,13 +27,13 @@ const STATE_BYTES_MIN: u64 = 800;
 const OP_BYTES: u64 = 100;
 
 /// The inputs for a run's page.
-pub(crate) struct Picture<'a> {
+pub(crate) struct RunPage<'a> {
     pub(crate) plan: &'a Plan,
     pub(crate) report: &'a Report,
     /// The report as the command line prints it.
-    pub(crate) words: String,
+    pub(crate) report_text: String,
     /// The causes of the violation, if they were analyzed.
-    pub(crate) why: Option<&'a Why>,
+    pub(crate) why: Option<&'a CausalAnalysis>,
     /// The event to centre on if the run does not fit. Defaults to the end of a failing run, otherwise the beginning.
     pub(crate) around: Option<u64>,
     /// The command-line arguments that identify this run: its file, or its seed with flags.
@@ -41,27 +41,27 @@ pub(crate) struct Picture<'a> {
     pub(crate) bytes_max: u64,
 }
 
-impl Picture<'_> {
+impl RunPage<'_> {
     /// Renders the complete page.
     pub(crate) fn html(&self) -> Result<String, String> {
-        let film = record(
+        let recording = record(
             self.plan,
             &self.around(self.bytes_max / EVENT_BYTES_MIN),
             &self.around(self.bytes_max / STATE_BYTES_MIN),
         )?;
-        let count = film.shots.len();
-        let whole = self.page(&film, count, count);
-        if whole.len() as u64 <= self.bytes_max {
-            return Ok(whole);
+        let count = recording.entries.len();
+        let full_page = self.page(&recording, count, count);
+        if full_page.len() as u64 <= self.bytes_max {
+            return Ok(full_page);
         }
         // Fit the events first, because every state diff belongs to an event. The states get the remaining space.
-        let (events, _) = fitted(self.bytes_max / 10 * 7, count, |events| self.page(&film, events, 0));
-        Ok(fitted(self.bytes_max, events, |states| self.page(&film, events, states)).1)
+        let (events, _) = fit_to_budget(self.bytes_max / 10 * 7, count, |events| self.page(&recording, events, 0));
+        Ok(fit_to_budget(self.bytes_max, events, |states| self.page(&recording, events, states)).1)
     }
 
     fn center(&self) -> u64 {
-        let is_broken = self.report.first().is_some();
-        self.around.unwrap_or(if is_broken { self.report.events } else { 0 })
+        let is_violated = self.report.first().is_some();
+        self.around.unwrap_or(if is_violated { self.report.events } else { 0 })
     }
 
     /// Returns a range of `count` event numbers around the centre.
@@ -71,42 +71,42 @@ impl Picture<'_> {
     }
 
     /// Returns the indices of the `count` recorded events nearest to the centre.
-    fn nearest(&self, film: &Film, count: usize) -> Range<usize> {
-        let center = film.shots.partition_point(|shot| shot.told.moment.step < self.center());
-        let from = center.saturating_sub(count / 2).min(film.shots.len() - count);
+    fn nearest_entries(&self, recording: &RunRecording, count: usize) -> Range<usize> {
+        let center = recording.entries.partition_point(|entry| entry.report.moment.step < self.center());
+        let from = center.saturating_sub(count / 2).min(recording.entries.len() - count);
         from..from + count
     }
 
-    fn page(&self, film: &Film, events: usize, states: usize) -> String {
+    fn page(&self, recording: &RunRecording, events: usize, states: usize) -> String {
         let Self { report, plan, .. } = self;
-        let (events, states) = (self.nearest(film, events), self.nearest(film, states));
-        let shots = &film.shots[events.clone()];
-        let from = states.start.max(events.start).max(film.states.start);
-        let states = from..states.end.min(events.end).min(film.states.end).max(from);
-        let mut strings = Strings::new();
-        let mut messages = Strings::new();
+        let (events, states) = (self.nearest_entries(recording, events), self.nearest_entries(recording, states));
+        let entries = &recording.entries[events.clone()];
+        let from = states.start.max(events.start).max(recording.states.start);
+        let states = from..states.end.min(events.end).min(recording.states.end).max(from);
+        let mut strings = StringTable::new();
+        let mut messages = StringTable::new();
         let clients: Vec<u32> =
             report.history.iter().map(|op| op.client).collect::<BTreeSet<_>>().into_iter().collect();
         let data = json!({
             "nodes": plan.shape.cluster.machines(),
-            "last": film.events,
-            "ends": film.has_end && events.end == film.shots.len(),
+            "last": recording.events,
+            "ends": recording.has_end && events.end == recording.entries.len(),
             "walk": format!("quorate replay {} --interactive", self.subject),
-            "events": event_columns(shots, &mut strings, &mut messages),
-            "states": state_columns(film, &events, &states, &mut strings),
-            "ops": op_columns(report, &self.operations(shots), &clients, &mut strings),
+            "events": event_columns(entries, &mut strings, &mut messages),
+            "states": state_columns(recording, &events, &states, &mut strings),
+            "ops": op_columns(report, &self.operations(entries), &clients, &mut strings),
             "clients": clients,
             "faults": fault_columns(plan, report, &mut strings),
-            "conditions": film.conditions.iter().map(|changes| {
-                changes.iter().map(|(step, at, word)| json!([step, at, strings.place(word)])).collect::<Vec<_>>()
+            "conditions": recording.conditions.iter().map(|changes| {
+                changes.iter().map(|(step, at, status)| json!([step, at, strings.intern(status)])).collect::<Vec<_>>()
             }).collect::<Vec<_>>(),
-            "cuts": film.cuts.iter().map(|(step, _, cuts)| {
-                json!([step, cuts.iter().flat_map(|(from, to)| [from.0, to.0]).collect::<Vec<_>>()])
+            "cuts": recording.blocked_links.iter().map(|(step, _, blocked_links)| {
+                json!([step, blocked_links.iter().flat_map(|(from, to)| [from.0, to.0]).collect::<Vec<_>>()])
             }).collect::<Vec<_>>(),
             "anomalies": report.violations.iter().map(|violation| {
                 json!({"name": violation.property.name(), "words": violation.words, "ops": violation.ops})
             }).collect::<Vec<_>>(),
-            "necessary": self.why.map(necessary),
+            "necessary": self.why.map(causes_json),
             "messages": messages.into_texts(),
             "texts": strings.into_texts(),
         });
@@ -117,8 +117,8 @@ impl Picture<'_> {
             title: &format!("{} {:#x}: {}", report.scenario, report.seed, verdict.as_str().unwrap_or_default()),
             verdict: verdict.as_str().unwrap_or_default(),
             headline: &format!("{property}scenario {}, seed {:#x}", report.scenario, report.seed),
-            words: &self.words,
-            left_out: self.left_out(film, shots, &states),
+            report_text: &self.report_text,
+            omission_note: self.omission_note(recording, entries, &states),
             body: include_str!("run.html"),
             script: SCRIPT,
             data: &data,
@@ -132,38 +132,44 @@ impl Picture<'_> {
 
     /// Returns the operations to include. If all are too many, returns those that are part of a violation, overlap the
     /// shown events in time, or are referenced by them.
-    fn operations(&self, shots: &[Shot]) -> Vec<&OpRecord> {
-        let time = |shot: Option<&Shot>| shot.map_or(0, |shot| shot.told.moment.at);
-        let (from, to) = (time(shots.first()), time(shots.last()));
-        let events =
-            shots.iter().flat_map(|shot| shot.told.deeds.iter().map(|deed| deed.op).chain([shot.told.moment.op]));
-        let broken = self.report.violations.iter().flat_map(|violation| violation.ops.iter().copied());
-        let named: BTreeSet<u32> = events.flatten().chain(broken).collect();
-        let was_under_way = |op: &OpRecord| op.invoke <= to && op.ret.is_some_and(|ret| ret >= from);
-        let is_shown = |op: &&OpRecord| self.has_all_operations() || was_under_way(op) || named.contains(&op.op);
+    fn operations(&self, entries: &[RecordedEvent]) -> Vec<&OpRecord> {
+        let time = |entry: Option<&RecordedEvent>| entry.map_or(0, |entry| entry.report.moment.at);
+        let (from, to) = (time(entries.first()), time(entries.last()));
+        let events = entries
+            .iter()
+            .flat_map(|entry| entry.report.deeds.iter().map(|action| action.op).chain([entry.report.moment.op]));
+        let in_violations = self.report.violations.iter().flat_map(|violation| violation.ops.iter().copied());
+        let referenced: BTreeSet<u32> = events.flatten().chain(in_violations).collect();
+        let overlaps = |op: &OpRecord| op.invoke <= to && op.ret.is_some_and(|ret| ret >= from);
+        let is_shown = |op: &&OpRecord| self.has_all_operations() || overlaps(op) || referenced.contains(&op.op);
         self.report.history.iter().filter(is_shown).collect()
     }
 
     /// Describes the content omitted from the file, and how to include it.
-    fn left_out(&self, film: &Film, shots: &[Shot], states: &Range<usize>) -> Option<String> {
-        let more = format!("quorate trace html {}", self.subject);
+    fn omission_note(
+        &self,
+        recording: &RunRecording,
+        entries: &[RecordedEvent],
+        states: &Range<usize>,
+    ) -> Option<String> {
+        let command = format!("quorate trace html {}", self.subject);
         let budget = self.bytes_max.div_ceil(1_000_000) * 10;
-        let step = |shot: Option<&Shot>| shot.map_or(0, |shot| shot.told.moment.step);
-        let (first, last) = (step(shots.first()), step(shots.last()));
-        if !film.is_whole || shots.len() < film.shots.len() {
+        let step = |entry: Option<&RecordedEvent>| entry.map_or(0, |entry| entry.report.moment.step);
+        let (first, last) = (step(entries.first()), step(entries.last()));
+        if !recording.is_complete || entries.len() < recording.entries.len() {
             let operations = if self.has_all_operations() { "all operations" } else { "their operations" };
             return Some(format!(
                 "This file contains only events {first} to {last} of {}, with {operations} and all faults. For \
-                 another part: {more} --at 1.5s. To include more: {more} --budget {budget}MB",
-                film.events
+                 another part: {command} --at 1.5s. To include more: {command} --budget {budget}MB",
+                recording.events
             ));
         }
-        (states.len() < shots.len()).then(|| {
-            let from = film.shots.get(states.start).map_or(0, |shot| shot.told.moment.step);
-            let to = film.shots.get(states.end.saturating_sub(1)).map_or(0, |shot| shot.told.moment.step);
+        (states.len() < entries.len()).then(|| {
+            let from = recording.entries.get(states.start).map_or(0, |entry| entry.report.moment.step);
+            let to = recording.entries.get(states.end.saturating_sub(1)).map_or(0, |entry| entry.report.moment.step);
             format!(
                 "This file contains all events, but node states only for events {from} to {to}. For another part: \
-                 {more} --at 1.5s. To include more: {more} --budget {budget}MB"
+                 {command} --at 1.5s. To include more: {command} --budget {budget}MB"
             )
         })
     }
@@ -171,13 +177,13 @@ impl Picture<'_> {
 
 /// Splits a description into its head and its details and interns them separately, since each part often recurs. The
 /// message name in the head is replaced by a placeholder.
-fn halves(words: &str, message: Option<&MessageName>, strings: &mut Strings) -> [usize; 2] {
-    let (head, tail) = words.split_once("  ").unwrap_or((words, ""));
+fn intern_halves(description: &str, message: Option<&MessageName>, strings: &mut StringTable) -> [usize; 2] {
+    let (head, tail) = description.split_once("  ").unwrap_or((description, ""));
     let head = match message {
         Some(name) => head.replacen(&name.to_string(), "\u{1}", 1),
         None => head.to_owned(),
     };
-    [strings.place(&head), strings.place(tail)]
+    [strings.intern(&head), strings.intern(tail)]
 }
 
 fn name(message: Option<&MessageName>) -> String {
@@ -188,52 +194,59 @@ fn number(node: Option<NodeId>) -> u32 {
     node.map_or(0, |node| node.0)
 }
 
-fn event_columns(shots: &[Shot], strings: &mut Strings, messages: &mut Strings) -> Value {
-    let moments = || shots.iter().map(|shot| &shot.told.moment);
-    let of_op = |op: Option<u32>| op.map_or(-1, i64::from);
-    let mut words = Vec::new();
-    let mut about = Vec::new();
+fn event_columns(entries: &[RecordedEvent], strings: &mut StringTable, messages: &mut StringTable) -> Value {
+    let moments = || entries.iter().map(|entry| &entry.report.moment);
+    let op_number = |op: Option<u32>| op.map_or(-1, i64::from);
+    let mut heads = Vec::new();
+    let mut details = Vec::new();
     for moment in moments() {
-        let [head, tail] = halves(&moment.words, moment.message.as_ref(), strings);
-        words.push(head);
-        about.push(tail);
+        let [head, tail] = intern_halves(&moment.words, moment.message.as_ref(), strings);
+        heads.push(head);
+        details.push(tail);
     }
-    let deed = |deed: &Deed, strings: &mut Strings, messages: &mut Strings| {
-        let [head, tail] = halves(&deed.words, deed.message.as_ref(), strings);
-        let message = messages.place(&name(deed.message.as_ref()));
+    let encode_action = |encode_action: &Action, strings: &mut StringTable, messages: &mut StringTable| {
+        let [head, tail] = intern_halves(&encode_action.words, encode_action.message.as_ref(), strings);
+        let message = messages.intern(&name(encode_action.message.as_ref()));
         [
-            i64::from(number(deed.node)),
+            i64::from(number(encode_action.node)),
             message as i64,
-            i64::from(deed.is_lost),
-            of_op(deed.op),
+            i64::from(encode_action.is_lost),
+            op_number(encode_action.op),
             head as i64,
             tail as i64,
         ]
     };
-    let then: Vec<Vec<i64>> = shots
+    let then: Vec<Vec<i64>> = entries
         .iter()
-        .map(|shot| shot.told.deeds.iter().flat_map(|done| deed(done, strings, messages)).collect())
+        .map(|entry| entry.report.deeds.iter().flat_map(|action| encode_action(action, strings, messages)).collect())
         .collect();
     json!({
-        "step": steps(moments().map(|moment| moment.step as i64)),
-        "at": steps(moments().map(|moment| moment.at as i64)),
-        "kind": moments().map(|moment| strings.place(moment.event)).collect::<Vec<_>>(),
+        "step": delta_encode(moments().map(|moment| moment.step as i64)),
+        "at": delta_encode(moments().map(|moment| moment.at as i64)),
+        "kind": moments().map(|moment| strings.intern(moment.event)).collect::<Vec<_>>(),
         "node": moments().map(|moment| number(moment.node)).collect::<Vec<_>>(),
         "client": moments().map(|moment| u8::from(moment.is_at_client)).collect::<Vec<_>>(),
-        "message": moments().map(|moment| messages.place(&name(moment.message.as_ref()))).collect::<Vec<_>>(),
-        "op": moments().map(|moment| of_op(moment.op)).collect::<Vec<_>>(),
+        "message": moments().map(|moment| messages.intern(&name(moment.message.as_ref()))).collect::<Vec<_>>(),
+        "op": moments().map(|moment| op_number(moment.op)).collect::<Vec<_>>(),
         "fault": moments().map(|moment| u8::from(moment.fault.is_some())).collect::<Vec<_>>(),
-        "words": words, "about": about, "then": then,
+        "words": heads, "about": details, "then": then,
     })
 }
 
 /// Encodes the node states: the full states at the start of the range, then the changes per event.
-fn state_columns(film: &Film, events: &Range<usize>, states: &Range<usize>, strings: &mut Strings) -> Value {
+fn state_columns(
+    recording: &RunRecording,
+    events: &Range<usize>,
+    states: &Range<usize>,
+    strings: &mut StringTable,
+) -> Value {
     if states.is_empty() {
         return Value::Null;
     }
-    let mut base = vec![BTreeMap::new(); film.conditions.len()];
-    for (node, fields) in film.base.iter().chain(film.shots[..states.start].iter().flat_map(|shot| &shot.changes)) {
+    let mut base = vec![BTreeMap::new(); recording.conditions.len()];
+    for (node, fields) in
+        recording.base.iter().chain(recording.entries[..states.start].iter().flat_map(|entry| &entry.changes))
+    {
         for field in fields {
             base[node.0 as usize - 1].insert(&field.path, &field.right);
         }
@@ -241,30 +254,30 @@ fn state_columns(film: &Film, events: &Range<usize>, states: &Range<usize>, stri
     let base: Vec<Vec<usize>> = base
         .into_iter()
         .map(|state| {
-            state.into_iter().flat_map(|(path, value)| [place_of_path(path, strings), strings.place(value)]).collect()
+            state.into_iter().flat_map(|(path, value)| [intern_path(path, strings), strings.intern(value)]).collect()
         })
         .collect();
     let mut changes = Vec::new();
-    for shot in &film.shots[states.clone()] {
-        let mut of_event = Vec::new();
-        for (node, fields) in &shot.changes {
+    for entry in &recording.entries[states.clone()] {
+        let mut event_changes = Vec::new();
+        for (node, fields) in &entry.changes {
             let mut flat = vec![node.0 as usize];
             flat.extend(
-                fields.iter().flat_map(|field| [place_of_path(&field.path, strings), strings.place(&field.right)]),
+                fields.iter().flat_map(|field| [intern_path(&field.path, strings), strings.intern(&field.right)]),
             );
-            of_event.push(flat);
+            event_changes.push(flat);
         }
-        changes.push(of_event);
+        changes.push(event_changes);
     }
     json!({"from": states.start - events.start, "base": base, "changes": changes})
 }
 
 /// Interns a field path without its `[0].` prefix, which appears only because a state is printed as a one-element list.
-fn place_of_path(path: &str, strings: &mut Strings) -> usize {
-    strings.place(path.trim_start_matches("[0]."))
+fn intern_path(path: &str, strings: &mut StringTable) -> usize {
+    strings.intern(path.trim_start_matches("[0]."))
 }
 
-fn op_columns(report: &Report, ops: &[&OpRecord], clients: &[u32], strings: &mut Strings) -> Value {
+fn op_columns(report: &Report, ops: &[&OpRecord], clients: &[u32], strings: &mut StringTable) -> Value {
     let label = |op: &OpRecord| {
         let key = report.keys.get(op.key as usize).map_or("?", |key| key);
         let value = op.value.as_ref().map(|value| match value.is_empty() {
@@ -288,23 +301,23 @@ fn op_columns(report: &Report, ops: &[&OpRecord], clients: &[u32], strings: &mut
         "client": ops.iter().map(|op| clients.partition_point(|client| *client < op.client)).collect::<Vec<_>>(),
         "from": ops.iter().map(|op| op.invoke).collect::<Vec<_>>(),
         "to": ops.iter().map(|op| op.ret.map_or(-1, |ret| ret as i64)).collect::<Vec<_>>(),
-        "words": ops.iter().map(|op| strings.place(&label(op))).collect::<Vec<_>>(),
-        "ending": ops.iter().map(|op| strings.place(ending(op))).collect::<Vec<_>>(),
-        "note": ops.iter().map(|op| strings.place(&note(op))).collect::<Vec<_>>(),
+        "words": ops.iter().map(|op| strings.intern(&label(op))).collect::<Vec<_>>(),
+        "ending": ops.iter().map(|op| strings.intern(ending(op))).collect::<Vec<_>>(),
+        "note": ops.iter().map(|op| strings.intern(&note(op))).collect::<Vec<_>>(),
     })
 }
 
 /// Encodes the faults that had started by the end of the run.
-fn fault_columns(plan: &Plan, report: &Report, strings: &mut Strings) -> Value {
+fn fault_columns(plan: &Plan, report: &Report, strings: &mut StringTable) -> Value {
     let faults: Vec<_> = plan.faults.iter().filter(|record| record.at <= report.sim_time).collect();
     json!({
-        "words": faults.iter().map(|record| strings.place(&record.fault.to_string())).collect::<Vec<_>>(),
+        "words": faults.iter().map(|record| strings.intern(&record.fault.to_string())).collect::<Vec<_>>(),
         "from": faults.iter().map(|record| record.at).collect::<Vec<_>>(),
         "to": faults.iter().map(|record| record.fault.until().map_or(-1, |until| until as i64)).collect::<Vec<_>>(),
     })
 }
 
-fn necessary(why: &Why) -> Value {
+fn causes_json(why: &CausalAnalysis) -> Value {
     json!({
         "steps": why.messages.iter().map(|(step, ..)| step).collect::<Vec<_>>(),
         "ops": why.ops.iter().map(|op| op.op).collect::<Vec<_>>(),

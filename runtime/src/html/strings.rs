@@ -3,24 +3,24 @@
 use std::collections::HashMap;
 
 /// A table of interned strings. Index 0 is the empty string.
-pub(super) struct Strings {
-    places: HashMap<String, usize>,
+pub(super) struct StringTable {
+    indices: HashMap<String, usize>,
     texts: Vec<String>,
 }
 
-impl Strings {
+impl StringTable {
     pub(super) fn new() -> Self {
-        let mut strings = Strings { places: HashMap::new(), texts: Vec::new() };
-        strings.place("");
+        let mut strings = StringTable { indices: HashMap::new(), texts: Vec::new() };
+        strings.intern("");
         strings
     }
 
     /// Returns the index of `text`, adding it if necessary.
-    pub(super) fn place(&mut self, text: &str) -> usize {
-        if let Some(place) = self.places.get(text) {
-            return *place;
+    pub(super) fn intern(&mut self, text: &str) -> usize {
+        if let Some(index) = self.indices.get(text) {
+            return *index;
         }
-        self.places.insert(text.to_owned(), self.texts.len());
+        self.indices.insert(text.to_owned(), self.texts.len());
         self.texts.push(text.to_owned());
         self.texts.len() - 1
     }

@@ -14,11 +14,11 @@ use std::time::SystemTime;
 use quorate_console::{error, info, warn};
 
 /// Maximum number of active alarms kept. Further alarms are only counted and logged.
-const TROUBLES_MAX: usize = 64;
+const ALARMS_MAX: usize = 64;
 
 /// The kind of alarm, which determines what still works and how the alarm is cleared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TroubleKind {
+pub enum AlarmKind {
     /// Disk space is low. All operations still work.
     SpaceLow,
     /// The disk is full. Writes are rejected with `DiskFull`; reads and deletes still work. Clears when space is freed.
@@ -29,7 +29,7 @@ pub enum TroubleKind {
     WritingStopped,
 }
 
-impl TroubleKind {
+impl AlarmKind {
     /// All kinds, least severe first.
     pub const ALL: [Self; 4] = [Self::SpaceLow, Self::DiskFull, Self::Damaged, Self::WritingStopped];
 
@@ -44,7 +44,7 @@ impl TroubleKind {
     }
 
     /// Describes the impact on clients.
-    pub fn meaning(self) -> &'static str {
+    pub fn impact(self) -> &'static str {
         match self {
             Self::SpaceLow => "writes will be rejected when the remaining space is used up",
             Self::DiskFull => "writes are rejected, reads and deletes still work",
@@ -76,9 +76,9 @@ impl TroubleKind {
 
 /// One active alarm. Its `Display` text includes the path and the reason once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct Alarm {
     /// The kind of alarm.
-    pub kind: TroubleKind,
+    pub kind: AlarmKind,
     /// The affected file or directory.
     pub path: PathBuf,
     /// The byte offset in the file, if known.
@@ -89,92 +89,92 @@ pub struct Trouble {
     pub since: SystemTime,
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for Alarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.path.display())?;
         if let Some(offset) = self.offset {
             write!(f, " at byte {offset}")?;
         }
-        write!(f, ": {}; {}; {}", self.reason, self.kind.meaning(), self.kind.advice())
+        write!(f, ": {}; {}; {}", self.reason, self.kind.impact(), self.kind.advice())
     }
 }
 
 /// The alarms of a node. Cheap to clone, and shared by all of its threads.
 #[derive(Clone, Debug, Default)]
-pub struct Troubles(Arc<Mutex<Board>>);
+pub struct Alarms(Arc<Mutex<AlarmState>>);
 
 #[derive(Debug, Default)]
-struct Board {
-    now: Vec<Trouble>,
-    ever: u64,
+struct AlarmState {
+    active: Vec<Alarm>,
+    total_raised: u64,
 }
 
-impl Troubles {
+impl Alarms {
     /// Raises and logs an alarm unless it is already active. Returns whether it is new.
     ///
     /// Alarms are identified by kind and path. `WritingStopped` applies to the whole disk, so it is raised only once
     /// for all paths.
-    pub fn begin(&self, kind: TroubleKind, path: &Path, offset: Option<u64>, reason: impl Into<String>) -> bool {
-        let trouble = Trouble { kind, path: path.to_owned(), offset, reason: reason.into(), since: SystemTime::now() };
-        let mut board = self.board();
-        let is_for_all = kind == TroubleKind::WritingStopped;
-        if board.now.iter().any(|known| known.kind == kind && (is_for_all || known.path == trouble.path)) {
+    pub fn raise(&self, kind: AlarmKind, path: &Path, offset: Option<u64>, reason: impl Into<String>) -> bool {
+        let alarm = Alarm { kind, path: path.to_owned(), offset, reason: reason.into(), since: SystemTime::now() };
+        let mut state = self.state();
+        let applies_to_all_paths = kind == AlarmKind::WritingStopped;
+        if state.active.iter().any(|known| known.kind == kind && (applies_to_all_paths || known.path == alarm.path)) {
             return false;
         }
-        board.ever += 1;
-        if board.now.len() < TROUBLES_MAX {
-            board.now.push(trouble.clone());
+        state.total_raised += 1;
+        if state.active.len() < ALARMS_MAX {
+            state.active.push(alarm.clone());
         }
-        drop(board);
+        drop(state);
         match kind {
-            TroubleKind::SpaceLow | TroubleKind::DiskFull => warn!(ev = kind.event(), "{trouble}"),
-            TroubleKind::Damaged | TroubleKind::WritingStopped => error!(ev = kind.event(), "{trouble}"),
+            AlarmKind::SpaceLow | AlarmKind::DiskFull => warn!(ev = kind.event(), "{alarm}"),
+            AlarmKind::Damaged | AlarmKind::WritingStopped => error!(ev = kind.event(), "{alarm}"),
         }
         true
     }
 
     /// Clears all alarms of this kind.
-    pub fn end(&self, kind: TroubleKind) {
-        let mut board = self.board();
-        let before = board.now.len();
-        board.now.retain(|trouble| trouble.kind != kind);
-        let ended = before - board.now.len();
-        drop(board);
-        if ended > 0 {
+    pub fn clear(&self, kind: AlarmKind) {
+        let mut state = self.state();
+        let before = state.active.len();
+        state.active.retain(|alarm| alarm.kind != kind);
+        let cleared = before - state.active.len();
+        drop(state);
+        if cleared > 0 {
             info!(ev = kind.event(), trouble = kind.label(), "disk alarm cleared");
         }
     }
 
     /// Clears the alarm of this kind for one path.
-    pub fn end_at(&self, kind: TroubleKind, path: &Path) {
-        let mut board = self.board();
-        let before = board.now.len();
-        board.now.retain(|trouble| trouble.kind != kind || trouble.path != path);
-        let has_ended = board.now.len() < before;
-        drop(board);
-        if has_ended {
+    pub fn clear_at(&self, kind: AlarmKind, path: &Path) {
+        let mut state = self.state();
+        let before = state.active.len();
+        state.active.retain(|alarm| alarm.kind != kind || alarm.path != path);
+        let was_cleared = state.active.len() < before;
+        drop(state);
+        if was_cleared {
             info!(ev = kind.event(), trouble = kind.label(), path = %path.display(), "disk alarm cleared");
         }
     }
 
     /// Returns the active alarms, most severe first.
-    pub fn now(&self) -> Vec<Trouble> {
-        let mut now = self.board().now.clone();
-        now.sort_by_key(|trouble| std::cmp::Reverse(trouble.kind));
-        now
+    pub fn active(&self) -> Vec<Alarm> {
+        let mut active = self.state().active.clone();
+        active.sort_by_key(|alarm| std::cmp::Reverse(alarm.kind));
+        active
     }
 
     /// Returns whether an alarm of this kind is active.
-    pub fn has(&self, kind: TroubleKind) -> bool {
-        self.board().now.iter().any(|trouble| trouble.kind == kind)
+    pub fn has(&self, kind: AlarmKind) -> bool {
+        self.state().active.iter().any(|alarm| alarm.kind == kind)
     }
 
     /// Returns the number of alarms raised since startup.
-    pub fn ever(&self) -> u64 {
-        self.board().ever
+    pub fn total_raised(&self) -> u64 {
+        self.state().total_raised
     }
 
-    fn board(&self) -> MutexGuard<'_, Board> {
+    fn state(&self) -> MutexGuard<'_, AlarmState> {
         // Poisoning is harmless: every update is complete when the lock is released, even by a panic.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -185,21 +185,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trouble_is_told_once_and_ends_with_its_kind() {
-        let troubles = Troubles::default();
+    fn alarm_is_raised_once_and_cleared_by_kind() {
+        let alarms = Alarms::default();
         let table = Path::new("tree/tables/7");
-        assert!(troubles.begin(TroubleKind::Damaged, table, Some(4_096), "its checksum does not fit"));
-        assert!(!troubles.begin(TroubleKind::Damaged, table, None, "again"));
-        assert!(troubles.begin(TroubleKind::WritingStopped, table, None, "Input/output error"));
-        assert!(!troubles.begin(TroubleKind::WritingStopped, Path::new("log"), None, "Input/output error"));
-        assert_eq!(troubles.now()[0].kind, TroubleKind::WritingStopped, "the most severe alarm comes first");
-        let text = troubles.now()[1].to_string();
+        assert!(alarms.raise(AlarmKind::Damaged, table, Some(4_096), "its checksum does not fit"));
+        assert!(!alarms.raise(AlarmKind::Damaged, table, None, "again"));
+        assert!(alarms.raise(AlarmKind::WritingStopped, table, None, "Input/output error"));
+        assert!(!alarms.raise(AlarmKind::WritingStopped, Path::new("log"), None, "Input/output error"));
+        assert_eq!(alarms.active()[0].kind, AlarmKind::WritingStopped, "the most severe alarm comes first");
+        let text = alarms.active()[1].to_string();
         assert!(
             text.starts_with("tree/tables/7 at byte 4096: its checksum does not fit; requests for the unreadable data"),
             "{text}"
         );
-        troubles.end(TroubleKind::Damaged);
-        assert!(!troubles.has(TroubleKind::Damaged) && troubles.has(TroubleKind::WritingStopped));
-        assert_eq!(troubles.ever(), 2);
+        alarms.clear(AlarmKind::Damaged);
+        assert!(!alarms.has(AlarmKind::Damaged) && alarms.has(AlarmKind::WritingStopped));
+        assert_eq!(alarms.total_raised(), 2);
     }
 }

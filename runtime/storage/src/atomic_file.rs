@@ -18,25 +18,25 @@ pub type Magic = [u8; 8];
 pub fn read<T: DeserializeOwned>(path: &Path, magic: &Magic) -> Option<T> {
     let bytes = fs::read(path).ok()?;
     let (head, body) = bytes.split_at_checked(magic.len() + 8)?;
-    let (found, sum) = head.split_at(magic.len());
-    (found == magic && sum == xxh3_64(body).to_le_bytes()).then(|| postcard::from_bytes(body).ok())?
+    let (file_magic, checksum) = head.split_at(magic.len());
+    (file_magic == magic && checksum == xxh3_64(body).to_le_bytes()).then(|| postcard::from_bytes(body).ok())?
 }
 
 /// Atomically replaces the file and syncs its content. The rename becomes durable with the next sync of the directory;
 /// until then, a crash may bring back the old version.
-pub fn replace<T: Serialize>(path: &Path, magic: &Magic, what: &T) -> io::Result<()> {
-    let body = postcard::to_allocvec(what).expect("serializing plain data cannot fail");
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push("-new");
-    let mut file = File::create(&unfinished)?;
+pub fn replace<T: Serialize>(path: &Path, magic: &Magic, value: &T) -> io::Result<()> {
+    let body = postcard::to_allocvec(value).expect("serializing plain data cannot fail");
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push("-new");
+    let mut file = File::create(&temp_path)?;
     file.write_all(magic)?;
     file.write_all(&xxh3_64(&body).to_le_bytes())?;
     file.write_all(&body)?;
     file.sync_all()?;
-    fs::rename(unfinished, path)
+    fs::rename(temp_path, path)
 }
 
 /// Syncs the directory that contains `path`.
-pub fn sync_folder(path: &Path) -> io::Result<()> {
+pub fn sync_parent_dir(path: &Path) -> io::Result<()> {
     File::open(path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -7,7 +7,7 @@
 //! The scrub reads a few megabytes per second, so that corruption is found before a read needs the row. The LSM library
 //! stores a whole-file checksum for every table, but never verifies it.
 //!
-//! State: the tree and the scrub's position. Problems are reported as alarms (`Troubles`).
+//! State: the tree and the scrub's position. Problems are reported as alarms (`Alarms`).
 
 use quorate_core::types::id::LogPosition;
 use std::collections::{BTreeSet, VecDeque};
@@ -22,158 +22,161 @@ use lsm_tree::{AbstractTree, AnyTree, SeqNo, TableId};
 use quorate_console::debug;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::alarms::{Trouble, TroubleKind, Troubles};
-use crate::fault::{Fault, FaultKind, fenced};
-use crate::incremental_sync::synced_meanwhile;
-use crate::metadata_backup::Ledger;
-use crate::table_index::{self, Catalogue};
+use crate::alarms::{Alarm, AlarmKind, Alarms};
+use crate::fault::{Fault, FaultKind, catch_faults};
+use crate::incremental_sync::with_incremental_sync;
+use crate::metadata_backup::MetadataBackup;
+use crate::table_index::{self, TableIndex};
 
 /// Maximum bytes read per scrub step. `SCRUB_STEPS` steps run each second.
 const SCRUB_BYTES: usize = 1 << 20;
 const SCRUB_STEPS: usize = 8;
 /// Minimum interval between the starts of two scrub passes.
-const SCRUB_PAUSE: Duration = Duration::from_secs(30);
+const SCRUB_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A job for the compactor thread. Overwritten rows with a sequence number below `gc_watermark` may be dropped.
 pub(super) enum TreeJob {
     /// Flushes the rotated memtables, which cover the log up to `position`. `metadata_rows` are the node's own rows at
     /// that position.
-    Flush { cut: LogPosition, own: Vec<(Bytes, Bytes)>, expired: SeqNo },
+    Flush { position: LogPosition, metadata_rows: Vec<(Bytes, Bytes)>, gc_watermark: SeqNo },
     /// Runs one compaction step.
-    Compact { expired: SeqNo },
+    Compact { gc_watermark: SeqNo },
     /// Writes only the metadata backup, before there is anything to flush, so that the node's identity does not depend
     /// on the log alone.
-    Remember { cut: LogPosition, own: Vec<(Bytes, Bytes)> },
+    BackUpMetadata { position: LogPosition, metadata_rows: Vec<(Bytes, Bytes)> },
     /// Continues the scrub.
     Scrub,
 }
 
-pub(super) enum TreeEnd {
+pub(super) enum TreeJobResult {
     Flushed(LogPosition),
     /// Nothing was written, so the same flush can be retried.
-    NotFlushed(Fault),
+    FlushFailed(Fault),
     /// A compaction ran, so more may be due.
     Compacted,
     NothingToCompact,
     Scrubbed,
     /// Whether the metadata backup was written.
-    Remembered(bool),
+    MetadataBackedUp(bool),
 }
 
-pub(super) struct Tender {
+pub(super) struct Compactor {
     tree: AnyTree,
     folder: PathBuf,
-    troubles: Troubles,
+    alarms: Alarms,
     /// The table index: the tree's flushed position and its tables.
-    catalogue: Option<Catalogue>,
+    table_index: Option<TableIndex>,
     scrub: Scrub,
 }
 
 /// The progress of the scrub.
 #[derive(Default)]
 struct Scrub {
-    open: Option<Reading>,
-    waiting: VecDeque<TableId>,
-    ended: Option<Instant>,
+    current: Option<TableScan>,
+    pending: VecDeque<TableId>,
+    pass_started_at: Option<Instant>,
 }
 
-struct Reading {
+struct TableScan {
     table: TableId,
     file: File,
-    sum: Xxh3,
+    hasher: Xxh3,
 }
 
-impl Tender {
-    pub(super) fn new(tree: AnyTree, folder: &Path, troubles: &Troubles) -> Self {
+impl Compactor {
+    pub(super) fn new(tree: AnyTree, folder: &Path, alarms: &Alarms) -> Self {
         Self {
             tree,
             folder: folder.to_owned(),
-            troubles: troubles.clone(),
-            catalogue: Catalogue::read(folder),
+            alarms: alarms.clone(),
+            table_index: TableIndex::read(folder),
             scrub: Scrub::default(),
         }
     }
 
-    pub(super) fn work(&mut self, job: TreeJob) -> TreeEnd {
+    pub(super) fn run_job(&mut self, job: TreeJob) -> TreeJobResult {
         match job {
-            TreeJob::Flush { cut, own, expired } => match self.flush(Ledger { cut, own }, expired) {
-                Ok(()) => TreeEnd::Flushed(cut),
-                Err(fault) => TreeEnd::NotFlushed(fault),
-            },
-            TreeJob::Compact { expired } => self.compact(expired),
-            TreeJob::Remember { cut, own } => TreeEnd::Remembered(Ledger { cut, own }.write(&self.folder).is_ok()),
+            TreeJob::Flush { position, metadata_rows, gc_watermark } => {
+                match self.flush(MetadataBackup { cut: position, own: metadata_rows }, gc_watermark) {
+                    Ok(()) => TreeJobResult::Flushed(position),
+                    Err(fault) => TreeJobResult::FlushFailed(fault),
+                }
+            }
+            TreeJob::Compact { gc_watermark } => self.compact(gc_watermark),
+            TreeJob::BackUpMetadata { position, metadata_rows } => TreeJobResult::MetadataBackedUp(
+                MetadataBackup { cut: position, own: metadata_rows }.write(&self.folder).is_ok(),
+            ),
             TreeJob::Scrub => {
-                (0..SCRUB_STEPS).for_each(|_| self.read_on());
-                TreeEnd::Scrubbed
+                (0..SCRUB_STEPS).for_each(|_| self.scrub_step());
+                TreeJobResult::Scrubbed
             }
         }
     }
 
     /// Flushes the rotated memtables. The metadata backup is written first: the tree may lag behind it, because the log
     /// has the rest.
-    pub(super) fn flush(&mut self, ledger: Ledger, expired: SeqNo) -> Result<(), Fault> {
-        ledger.write(&self.folder)?;
-        self.without_leftovers(|tree| tree.flush(&tree.get_flush_lock(), expired).map(drop))?;
-        self.list_tables(ledger.cut);
+    pub(super) fn flush(&mut self, backup: MetadataBackup, gc_watermark: SeqNo) -> Result<(), Fault> {
+        backup.write(&self.folder)?;
+        self.with_cleanup_on_failure(|tree| tree.flush(&tree.get_flush_lock(), gc_watermark).map(drop))?;
+        self.update_table_index(backup.cut);
         Ok(())
     }
 
     /// Updates the table index. If that fails, corruption of one table makes more keys unavailable than the table held.
-    fn list_tables(&mut self, cut: LogPosition) {
-        let Ok(now) = Catalogue::of(&self.tree, cut, self.catalogue.as_ref()) else { return };
-        if let Err(error) = now.write(&self.folder) {
+    fn update_table_index(&mut self, position: LogPosition) {
+        let Ok(index) = TableIndex::build(&self.tree, position, self.table_index.as_ref()) else { return };
+        if let Err(error) = index.write(&self.folder) {
             debug!("could not write the table index: {error}");
         }
-        self.catalogue = Some(now);
+        self.table_index = Some(index);
     }
 
     /// Returns whether a table of this tree is corrupt. Losses from an earlier tree do not count: reads of those rows
     /// are rejected individually, so compaction cannot hide them.
     fn is_damaged(&self) -> bool {
-        let is_here =
-            |trouble: &Trouble| trouble.kind == TroubleKind::Damaged && trouble.path.starts_with(&self.folder);
-        self.troubles.now().iter().any(is_here)
+        let is_in_this_tree = |alarm: &Alarm| alarm.kind == AlarmKind::Damaged && alarm.path.starts_with(&self.folder);
+        self.alarms.active().iter().any(is_in_this_tree)
     }
 
-    fn compact(&mut self, expired: SeqNo) -> TreeEnd {
+    fn compact(&mut self, gc_watermark: SeqNo) -> TreeJobResult {
         if self.is_damaged() {
-            return TreeEnd::NothingToCompact;
+            return TreeJobResult::NothingToCompact;
         }
-        let version = |tree: &AnyTree| fenced(|| Ok(tree.current_version().id())).ok();
+        let version = |tree: &AnyTree| catch_faults(|| Ok(tree.current_version().id())).ok();
         let before = version(&self.tree);
         let strategy = Arc::new(lsm_tree::compaction::Leveled::default());
-        match self.without_leftovers(|tree| tree.compact(strategy, expired)) {
+        match self.with_cleanup_on_failure(|tree| tree.compact(strategy, gc_watermark)) {
             Ok(()) if version(&self.tree) != before => {
-                self.list_tables(self.catalogue.as_ref().map_or(LogPosition::ZERO, |before| before.cut));
-                TreeEnd::Compacted
+                self.update_table_index(self.table_index.as_ref().map_or(LogPosition::ZERO, |before| before.cut));
+                TreeJobResult::Compacted
             }
-            Ok(()) => TreeEnd::NothingToCompact,
+            Ok(()) => TreeJobResult::NothingToCompact,
             Err(fault) => {
                 match fault.kind {
                     FaultKind::Passing => {
                         let reason = format!("compaction failed: {fault}");
-                        self.troubles.begin(TroubleKind::SpaceLow, &self.folder, None, reason);
+                        self.alarms.raise(AlarmKind::SpaceLow, &self.folder, None, reason);
                     }
-                    FaultKind::Damaged | FaultKind::Refused => self.find_damage(&self.tables(), &fault),
+                    FaultKind::Damaged | FaultKind::Refused => self.find_corrupt_tables(&self.tables(), &fault),
                 }
-                TreeEnd::NothingToCompact
+                TreeJobResult::NothingToCompact
             }
         }
     }
 
     /// Runs an operation that writes tables, and deletes its partial output if it fails. The library leaves those files
     /// behind, and on a full disk they would use up any space that becomes free.
-    fn without_leftovers(&self, write: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> Result<(), Fault> {
-        let next = || fenced(|| Ok(self.tree.get_next_table_id()));
+    fn with_cleanup_on_failure(&self, write: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> Result<(), Fault> {
+        let next = || catch_faults(|| Ok(self.tree.get_next_table_id()));
         let first = next()?;
         let tables = (first + 1..).map(|table| table_path(&self.folder, table));
-        fenced(|| synced_meanwhile(tables, || write(&self.tree))).inspect_err(|_| {
-            let Ok(version) = fenced(|| Ok(self.tree.current_version().id())) else { return };
+        catch_faults(|| with_incremental_sync(tables, || write(&self.tree))).inspect_err(|_| {
+            let Ok(version) = catch_faults(|| Ok(self.tree.current_version().id())) else { return };
             // If the new version was already made current when the failure occurred, the next start needs these tables.
-            let is_old =
-                fs::read(self.folder.join("current")).is_ok_and(|named| named.starts_with(&version.to_le_bytes()));
+            let is_version_unchanged = fs::read(self.folder.join("current"))
+                .is_ok_and(|current_file| current_file.starts_with(&version.to_le_bytes()));
             for table in first..next().unwrap_or(first) {
-                if is_old {
+                if is_version_unchanged {
                     // Ignore errors: the file does not exist, or the next start removes it.
                     let _ = fs::remove_file(table_path(&self.folder, table));
                 }
@@ -182,49 +185,50 @@ impl Tender {
     }
 
     fn tables(&self) -> Vec<TableId> {
-        fenced(|| Ok(self.tree.current_version().iter_tables().map(|table| table.id()).collect())).unwrap_or_default()
+        catch_faults(|| Ok(self.tree.current_version().iter_tables().map(|table| table.id()).collect()))
+            .unwrap_or_default()
     }
 
     /// After a read failure, raises an alarm for each of `tables` that is corrupt.
-    fn find_damage(&self, tables: &[TableId], fault: &Fault) {
-        name_damage(&self.tree, &self.folder, tables, fault, &self.troubles);
+    fn find_corrupt_tables(&self, tables: &[TableId], fault: &Fault) {
+        report_corruption(&self.tree, &self.folder, tables, fault, &self.alarms);
     }
 
     /// Runs one scrub step.
-    fn read_on(&mut self) {
-        if self.scrub.open.is_none() {
-            if self.scrub.waiting.is_empty() {
-                if self.scrub.ended.is_some_and(|ended| ended.elapsed() < SCRUB_PAUSE) {
+    fn scrub_step(&mut self) {
+        if self.scrub.current.is_none() {
+            if self.scrub.pending.is_empty() {
+                if self.scrub.pass_started_at.is_some_and(|started| started.elapsed() < SCRUB_INTERVAL) {
                     return;
                 }
-                self.scrub.ended = Some(Instant::now());
-                self.scrub.waiting = self.tables().into();
+                self.scrub.pass_started_at = Some(Instant::now());
+                self.scrub.pending = self.tables().into();
             }
-            let Some(table) = self.scrub.waiting.pop_front() else { return };
+            let Some(table) = self.scrub.pending.pop_front() else { return };
             match File::open(table_path(&self.folder, table)) {
-                Ok(file) => self.scrub.open = Some(Reading { table, file, sum: Xxh3::new() }),
-                Err(error) => return self.judge(table, Err(error)),
+                Ok(file) => self.scrub.current = Some(TableScan { table, file, hasher: Xxh3::new() }),
+                Err(error) => return self.check_table(table, Err(error)),
             }
         }
-        let Some(reading) = &mut self.scrub.open else { return };
-        match read_some(&mut reading.file, &mut reading.sum, SCRUB_BYTES) {
+        let Some(scan) = &mut self.scrub.current else { return };
+        match hash_chunk(&mut scan.file, &mut scan.hasher, SCRUB_BYTES) {
             Ok(false) => {}
             Ok(true) => {
-                let (table, sum) = (reading.table, reading.sum.digest128());
-                self.scrub.open = None;
-                self.judge(table, Ok(sum));
+                let (table, sum) = (scan.table, scan.hasher.digest128());
+                self.scrub.current = None;
+                self.check_table(table, Ok(sum));
             }
             Err(error) => {
-                let table = reading.table;
-                self.scrub.open = None;
-                self.judge(table, Err(error));
+                let table = scan.table;
+                self.scrub.current = None;
+                self.check_table(table, Err(error));
             }
         }
     }
 
-    fn judge(&self, table: TableId, read: io::Result<u128>) {
-        if let Some(reason) = damage_of(&self.tree, table, read) {
-            tell(&self.folder, table, reason, &self.troubles);
+    fn check_table(&self, table: TableId, read: io::Result<u128>) {
+        if let Some(reason) = corruption_reason(&self.tree, table, read) {
+            report_corrupt_table(&self.folder, table, reason, &self.alarms);
         }
     }
 }
@@ -237,12 +241,12 @@ pub(super) fn table_path(folder: &Path, table: TableId) -> PathBuf {
 /// Computes the checksum of a whole file.
 pub(super) fn checksum_of(path: &Path) -> io::Result<u128> {
     let (mut file, mut sum) = (File::open(path)?, Xxh3::new());
-    while !read_some(&mut file, &mut sum, SCRUB_BYTES)? {}
+    while !hash_chunk(&mut file, &mut sum, SCRUB_BYTES)? {}
     Ok(sum.digest128())
 }
 
 /// Feeds the next `bytes` of a file into a checksum. Returns true at end of file.
-fn read_some(file: &mut File, sum: &mut Xxh3, bytes: usize) -> io::Result<bool> {
+fn hash_chunk(file: &mut File, sum: &mut Xxh3, bytes: usize) -> io::Result<bool> {
     let mut buffer = vec![0; bytes.min(1 << 20)];
     for _ in 0..bytes.div_ceil(buffer.len()) {
         match file.read(&mut buffer)? {
@@ -255,13 +259,13 @@ fn read_some(file: &mut File, sum: &mut Xxh3, bytes: usize) -> io::Result<bool> 
 
 /// Returns why a table is corrupt, given the result of checksumming its file. Returns `None` if it is intact, has since
 /// been compacted away, or failed only with a transient error.
-fn damage_of(tree: &AnyTree, table: TableId, read: io::Result<u128>) -> Option<String> {
+fn corruption_reason(tree: &AnyTree, table: TableId, read: io::Result<u128>) -> Option<String> {
     let checksum = |tree: &AnyTree| {
         tree.current_version().iter_tables().find(|found| found.id() == table).map(|found| found.checksum())
     };
-    let written = fenced(|| Ok(checksum(tree))).ok()??;
+    let expected_checksum = catch_faults(|| Ok(checksum(tree))).ok()??;
     match read {
-        Ok(sum) if sum == written.into_u128() => None,
+        Ok(sum) if sum == expected_checksum.into_u128() => None,
         Ok(_) => Some("checksum mismatch: the file has changed since it was written".to_owned()),
         Err(error) => {
             let fault = Fault::from(error);
@@ -271,43 +275,43 @@ fn damage_of(tree: &AnyTree, table: TableId, read: io::Result<u128>) -> Option<S
 }
 
 /// Raises an alarm for a corrupt table, and marks the tree as suspect for the next start.
-fn tell(folder: &Path, table: TableId, reason: String, troubles: &Troubles) {
-    troubles.begin(TroubleKind::Damaged, &table_path(folder, table), None, reason);
-    table_index::suspect(folder);
+fn report_corrupt_table(folder: &Path, table: TableId, reason: String, alarms: &Alarms) {
+    alarms.raise(AlarmKind::Damaged, &table_path(folder, table), None, reason);
+    table_index::mark_corrupt(folder);
 }
 
 /// Checksums `tables` and raises an alarm for each corrupt one. If none is corrupt, reports `fault` against the tree's
 /// directory. Does nothing if an existing alarm already explains the fault.
-pub(super) fn name_damage(tree: &AnyTree, folder: &Path, tables: &[TableId], fault: &Fault, troubles: &Troubles) {
-    let known: BTreeSet<PathBuf> = troubles.now().into_iter().map(|trouble| trouble.path).collect();
+pub(super) fn report_corruption(tree: &AnyTree, folder: &Path, tables: &[TableId], fault: &Fault, alarms: &Alarms) {
+    let known: BTreeSet<PathBuf> = alarms.active().into_iter().map(|alarm| alarm.path).collect();
     if known.contains(folder) || tables.iter().any(|table| known.contains(&table_path(folder, *table))) {
         return;
     }
-    let mut is_named = false;
+    let mut found_corrupt_table = false;
     for &table in tables {
         let path = table_path(folder, table);
-        if let Some(reason) = damage_of(tree, table, checksum_of(&path)) {
-            tell(folder, table, reason, troubles);
-            is_named = true;
+        if let Some(reason) = corruption_reason(tree, table, checksum_of(&path)) {
+            report_corrupt_table(folder, table, reason, alarms);
+            found_corrupt_table = true;
         }
     }
-    if !is_named {
-        troubles.begin(TroubleKind::Damaged, folder, None, fault.reason.clone());
+    if !found_corrupt_table {
+        alarms.raise(AlarmKind::Damaged, folder, None, fault.reason.clone());
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lsm::{LsmOptions, library};
+    use crate::lsm::{LsmOptions, library_config};
 
     /// Incremental sync relies on predicting the names of new table files.
     #[test]
-    fn the_next_table_has_the_next_number() {
+    fn next_table_gets_the_next_id() {
         let folder = tempfile::tempdir().unwrap();
         let options =
             LsmOptions { record_cache_bytes: 1 << 20, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
-        let tree = library(folder.path(), &options).open().unwrap();
+        let tree = library_config(folder.path(), &options).open().unwrap();
         tree.insert("key", "value", 1);
         tree.rotate_memtable().expect("the memtable is not empty");
         let first = tree.get_next_table_id();

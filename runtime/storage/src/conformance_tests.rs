@@ -4,9 +4,9 @@
 mod conformance;
 
 use super::*;
-use crate::alarms::Troubles;
-use crate::disk::{Claim, FileDisk};
-use conformance::{Subject, scan_while_writes_go_on, story, tell};
+use crate::alarms::Alarms;
+use crate::disk::{DirectoryGuard, FileDisk};
+use conformance::{StoreUnderTest, action_sequences, check_actions, scan_with_concurrent_writes};
 use proptest::prelude::*;
 use quorate_core::storage::wal;
 use quorate_core::types::id::Owner;
@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-impl Subject for MemoryStore {
+impl StoreUnderTest for MemoryStore {
     fn submit(&mut self, _: u64, op: StoreOp) -> Option<StoreOutcome> {
         Some(MemoryStore::submit(self, op))
     }
-    fn settle(&mut self) -> Vec<(u64, StoreOutcome)> {
+    fn complete_pending(&mut self) -> Vec<(u64, StoreOutcome)> {
         Vec::new()
     }
     fn crash(&mut self, _: u64) -> bool {
@@ -31,11 +31,11 @@ impl Subject for MemoryStore {
 }
 
 /// A disk store in its own temporary directory.
-struct OnFiles {
+struct FileBackedStore {
     folder: TempDir,
     /// `None` only while the store is being reopened.
     store: Option<DiskStore<FileDisk>>,
-    open: usize,
+    in_flight: usize,
     /// Flushes before the last simulated restart.
     flushes: u64,
 }
@@ -51,7 +51,7 @@ fn open(folder: &TempDir) -> DiskStore<FileDisk> {
     let tree = LsmOptions { record_cache_bytes: 64 << 10, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
     let options = DiskOptions { log, tree, memtable_bytes: 32 << 10, log_bytes_max: 16 << 20, full_percent: 100 };
     let disk = FileDisk::open(&folder.path().join("log")).unwrap();
-    let second = disk.another();
+    let second = disk.clone_handle();
     let wake: Wake = Arc::new(|| {});
     let (store, opened) = DiskStore::open(
         disk,
@@ -59,19 +59,19 @@ fn open(folder: &TempDir) -> DiskStore<FileDisk> {
         &folder.path().join("tree"),
         options,
         &wake,
-        Claim::default(),
-        &Troubles::default(),
+        DirectoryGuard::default(),
+        &Alarms::default(),
     )
     .unwrap();
     assert!(opened.lost.is_empty(), "{:?}", opened.lost);
     store
 }
 
-impl OnFiles {
+impl FileBackedStore {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let store = Some(open(&folder));
-        Self { folder, store, open: 0, flushes: 0 }
+        Self { folder, store, in_flight: 0, flushes: 0 }
     }
 
     fn store(&mut self) -> &mut DiskStore<FileDisk> {
@@ -79,34 +79,34 @@ impl OnFiles {
     }
 }
 
-impl Subject for OnFiles {
+impl StoreUnderTest for FileBackedStore {
     fn submit(&mut self, number: u64, op: StoreOp) -> Option<StoreOutcome> {
-        let ended = self.store().submit(StoreToken { owner: Owner::Replica, number }, op);
-        self.open += usize::from(ended.is_none());
-        ended
+        let completions = self.store().submit(StoreToken { owner: Owner::Replica, number }, op);
+        self.in_flight += usize::from(completions.is_none());
+        completions
     }
 
-    fn settle(&mut self) -> Vec<(u64, StoreOutcome)> {
-        let (mut ended, until) = (Vec::new(), Instant::now() + Duration::from_secs(60));
-        while ended.len() < self.open {
-            self.store().commit(false, &mut ended).unwrap();
-            self.store().collect(&mut ended).unwrap();
-            assert!(Instant::now() < until, "only {} of {} operations completed", ended.len(), self.open);
+    fn complete_pending(&mut self) -> Vec<(u64, StoreOutcome)> {
+        let (mut completions, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
+        while completions.len() < self.in_flight {
+            self.store().commit(false, &mut completions).unwrap();
+            self.store().collect(&mut completions).unwrap();
+            assert!(Instant::now() < deadline, "only {} of {} operations completed", completions.len(), self.in_flight);
             std::thread::sleep(Duration::from_micros(50));
         }
-        self.open = 0;
-        ended.into_iter().map(|(token, outcome)| (token.number, outcome)).collect()
+        self.in_flight = 0;
+        completions.into_iter().map(|(token, outcome)| (token.number, outcome)).collect()
     }
 
     /// Simulates a process crash, with or without a batch in flight. The files are left as they are.
-    fn crash(&mut self, chance: u64) -> bool {
-        if chance.is_multiple_of(2) {
+    fn crash(&mut self, random: u64) -> bool {
+        if random.is_multiple_of(2) {
             self.store().commit(false, &mut Vec::new()).unwrap();
         }
-        self.flushes += self.store().figures().flushes;
+        self.flushes += self.store().stats().flushes;
         drop(self.store.take());
         self.store = Some(open(&self.folder));
-        self.open = 0;
+        self.in_flight = 0;
         true
     }
 
@@ -115,7 +115,7 @@ impl Subject for OnFiles {
     }
 
     fn keys(&self) -> u64 {
-        self.store.as_ref().unwrap().figures().keys
+        self.store.as_ref().unwrap().stats().keys
     }
 }
 
@@ -123,24 +123,24 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn a_store_on_files_is_the_model(turns in story()) {
-        tell(OnFiles::new(), turns);
+    fn disk_store_matches_model(steps in action_sequences()) {
+        check_actions(FileBackedStore::new(), steps);
     }
 
     #[test]
-    fn a_memory_store_is_the_model(turns in story()) {
-        tell(MemoryStore::default(), turns);
+    fn memory_store_matches_model(steps in action_sequences()) {
+        check_actions(MemoryStore::default(), steps);
     }
 }
 
 #[test]
-fn a_large_partition_in_memory_is_scanned_while_writes_go_on() {
-    assert!(scan_while_writes_go_on(MemoryStore::default(), 100_000).keys() > 80_000);
+fn memory_store_scans_large_partition_during_writes() {
+    assert!(scan_with_concurrent_writes(MemoryStore::default(), 100_000).keys() > 80_000);
 }
 
 #[test]
-fn a_large_partition_on_files_is_scanned_while_writes_go_on() {
-    let mut subject = scan_while_writes_go_on(OnFiles::new(), 100_000);
+fn disk_store_scans_large_partition_during_writes() {
+    let mut subject = scan_with_concurrent_writes(FileBackedStore::new(), 100_000);
     subject.crash(0);
     assert!(
         subject.flushes > 20,

@@ -1,12 +1,12 @@
 //! Corruption tests for the LSM tree's files. Whatever happens to them, the store must start, never return a wrong
 //! value, and never report a lost key as absent.
 
-use crate::alarms::TroubleKind;
-use crate::tests::{Rig, merge, row};
+use crate::alarms::AlarmKind;
+use crate::tests::{TestStore, merge, row};
 use crate::{StoreOp, StoreOutcome};
 use bytes::Bytes;
 use quorate_core::io::storage_op::{Fact, IdentityRecord, IdentityStage, Step, StoreError, WrittenOff};
-use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::id::{Boot, ClusterId, GroupId, Incarnation, NodeId, PartitionId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::row::{Row, RowKind, RowRange};
@@ -18,16 +18,16 @@ use std::time::{Duration, Instant};
 const KEYS: u64 = 100;
 
 /// A corruption that a failing disk, a cleanup job or a restore script could cause.
-type Harm = fn(&Path);
+type Corruption = fn(&Path);
 
-const HARMS: [(&str, Harm); 12] = [
-    ("a flipped byte in a table", |tree| flip(&table(tree), 1, 3)),
-    ("a flipped byte at the end of a table", |tree| flip(&table(tree), 99, 100)),
-    ("a truncated table", |tree| cut(&table(tree))),
-    ("an empty table", |tree| fs::write(table(tree), []).unwrap()),
-    ("a missing table", |tree| fs::remove_file(table(tree)).unwrap()),
-    ("a flipped byte in the list of tables", |tree| flip(&list(tree), 1, 2)),
-    ("a missing list of tables", |tree| fs::remove_file(list(tree)).unwrap()),
+const CORRUPTIONS: [(&str, Corruption); 12] = [
+    ("a flipped byte in a table", |tree| flip(&largest_table(tree), 1, 3)),
+    ("a flipped byte at the end of a table", |tree| flip(&largest_table(tree), 99, 100)),
+    ("a truncated table", |tree| truncate(&largest_table(tree))),
+    ("an empty table", |tree| fs::write(largest_table(tree), []).unwrap()),
+    ("a missing table", |tree| fs::remove_file(largest_table(tree)).unwrap()),
+    ("a flipped byte in the list of tables", |tree| flip(&manifest_path(tree), 1, 2)),
+    ("a missing list of tables", |tree| fs::remove_file(manifest_path(tree)).unwrap()),
     ("a flipped byte in the `current` file", |tree| flip(&tree.join("current"), 0, 1)),
     ("a missing `current` file", |tree| fs::remove_file(tree.join("current")).unwrap()),
     ("no tables at all", |tree| fs::remove_dir_all(tree.join("tables")).unwrap()),
@@ -39,12 +39,12 @@ const HARMS: [(&str, Harm); 12] = [
 ];
 
 /// Returns the path of the largest table.
-fn table(tree: &Path) -> PathBuf {
+fn largest_table(tree: &Path) -> PathBuf {
     let tables = fs::read_dir(tree.join("tables")).unwrap().map(|entry| entry.unwrap().path());
     tables.max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap()
 }
 
-fn list(tree: &Path) -> PathBuf {
+fn manifest_path(tree: &Path) -> PathBuf {
     let version: [u8; 8] = fs::read(tree.join("current")).unwrap()[..8].try_into().unwrap();
     tree.join(format!("v{}", u64::from_le_bytes(version)))
 }
@@ -56,14 +56,14 @@ fn flip(path: &Path, part: usize, of: usize) {
     fs::write(path, bytes).unwrap();
 }
 
-fn cut(path: &Path) {
+fn truncate(path: &Path) {
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
     file.set_len(file.metadata().unwrap().len() / 2).unwrap();
 }
 
 /// Writes one of the node's own facts and `rounds` versions of every key, then shuts down cleanly.
 fn fill(folder: &Path, rounds: u64) {
-    let (mut rig, _) = Rig::open(folder);
+    let (mut rig, _) = TestStore::open(folder);
     rig.submit(StoreOp::step(Step::Fact(Box::new(Fact::Boot(Boot(7))))));
     rig.wait_for(1);
     for round in 1..=rounds {
@@ -75,75 +75,72 @@ fn fill(folder: &Path, rounds: u64) {
 
 /// Opens the store and reads every key, asserting that each is either correct or reported as corrupt. Returns the store
 /// and the number of corrupt keys.
-fn read_all(folder: &Path, rounds: u64, harm: &str) -> (Rig, u64) {
-    let (mut rig, _) = Rig::open(folder);
+fn read_all(folder: &Path, rounds: u64, label: &str) -> (TestStore, u64) {
+    let (mut rig, _) = TestStore::open(folder);
     let mut refused = 0;
     for name in 0..KEYS {
         match rig.submit(StoreOp::Read { row: row(name) }) {
             Some(StoreOutcome::Found { value: Some(value) }) => {
                 let ticks = value.into_record().unwrap().summary().newest().hlc.as_ticks();
-                assert_eq!(ticks, rounds * KEYS + name, "{harm}: key {name}");
+                assert_eq!(ticks, rounds * KEYS + name, "{label}: key {name}");
             }
             Some(StoreOutcome::Failed { error: StoreError::Corrupt }) => refused += 1,
-            other => panic!("{harm}: unexpected outcome for key {name}: {other:?}"),
+            other => panic!("{label}: unexpected outcome for key {name}: {other:?}"),
         }
     }
     let boot = rig.submit(StoreOp::Read { row: Fact::Boot(Boot(0)).row() });
     assert!(
         matches!(boot, Some(StoreOutcome::Found { value: Some(_) })),
-        "{harm}: the node's own metadata survives: {boot:?}"
+        "{label}: the node's own metadata survives: {boot:?}"
     );
     (rig, refused)
 }
 
 #[test]
-fn a_damaged_tree_is_made_anew_from_a_log_that_has_everything() {
-    for (harm, inflict) in HARMS {
+fn corrupt_tree_is_rebuilt_from_complete_wal() {
+    for (label, corrupt) in CORRUPTIONS {
         let folder = tempfile::tempdir().unwrap();
         fill(folder.path(), 3);
-        inflict(&folder.path().join("tree"));
-        let (rig, refused) = read_all(folder.path(), 3, harm);
+        corrupt(&folder.path().join("tree"));
+        let (rig, refused) = read_all(folder.path(), 3, label);
         // If the library can open the tree, it is not rebuilt, and reads fail only where it is corrupt.
-        assert!(
-            refused == 0 || rig.troubles.has(TroubleKind::Damaged),
-            "{harm}: {refused} reads failed without an alarm"
-        );
+        assert!(refused == 0 || rig.alarms.has(AlarmKind::Damaged), "{label}: {refused} reads failed without an alarm");
         drop(rig);
-        read_all(folder.path(), 3, harm);
+        read_all(folder.path(), 3, label);
     }
 }
 
 #[test]
-fn what_a_damaged_tree_has_lost_is_refused_and_told_and_the_store_goes_on() {
-    for (harm, inflict) in HARMS {
+fn lost_keys_fail_and_raise_alarm_while_store_continues() {
+    for (label, corrupt) in CORRUPTIONS {
         let folder = tempfile::tempdir().unwrap();
         fill(folder.path(), 60);
-        inflict(&folder.path().join("tree"));
+        corrupt(&folder.path().join("tree"));
         for start in 1..=2 {
-            let (mut rig, refused) = read_all(folder.path(), 60, harm);
+            let (mut rig, refused) = read_all(folder.path(), 60, label);
             // If the tree could still be opened, only the keys in the corrupt part fail.
             let is_new = folder.path().join("tree.damaged").exists();
-            assert_eq!(refused == KEYS, is_new || harm == "no tree", "{harm}, start {start}: {refused} reads failed");
-            let until = Instant::now() + Duration::from_secs(60);
-            while !rig.troubles.has(TroubleKind::Damaged) {
+            assert_eq!(refused == KEYS, is_new || label == "no tree", "{label}, start {start}: {refused} reads failed");
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while !rig.alarms.has(AlarmKind::Damaged) {
                 rig.store.collect(&mut Vec::new()).unwrap();
-                assert!(Instant::now() < until, "{harm}, start {start}: no alarm was raised");
+                assert!(Instant::now() < deadline, "{label}, start {start}: no alarm was raised");
             }
             // A write to a key whose current value is lost must fail.
             for name in (0..KEYS).step_by(30) {
                 let is_lost = matches!(rig.submit(StoreOp::Read { row: row(name) }), Some(StoreOutcome::Failed { .. }));
-                let record = Record::stamped(Version::ABSENT, Content::Tombstone);
+                let record = Record::versioned(Version::ABSENT, Content::Tombstone);
                 assert_eq!(rig.submit(merge(name, record)), None);
-                let mut ended = Vec::new();
-                while ended.is_empty() {
+                let mut completions = Vec::new();
+                while completions.is_empty() {
                     assert!(
-                        Instant::now() < until + Duration::from_secs(60),
-                        "{harm}: the write of key {name} never completed"
+                        Instant::now() < deadline + Duration::from_secs(60),
+                        "{label}: the write of key {name} never completed"
                     );
-                    rig.store.commit(true, &mut ended).unwrap();
-                    rig.store.collect(&mut ended).unwrap();
+                    rig.store.commit(true, &mut completions).unwrap();
+                    rig.store.collect(&mut completions).unwrap();
                 }
-                assert_eq!(matches!(ended[0].1, StoreOutcome::Failed { .. }), is_lost, "{harm}: key {name}");
+                assert_eq!(matches!(completions[0].1, StoreOutcome::Failed { .. }), is_lost, "{label}: key {name}");
             }
             rig.store.flush_all().unwrap();
         }
@@ -151,19 +148,19 @@ fn what_a_damaged_tree_has_lost_is_refused_and_told_and_the_store_goes_on() {
 }
 
 #[test]
-fn damage_under_a_running_store_is_found_before_anybody_asks_and_ends_nothing() {
+fn scrub_detects_corruption_and_store_keeps_running() {
     let folder = tempfile::tempdir().unwrap();
     fill(folder.path(), 60);
-    let (mut rig, _) = Rig::open(folder.path());
-    flip(&table(&folder.path().join("tree")), 1, 3);
-    let until = Instant::now() + Duration::from_secs(90);
-    while !rig.troubles.has(TroubleKind::Damaged) {
+    let (mut rig, _) = TestStore::open(folder.path());
+    flip(&largest_table(&folder.path().join("tree")), 1, 3);
+    let deadline = Instant::now() + Duration::from_secs(90);
+    while !rig.alarms.has(AlarmKind::Damaged) {
         rig.store.collect(&mut Vec::new()).unwrap();
-        assert!(Instant::now() < until, "the scrubber finds the corruption");
+        assert!(Instant::now() < deadline, "the scrubber finds the corruption");
         std::thread::sleep(Duration::from_millis(10));
     }
-    let told = rig.troubles.now()[0].to_string();
-    assert!(told.contains("tree/tables/") && told.contains("its checksum does not fit"), "{told}");
+    let alarm_text = rig.alarms.active()[0].to_string();
+    assert!(alarm_text.contains("tree/tables/") && alarm_text.contains("its checksum does not fit"), "{alarm_text}");
     // Flushes and compactions continue despite the corrupt table.
     for round in 61..=90u64 {
         (1_000..1_000 + KEYS).for_each(|name| rig.put(name, round * KEYS + name));
@@ -172,7 +169,7 @@ fn damage_under_a_running_store_is_found_before_anybody_asks_and_ends_nothing() 
 }
 
 #[test]
-fn files_that_are_not_the_trees_are_set_aside() {
+fn foreign_files_in_tree_are_set_aside() {
     let folder = tempfile::tempdir().unwrap();
     fill(folder.path(), 60);
     let tree = folder.path().join("tree");
@@ -180,35 +177,35 @@ fn files_that_are_not_the_trees_are_set_aside() {
     fs::create_dir(tree.join("tables/lost+found")).unwrap();
     fs::create_dir(tree.join("tables/999999")).unwrap();
     fs::write(tree.join("version"), "x").unwrap();
-    fs::copy(table(&tree), tree.join("tables/888888")).unwrap();
+    fs::copy(largest_table(&tree), tree.join("tables/888888")).unwrap();
     let (_, refused) = read_all(folder.path(), 60, "foreign files");
     assert_eq!(refused, 0);
     assert_eq!(fs::read_dir(folder.path().join("tree.strangers")).unwrap().count(), 4);
 }
 
 /// Returns a row in a different partition from the other test keys.
-fn elsewhere(name: u64) -> Row {
+fn other_partition_row(name: u64) -> Row {
     RowRange::data(GroupId(0), PartitionId(9)).row(format!("there{name}").into())
 }
 
 #[test]
-fn a_lost_table_takes_its_own_keys_away_and_no_others() {
-    let harms: [(&str, Harm); 4] = [
-        ("missing", |table| fs::remove_file(table).unwrap()),
-        ("truncated", cut),
-        ("empty", |table| fs::write(table, []).unwrap()),
-        ("overwritten with garbage", |table| fs::write(table, vec![7; 9_000]).unwrap()),
+fn lost_table_affects_only_its_own_keys() {
+    let corruptions: [(&str, Corruption); 4] = [
+        ("missing", |largest_table| fs::remove_file(largest_table).unwrap()),
+        ("truncated", truncate),
+        ("empty", |largest_table| fs::write(largest_table, []).unwrap()),
+        ("overwritten with garbage", |largest_table| fs::write(largest_table, vec![7; 9_000]).unwrap()),
     ];
-    for (harm, inflict) in harms {
+    for (label, corrupt) in corruptions {
         let folder = tempfile::tempdir().unwrap();
         fill(folder.path(), 60);
         let record = |ticks| {
             let version = Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT };
-            Record::stamped(version, Content::Value(vec![7; 50].into()))
+            Record::versioned(version, Content::Value(vec![7; 50].into()))
         };
-        let merge = |name, ticks| StoreOp::step(Step::Merge { row: elsewhere(name), record: record(ticks) });
+        let merge = |name, ticks| StoreOp::step(Step::Merge { row: other_partition_row(name), record: record(ticks) });
         {
-            let (mut rig, _) = Rig::open(folder.path());
+            let (mut rig, _) = TestStore::open(folder.path());
             (0..20).for_each(|name| assert_eq!(rig.submit(merge(name, 7)), None));
             rig.wait_for(20);
             assert_eq!(rig.store.keys(), KEYS + 20);
@@ -216,27 +213,30 @@ fn a_lost_table_takes_its_own_keys_away_and_no_others() {
         }
         let tables = fs::read_dir(folder.path().join("tree/tables")).unwrap().map(|entry| entry.unwrap().path());
         let number = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().parse::<u64>().unwrap();
-        inflict(&tables.max_by_key(number).unwrap());
+        corrupt(&tables.max_by_key(number).unwrap());
         for start in 1..=3 {
-            let (mut rig, refused) = read_all(folder.path(), 60, harm);
-            assert_eq!(refused, 0, "{harm}, start {start}: the other partition is intact");
-            assert_eq!(rig.store.keys(), KEYS, "{harm}, start {start}: lost keys are not counted");
-            let told = rig.troubles.now()[0].to_string();
-            assert!(told.contains("tree.damaged/tables/") && told.contains("keys of partition 9 is lost"), "{told}");
+            let (mut rig, refused) = read_all(folder.path(), 60, label);
+            assert_eq!(refused, 0, "{label}, start {start}: the other partition is intact");
+            assert_eq!(rig.store.keys(), KEYS, "{label}, start {start}: lost keys are not counted");
+            let alarm_text = rig.alarms.active()[0].to_string();
+            assert!(
+                alarm_text.contains("tree.damaged/tables/") && alarm_text.contains("keys of partition 9 is lost"),
+                "{alarm_text}"
+            );
             for name in 0..20 {
-                let read = rig.submit(StoreOp::Read { row: elsewhere(name) });
-                assert_eq!(read, Some(StoreOutcome::Failed { error: StoreError::Corrupt }), "{harm}, start {start}");
+                let read = rig.submit(StoreOp::Read { row: other_partition_row(name) });
+                assert_eq!(read, Some(StoreOutcome::Failed { error: StoreError::Corrupt }), "{label}, start {start}");
             }
             // Writes to lost keys fail too, while other writes and compaction continue.
             assert_eq!(rig.submit(merge(3, 1_000)), None);
-            let mut ended = Vec::new();
-            let until = Instant::now() + Duration::from_secs(60);
-            while ended.is_empty() {
-                assert!(Instant::now() < until, "{harm}: the write never completed");
-                rig.store.commit(true, &mut ended).unwrap();
-                rig.store.collect(&mut ended).unwrap();
+            let mut completions = Vec::new();
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while completions.is_empty() {
+                assert!(Instant::now() < deadline, "{label}: the write never completed");
+                rig.store.commit(true, &mut completions).unwrap();
+                rig.store.collect(&mut completions).unwrap();
             }
-            assert_eq!(ended[0].1, StoreOutcome::Failed { error: StoreError::Corrupt }, "{harm}, start {start}");
+            assert_eq!(completions[0].1, StoreOutcome::Failed { error: StoreError::Corrupt }, "{label}, start {start}");
             (0..KEYS).for_each(|name| rig.put(name, 60 * KEYS + name));
             rig.wait_for(KEYS as usize);
             rig.store.flush_all().unwrap();
@@ -244,13 +244,13 @@ fn a_lost_table_takes_its_own_keys_away_and_no_others() {
     }
 }
 
-/// Returns a key-only hint in the partition of [`elsewhere`].
-fn note(name: u64) -> Row {
+/// Returns a key-only hint in the partition of [`other_partition_row`].
+fn hint_row(name: u64) -> Row {
     RowRange { kind: RowKind::Missed, group: GroupId(0), partition: PartitionId(9) }.row(format!("note{name}").into())
 }
 
 /// Applies `steps` and waits until all have completed.
-fn apply(rig: &mut Rig, steps: impl IntoIterator<Item = Step>) {
+fn apply(rig: &mut TestStore, steps: impl IntoIterator<Item = Step>) {
     let count = steps.into_iter().map(|step| assert_eq!(rig.submit(StoreOp::step(step)), None)).count();
     rig.wait_for(count);
 }
@@ -262,74 +262,84 @@ fn lose_the_newest_table(folder: &Path) {
 }
 
 #[test]
-fn a_loss_is_refused_until_it_is_written_off_and_then_filled_again() {
+fn lost_range_fails_until_written_off_then_accepts_writes() {
     let folder = tempfile::tempdir().unwrap();
     fill(folder.path(), 60);
-    let record = Record::stamped(Version { hlc: Hlc::from_ticks(7).unwrap(), ..Version::ABSENT }, Content::Tombstone);
+    let record = Record::versioned(Version { hlc: Hlc::from_ticks(7).unwrap(), ..Version::ABSENT }, Content::Tombstone);
     {
         // Create another table, with rows that sort both before and after the node's own.
-        let (mut rig, _) = Rig::open(folder.path());
+        let (mut rig, _) = TestStore::open(folder.path());
         let bytes = || Bytes::from_static(b"who");
         apply(
             &mut rig,
-            [Step::Merge { row: elsewhere(1), record: record.clone() }, Step::Put { row: note(1), value: bytes() }],
+            [
+                Step::Merge { row: other_partition_row(1), record: record.clone() },
+                Step::Put { row: hint_row(1), value: bytes() },
+            ],
         );
         rig.store.flush_all().unwrap();
     }
     lose_the_newest_table(folder.path());
-    let read = |rig: &mut Rig, row: Row| rig.submit(StoreOp::Read { row });
+    let read = |rig: &mut TestStore, row: Row| rig.submit(StoreOp::Read { row });
     let lost = Some(StoreOutcome::Failed { error: StoreError::Corrupt });
     let absent = Some(StoreOutcome::Found { value: None });
-    let off = |partitions, is_all| Step::WriteOff(Box::new(WrittenOff { up_to: 0, partitions, is_all }));
+    let write_off = |partitions, is_all| Step::WriteOff(Box::new(WrittenOff { up_to: 0, partitions, is_all }));
     {
-        let (mut rig, _) = Rig::open(folder.path());
-        assert_eq!((read(&mut rig, elsewhere(1)), read(&mut rig, note(1))), (lost.clone(), lost.clone()));
-        apply(&mut rig, [off(vec![(GroupId(0), PartitionId(8))], false)]);
-        assert_eq!((read(&mut rig, elsewhere(1)), read(&mut rig, note(1))), (lost.clone(), lost));
+        let (mut rig, _) = TestStore::open(folder.path());
+        assert_eq!((read(&mut rig, other_partition_row(1)), read(&mut rig, hint_row(1))), (lost.clone(), lost.clone()));
+        apply(&mut rig, [write_off(vec![(GroupId(0), PartitionId(8))], false)]);
+        assert_eq!((read(&mut rig, other_partition_row(1)), read(&mut rig, hint_row(1))), (lost.clone(), lost));
         // A later step in the same batch sees the effect of the write-off.
-        apply(&mut rig, [off(vec![(GroupId(0), PartitionId(9))], false), Step::Merge { row: elsewhere(2), record }]);
-        assert_eq!((read(&mut rig, elsewhere(1)), read(&mut rig, note(1))), (absent.clone(), absent));
-        assert!(rig.troubles.has(TroubleKind::Damaged), "the alarm stays while other partitions may still be lost");
+        apply(
+            &mut rig,
+            [write_off(vec![(GroupId(0), PartitionId(9))], false), Step::Merge { row: other_partition_row(2), record }],
+        );
+        assert_eq!((read(&mut rig, other_partition_row(1)), read(&mut rig, hint_row(1))), (absent.clone(), absent));
+        assert!(rig.alarms.has(AlarmKind::Damaged), "the alarm stays while other partitions may still be lost");
     }
     for start in 1..=2 {
-        let (mut rig, _) = Rig::open(folder.path());
-        let found = read(&mut rig, elsewhere(2));
+        let (mut rig, _) = TestStore::open(folder.path());
+        let found = read(&mut rig, other_partition_row(2));
         assert!(matches!(found, Some(StoreOutcome::Found { value: Some(_) })), "start {start}: {found:?}");
-        assert_eq!(rig.troubles.has(TroubleKind::Damaged), start == 1);
-        apply(&mut rig, [off(vec![], true)]);
-        assert!(!rig.troubles.has(TroubleKind::Damaged), "the alarm clears once all losses are written off");
+        assert_eq!(rig.alarms.has(AlarmKind::Damaged), start == 1);
+        apply(&mut rig, [write_off(vec![], true)]);
+        assert!(!rig.alarms.has(AlarmKind::Damaged), "the alarm clears once all losses are written off");
         rig.store.flush_all().unwrap();
     }
     assert_eq!(read_all(folder.path(), 60, "a missing table").1, 0, "no other key was lost");
 }
 
 #[test]
-fn a_table_that_is_damaged_inside_is_given_up_at_the_next_start_where_others_have_copies() {
+fn corrupt_table_is_discarded_at_restart_only_if_replicated() {
     for n in [1, 3] {
         let folder = tempfile::tempdir().unwrap();
         let members = (1..4).map(|node| Member::new(NodeId(node), "", "")).collect();
-        let few = n.min(2);
-        let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [n, few, few]);
-        let founding = Founding::checked(ClusterId(5), members, 16, 3, vec![keyspace]).unwrap();
-        let identity =
-            IdentityRecord { me: NodeId(1), incarnation: Incarnation(7), founding, stage: IdentityStage::Member };
+        let quorum = n.min(2);
+        let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [n, quorum, quorum]);
+        let bootstrap = BootstrapConfig::checked(ClusterId(5), members, 16, 3, vec![keyspace]).unwrap();
+        let identity = IdentityRecord {
+            me: NodeId(1),
+            incarnation: Incarnation(7),
+            founding: bootstrap,
+            stage: IdentityStage::Member,
+        };
         {
-            let (mut rig, _) = Rig::open(folder.path());
+            let (mut rig, _) = TestStore::open(folder.path());
             apply(&mut rig, [Step::Fact(Box::new(Fact::Identity(identity)))]);
         }
         fill(folder.path(), 60);
-        flip(&table(&folder.path().join("tree")), 1, 3);
+        flip(&largest_table(&folder.path().join("tree")), 1, 3);
         // The corruption is recorded when it is found. Until the next start, all unaffected keys are served.
         let (mut rig, refused) = read_all(folder.path(), 60, "a flipped byte");
         assert!(refused < KEYS, "{refused} reads failed");
-        let until = Instant::now() + Duration::from_secs(60);
-        while !rig.troubles.has(TroubleKind::Damaged) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !rig.alarms.has(AlarmKind::Damaged) {
             rig.store.collect(&mut Vec::new()).unwrap();
-            assert!(Instant::now() < until, "the scrubber finds the corruption");
+            assert!(Instant::now() < deadline, "the scrubber finds the corruption");
         }
         drop(rig);
         let (_, refused) = read_all(folder.path(), 60, "a flipped byte, after a restart");
-        let is_given_up = folder.path().join("tree.damaged").exists();
-        assert_eq!((is_given_up, refused == KEYS), (n > 1, n > 1), "{n} replicas: {refused} reads failed");
+        let is_discarded = folder.path().join("tree.damaged").exists();
+        assert_eq!((is_discarded, refused == KEYS), (n > 1, n > 1), "{n} replicas: {refused} reads failed");
     }
 }

@@ -28,14 +28,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
 
-use crate::alarms::{TroubleKind, Troubles};
-use crate::last_segment::Newest;
+use crate::alarms::{AlarmKind, Alarms};
+use crate::last_segment::LastSegmentMarker;
 
 /// Chunks up to this length are gathered in one buffer before they are written.
 const GATHER_BYTES_MAX: usize = 2_048;
 /// Chunk size for zero-filling a segment. Each chunk is synced separately, because log writes stall while the disk is
 /// flushing one.
-const ZERO_BYTES: usize = 1 << 20;
+const ZERO_FILL_CHUNK_BYTES: usize = 1 << 20;
 
 /// An exclusive lock on a directory, held until dropped.
 ///
@@ -89,22 +89,22 @@ pub enum DirectoryError {
 
 impl DirectoryError {
     /// Returns whether the error means that acknowledged data was lost.
-    pub fn is_damage(&self) -> bool {
+    pub fn is_data_loss(&self) -> bool {
         matches!(self, Self::NewestMissing { .. })
     }
 
     /// Returns whether the error is transient: a retry will succeed once disk space, memory or a file descriptor is
     /// available.
-    pub fn is_for_want_of_room(&self) -> bool {
-        matches!(self, Self::Io { source, .. } if is_passing(source))
+    pub fn is_resource_exhausted(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if is_transient(source))
     }
 }
 
 /// Detects when a directory is deleted, moved or replaced. Changes to the files inside it are allowed.
 #[derive(Debug, Default)]
-pub struct Claim(Vec<(PathBuf, File)>);
+pub struct DirectoryGuard(Vec<(PathBuf, File)>);
 
-impl Claim {
+impl DirectoryGuard {
     /// Records the current identity of the directory at `path`.
     ///
     /// # Errors
@@ -122,31 +122,31 @@ impl Claim {
     /// Returns [`DirectoryError::Exchanged`] if one does not: data written by this process would not be found at that
     /// path.
     pub fn check(&self) -> Result<(), DirectoryError> {
-        let exchanged = self.0.iter().find(|(path, file)| !is_at(file, path));
-        exchanged.map_or(Ok(()), |(path, _)| Err(DirectoryError::Exchanged { path: path.clone() }))
+        let replaced = self.0.iter().find(|(path, file)| !is_at_path(file, path));
+        replaced.map_or(Ok(()), |(path, _)| Err(DirectoryError::Exchanged { path: path.clone() }))
     }
 }
 
 /// Returns whether `path` refers to the open `file`. Returns `true` if that cannot be determined right now.
-fn is_at(file: &File, path: &Path) -> bool {
+fn is_at_path(file: &File, path: &Path) -> bool {
     // Request only the device and inode numbers. On Linux 6.13 and later, querying a file's timestamps makes the kernel
     // record the next change with nanosecond precision. Every log write would then go through the journal, which makes
     // commits 50% slower.
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, statx};
-        let numbers = |of: Statx| (of.stx_dev_major, of.stx_dev_minor, of.stx_ino);
-        if let Ok(there) = statx(CWD, path, AtFlags::empty(), StatxFlags::INO)
-            && let Ok(here) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::INO)
+        let identity = |of: Statx| (of.stx_dev_major, of.stx_dev_minor, of.stx_ino);
+        if let Ok(by_path) = statx(CWD, path, AtFlags::empty(), StatxFlags::INO)
+            && let Ok(by_handle) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::INO)
         {
-            return numbers(there) == numbers(here);
+            return identity(by_path) == identity(by_handle);
         }
     }
     match (fs::metadata(path), file.metadata()) {
         #[cfg(unix)]
-        (Ok(there), Ok(here)) => {
+        (Ok(by_path), Ok(by_handle)) => {
             use std::os::unix::fs::MetadataExt;
-            (there.dev(), there.ino()) == (here.dev(), here.ino())
+            (by_path.dev(), by_path.ino()) == (by_handle.dev(), by_handle.ino())
         }
         (Err(error), _) => error.kind() != ErrorKind::NotFound && error.kind() != ErrorKind::NotADirectory,
         _ => true,
@@ -155,24 +155,24 @@ fn is_at(file: &File, path: &Path) -> bool {
 
 /// Returns whether an error only means that disk space, file descriptors or memory ran out. Nothing was modified, and a
 /// later retry can succeed.
-pub fn is_passing(error: &io::Error) -> bool {
+pub fn is_transient(error: &io::Error) -> bool {
     // `EMFILE`, `ENFILE` and `ENOMEM`, matched by their raw error numbers instead of by `ErrorKind`.
-    const USED_UP: [i32; 3] = [24, 23, 12];
+    const EXHAUSTED_ERRNOS: [i32; 3] = [24, 23, 12];
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
-        || error.raw_os_error().is_some_and(|number| USED_UP.contains(&number))
+        || error.raw_os_error().is_some_and(|number| EXHAUSTED_ERRNOS.contains(&number))
 }
 
 impl DirectoryLock {
     /// Locks a directory and its `LOCK` file. If the directory is already locked, the error identifies the holder.
     pub fn acquire(directory: &Path) -> Result<Self, DirectoryError> {
         let path = directory.join("LOCK");
-        let failed = |operation, source| DirectoryError::Io { operation, path: path.clone(), source };
+        let io_error = |operation, source| DirectoryError::Io { operation, path: path.clone(), source };
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        private(&mut options);
-        let mut file = options.open(&path).map_err(|error| failed("open", error))?;
-        let itself = File::open(directory).map_err(|error| failed("open", error))?;
-        for lock in [&itself, &file] {
+        restrict_to_owner(&mut options);
+        let mut file = options.open(&path).map_err(|error| io_error("open", error))?;
+        let directory_file = File::open(directory).map_err(|error| io_error("open", error))?;
+        for lock in [&directory_file, &file] {
             match lock.try_lock() {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => {
@@ -182,16 +182,16 @@ impl DirectoryLock {
                     let holder = holder.trim().to_owned();
                     return Err(DirectoryError::InUse { path: directory.to_owned(), holder });
                 }
-                Err(TryLockError::Error(error)) => return Err(failed("lock", error)),
+                Err(TryLockError::Error(error)) => return Err(io_error("lock", error)),
             }
         }
-        let note = format!("process {}\n", std::process::id());
-        match file.set_len(0).and_then(|()| file.write_all(note.as_bytes())) {
+        let holder_line = format!("process {}\n", std::process::id());
+        match file.set_len(0).and_then(|()| file.write_all(holder_line.as_bytes())) {
             // A full disk must not prevent reads, and the holder's name is only informational.
-            Err(error) if !is_passing(&error) => return Err(failed("write", error)),
+            Err(error) if !is_transient(&error) => return Err(io_error("write", error)),
             _ => {}
         }
-        Ok(Self { _file: file, _directory: itself })
+        Ok(Self { _file: file, _directory: directory_file })
     }
 
     /// Returns whether any process holds the directory's lock. Does not create or write any file.
@@ -233,38 +233,38 @@ struct Directory {
     /// The open directory, used to make renames durable.
     handle: File,
     _lock: DirectoryLock,
-    newest: Newest,
-    troubles: Troubles,
+    newest: LastSegmentMarker,
+    alarms: Alarms,
 }
 
 impl FileDisk {
     /// Opens and locks a directory, creating it if necessary. Removes incomplete segments left by a crash.
     pub fn open(path: &Path) -> Result<Self, DirectoryError> {
-        Self::open_telling(path, &Troubles::default())
+        Self::open_with_alarms(path, &Alarms::default())
     }
 
     /// Like [`Self::open`], but raises disk failures as alarms on `alarms`.
     ///
     /// # Errors
     /// The same as for [`Self::open`].
-    pub fn open_telling(path: &Path, troubles: &Troubles) -> Result<Self, DirectoryError> {
-        let failed = |operation, source| DirectoryError::Io { operation, path: path.to_owned(), source };
-        make_directory(path).map_err(|error| failed("create", error))?;
+    pub fn open_with_alarms(path: &Path, alarms: &Alarms) -> Result<Self, DirectoryError> {
+        let io_error = |operation, source| DirectoryError::Io { operation, path: path.to_owned(), source };
+        make_directory(path).map_err(|error| io_error("create", error))?;
         let lock = DirectoryLock::acquire(path)?;
-        for entry in fs::read_dir(path).map_err(|error| failed("list", error))? {
-            let entry = entry.map_err(|error| failed("list", error))?.path();
+        for entry in fs::read_dir(path).map_err(|error| io_error("list", error))? {
+            let entry = entry.map_err(|error| io_error("list", error))?.path();
             if entry.extension().is_some_and(|extension| extension == "new") {
-                fs::remove_file(&entry).map_err(|error| failed("clean up", error))?;
+                fs::remove_file(&entry).map_err(|error| io_error("clean up", error))?;
             }
         }
-        let handle = File::open(path).map_err(|error| failed("open", error))?;
-        let (newest, troubles) = (Newest::read(path), troubles.clone());
-        let directory = Directory { path: path.to_owned(), handle, _lock: lock, newest, troubles };
+        let handle = File::open(path).map_err(|error| io_error("open", error))?;
+        let (newest, alarms) = (LastSegmentMarker::read(path), alarms.clone());
+        let directory = Directory { path: path.to_owned(), handle, _lock: lock, newest, alarms };
         let mut disk = Self { directory: Arc::new(directory), open: None, failure: None, gathered: Vec::new() };
         // The error is ignored here because the next caller of `list` reports it.
         let segments = disk.list().unwrap_or_default();
-        let is_there = |number: &u64| segments.iter().any(|segment| segment.sequence == *number);
-        match disk.directory.newest.number().filter(|number| !is_there(number)) {
+        let exists = |number: &u64| segments.iter().any(|segment| segment.sequence == *number);
+        match disk.directory.newest.number().filter(|number| !exists(number)) {
             Some(number) => Err(DirectoryError::NewestMissing { path: path.to_owned(), number }),
             None => Ok(disk),
         }
@@ -273,7 +273,7 @@ impl FileDisk {
     /// Returns another handle to the same directory, for use by another thread. The lock is released when the last
     /// handle is dropped.
     #[must_use]
-    pub fn another(&self) -> Self {
+    pub fn clone_handle(&self) -> Self {
         Self { directory: Arc::clone(&self.directory), open: None, failure: None, gathered: Vec::new() }
     }
 
@@ -292,23 +292,23 @@ impl FileDisk {
         if self.open.as_ref().is_none_or(|(open, _)| *open != segment) {
             let path = self.path(segment, "wal");
             let opened = OpenOptions::new().read(true).write(true).open(&path);
-            let file = opened.map_err(|error| self.failed("open", path, error))?;
+            let file = opened.map_err(|error| self.record_failure("open", path, error))?;
             self.open = Some((segment, file));
         }
         let (_, file) = self.open.as_mut().expect("the segment file was just opened");
         Ok(file)
     }
 
-    fn failed(&mut self, operation: &'static str, path: PathBuf, error: io::Error) -> DiskError {
+    fn record_failure(&mut self, operation: &'static str, path: PathBuf, error: io::Error) -> DiskError {
         let kind = match error.kind() {
-            _ if is_passing(&error) => DiskError::Full,
+            _ if is_transient(&error) => DiskError::Full,
             ErrorKind::NotFound => DiskError::Missing,
             // After any other error, the outcome of the operation is unknown.
             _ => DiskError::Io,
         };
         if kind != DiskError::Full && operation != "delete" {
             let reason = format!("cannot {operation}: {error}");
-            self.directory.troubles.begin(TroubleKind::WritingStopped, &path, None, reason);
+            self.directory.alarms.raise(AlarmKind::WritingStopped, &path, None, reason);
         }
         self.failure = Some(Failure { operation, path, error });
         kind
@@ -318,7 +318,7 @@ impl FileDisk {
     fn rename(&mut self, from: &Path, to: PathBuf) -> Result<(), DiskError> {
         let renamed = fs::rename(from, &to).and_then(|()| self.directory.handle.sync_all());
         renamed.map_err(|error| {
-            self.failed("rename", to, error);
+            self.record_failure("rename", to, error);
             DiskError::Io
         })
     }
@@ -328,19 +328,19 @@ impl Disk for FileDisk {
     fn list(&mut self) -> Result<Vec<SegmentId>, DiskError> {
         let path = self.directory.path.clone();
         let names = fs::read_dir(&path).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
-        let names: Vec<_> = names.map_err(|error| self.failed("list", path, error))?;
-        Ok(names.iter().filter_map(|name| segment_of(name.to_str()?)).collect())
+        let names: Vec<_> = names.map_err(|error| self.record_failure("list", path, error))?;
+        Ok(names.iter().filter_map(|name| parse_segment_name(name.to_str()?)).collect())
     }
 
     fn create(&mut self, segment: SegmentId) -> Result<(), DiskError> {
         let (unfinished, path) = (self.path(segment, "new"), self.path(segment, "wal"));
         if path.exists() {
-            return Err(self.failed("create", path, ErrorKind::AlreadyExists.into()));
+            return Err(self.record_failure("create", path, ErrorKind::AlreadyExists.into()));
         }
         if let Err(error) = write_zeros(&unfinished, segment.bytes as usize) {
             // Free the space now if possible. If this fails, the file is removed at the next start.
             let _ = fs::remove_file(&unfinished);
-            return Err(self.failed("zero-fill", unfinished, error));
+            return Err(self.record_failure("zero-fill", unfinished, error));
         }
         self.rename(&unfinished, path)
     }
@@ -351,34 +351,34 @@ impl Disk for FileDisk {
             return Err(DiskError::Missing);
         }
         if from.bytes != to.bytes || self.len(from)? != u64::from(to.bytes) || path.exists() {
-            return Err(self.failed("recycle", old, ErrorKind::InvalidInput.into()));
+            return Err(self.record_failure("recycle", old, ErrorKind::InvalidInput.into()));
         }
         self.open = None;
-        let forgotten = self.directory.newest.is_given_up(from.sequence);
-        forgotten.map_err(|error| self.failed("update the NEWEST marker for segment", old.clone(), error))?;
+        let cleared = self.directory.newest.clear_if_last(from.sequence);
+        cleared.map_err(|error| self.record_failure("update the NEWEST marker for segment", old.clone(), error))?;
         self.rename(&old, path)
     }
 
     fn delete(&mut self, segment: SegmentId) -> Result<(), DiskError> {
         self.open = self.open.take().filter(|(open, _)| *open != segment);
         let path = self.path(segment, "wal");
-        let removed = self.directory.newest.is_given_up(segment.sequence).and_then(|()| fs::remove_file(&path));
-        removed.map_err(|error| self.failed("delete", path, error))
+        let removed = self.directory.newest.clear_if_last(segment.sequence).and_then(|()| fs::remove_file(&path));
+        removed.map_err(|error| self.record_failure("delete", path, error))
     }
 
     fn len(&mut self, segment: SegmentId) -> Result<u64, DiskError> {
         let path = self.path(segment, "wal");
-        let metadata = fs::metadata(&path).map_err(|error| self.failed("stat", path, error))?;
+        let metadata = fs::metadata(&path).map_err(|error| self.record_failure("stat", path, error))?;
         Ok(metadata.len())
     }
 
     fn read(&mut self, segment: SegmentId, offset: u64, bytes: usize) -> Result<Bytes, DiskError> {
-        let room = self.len(segment)?.saturating_sub(offset);
-        let bytes = room.min(bytes as u64);
+        let available = self.len(segment)?.saturating_sub(offset);
+        let bytes = available.min(bytes as u64);
         let mut buffer = Vec::with_capacity(bytes as usize);
         let file = self.file(segment)?;
         let read = file.seek(SeekFrom::Start(offset)).and_then(|_| file.take(bytes).read_to_end(&mut buffer));
-        read.map_err(|error| self.failed("read", self.path(segment, "wal"), error))?;
+        read.map_err(|error| self.record_failure("read", self.path(segment, "wal"), error))?;
         Ok(buffer.into())
     }
 
@@ -386,7 +386,7 @@ impl Disk for FileDisk {
         let length: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
         if offset.checked_add(length).is_none_or(|end| end > u64::from(segment.bytes)) {
             // A write must never grow the file, because the additional space is not preallocated.
-            return Err(self.failed("write", self.path(segment, "wal"), ErrorKind::FileTooLarge.into()));
+            return Err(self.record_failure("write", self.path(segment, "wal"), ErrorKind::FileTooLarge.into()));
         }
         let mut gathered = std::mem::take(&mut self.gathered);
         let file = self.file(segment)?;
@@ -394,33 +394,33 @@ impl Disk for FileDisk {
             file.seek(SeekFrom::Start(offset)).and_then(|_| write_chunks(file, chunks, length as usize, &mut gathered));
         // Shrink the buffer so that one large batch does not hold its memory forever.
         gathered.clear();
-        gathered.shrink_to(ZERO_BYTES);
+        gathered.shrink_to(ZERO_FILL_CHUNK_BYTES);
         self.gathered = gathered;
-        written.map_err(|error| self.failed("write", self.path(segment, "wal"), error))
+        written.map_err(|error| self.record_failure("write", self.path(segment, "wal"), error))
     }
 
     fn sync(&mut self, segment: SegmentId) -> Result<(), DiskError> {
         let path = self.path(segment, "wal");
         let file = self.file(segment)?;
-        let synced = file.sync_data().and_then(|()| match is_at(file, &path) {
+        let synced = file.sync_data().and_then(|()| match is_at_path(file, &path) {
             true => Ok(()),
             false => {
                 Err(io::Error::other("the file is no longer at its path: the directory was deleted, moved or replaced"))
             }
         });
-        let noted = synced.and_then(|()| match self.directory.newest.is_written(segment.sequence) {
+        let recorded = synced.and_then(|()| match self.directory.newest.record_write(segment.sequence) {
             // If the disk is full, the next sync updates `NEWEST` instead. The data is durable either way.
-            Err(error) if is_passing(&error) => Ok(()),
-            noted => noted,
+            Err(error) if is_transient(&error) => Ok(()),
+            recorded => recorded,
         });
-        noted.map_err(|error| self.failed("sync", self.path(segment, "wal"), error))
+        recorded.map_err(|error| self.record_failure("sync", self.path(segment, "wal"), error))
     }
 }
 
 /// Writes chunks consecutively. Small chunks are gathered into one buffer; large ones are written without copying.
 fn write_chunks(file: &mut impl Write, chunks: &[Bytes], length: usize, gathered: &mut Vec<u8>) -> io::Result<()> {
     gathered.clear();
-    gathered.reserve(length.min(ZERO_BYTES));
+    gathered.reserve(length.min(ZERO_FILL_CHUNK_BYTES));
     let is_small = |chunk: &&Bytes| chunk.len() <= GATHER_BYTES_MAX;
     chunks.iter().filter(is_small).for_each(|chunk| gathered.extend_from_slice(chunk));
     let mut slices = Vec::new();
@@ -457,15 +457,15 @@ fn write_all_vectored(file: &mut impl Write, mut slices: &mut [IoSlice<'_>]) -> 
 fn write_zeros(path: &Path, bytes: usize) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true);
-    private(&mut options);
+    restrict_to_owner(&mut options);
     let mut file = options.open(path)?;
-    let zeros = vec![0; bytes.min(ZERO_BYTES)];
+    let zeros = vec![0; bytes.min(ZERO_FILL_CHUNK_BYTES)];
     let mut left = bytes;
     while left > 0 {
-        let piece = left.min(zeros.len());
-        file.write_all(&zeros[..piece])?;
+        let chunk_bytes = left.min(zeros.len());
+        file.write_all(&zeros[..chunk_bytes])?;
         file.sync_data()?;
-        left -= piece;
+        left -= chunk_bytes;
     }
     // Drop the zeros from the page cache. They are cached in pages as large as the chunks, and every commit would
     // traverse a whole page. The call is only advisory, so an error is ignored.
@@ -475,7 +475,7 @@ fn write_zeros(path: &Path, bytes: usize) -> io::Result<()> {
 }
 
 /// Parses a segment file name. Returns `None` for any other file.
-pub(crate) fn segment_of(name: &str) -> Option<SegmentId> {
+pub(crate) fn parse_segment_name(name: &str) -> Option<SegmentId> {
     let mut parts = name.strip_suffix(".wal")?.splitn(3, '-');
     let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
     let (sequence, salt, bytes) = (number()?, number()?, number()?);
@@ -485,13 +485,13 @@ pub(crate) fn segment_of(name: &str) -> Option<SegmentId> {
 }
 
 #[cfg(unix)]
-fn private(options: &mut OpenOptions) {
+fn restrict_to_owner(options: &mut OpenOptions) {
     use std::os::unix::fs::OpenOptionsExt;
     options.mode(0o600);
 }
 
 #[cfg(not(unix))]
-fn private(_: &mut OpenOptions) {}
+fn restrict_to_owner(_: &mut OpenOptions) {}
 
 /// Creates a directory accessible only to its owner, and syncs its parent directory.
 pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
@@ -518,20 +518,20 @@ mod tests {
 
     /// A writer that accepts only a few bytes per call and is often interrupted.
     #[derive(Default)]
-    struct Stubborn {
-        taken: Vec<u8>,
+    struct ShortWriter {
+        written: Vec<u8>,
         calls: usize,
     }
 
-    impl Write for Stubborn {
+    impl Write for ShortWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.calls += 1;
             if self.calls.is_multiple_of(3) {
                 return Err(ErrorKind::Interrupted.into());
             }
-            let taken = bytes.len().min(self.calls * 100);
-            self.taken.extend_from_slice(&bytes[..taken]);
-            Ok(taken)
+            let accepted = bytes.len().min(self.calls * 100);
+            self.written.extend_from_slice(&bytes[..accepted]);
+            Ok(accepted)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -543,14 +543,14 @@ mod tests {
     fn short_writes_and_interrupts_are_continued() {
         let sizes = [0, 1, 2_048, 2_049, 10_000, 0, 5, 5_000, 3, 0];
         let chunks: Vec<Bytes> = sizes.iter().enumerate().map(|(at, size)| vec![at as u8; *size].into()).collect();
-        let mut file = Stubborn::default();
+        let mut file = ShortWriter::default();
         let length = sizes.iter().sum();
         write_chunks(&mut file, &chunks, length, &mut Vec::new()).expect("all bytes are eventually written");
-        assert!(file.calls > 10 && file.taken == chunks.concat());
+        assert!(file.calls > 10 && file.written == chunks.concat());
     }
 
     #[test]
-    fn a_file_that_takes_nothing_more_is_an_error() {
+    fn zero_length_write_is_an_error() {
         struct Full;
         impl Write for Full {
             fn write(&mut self, _: &[u8]) -> io::Result<usize> {
@@ -565,9 +565,9 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_back_exactly_and_others_are_ignored() {
+    fn only_canonical_segment_names_are_parsed() {
         let segment = SegmentId { sequence: 7, salt: u64::MAX, bytes: 4_096 };
-        assert_eq!(segment_of("0000000000000007-ffffffffffffffff-00001000.wal"), Some(segment));
+        assert_eq!(parse_segment_name("0000000000000007-ffffffffffffffff-00001000.wal"), Some(segment));
         for name in [
             "LOCK",
             "7-ffffffffffffffff-00001000.wal",
@@ -577,7 +577,7 @@ mod tests {
             "0000000000000007-ffffffffffffffff-00001000.new",
             "-+-.wal",
         ] {
-            assert_eq!(segment_of(name), None, "{name}");
+            assert_eq!(parse_segment_name(name), None, "{name}");
         }
     }
 }

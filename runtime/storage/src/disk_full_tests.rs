@@ -1,7 +1,7 @@
 //! Full-disk tests on a small dedicated file system. If none can be mounted, they print a notice and pass.
 
-use crate::alarms::TroubleKind;
-use crate::tests::{Rig, merge, row};
+use crate::alarms::AlarmKind;
+use crate::tests::{TestStore, merge, row};
 use crate::{StoreOp, StoreOutcome};
 use quorate_core::io::storage_op::StoreError;
 use quorate_core::types::version::{Content, Hlc, Record, Version};
@@ -11,10 +11,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// A tmpfs that is unmounted on drop.
-struct Small(tempfile::TempDir);
+struct SmallFileSystem(tempfile::TempDir);
 
-impl Small {
-    fn mounted(options: &str) -> Option<Self> {
+impl SmallFileSystem {
+    fn mount(options: &str) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         let mount =
             Command::new("mount").args(["-t", "tmpfs", "-o", options, "quorate-test"]).arg(folder.path()).status();
@@ -26,24 +26,24 @@ impl Small {
     }
 }
 
-impl Drop for Small {
+impl Drop for SmallFileSystem {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
     }
 }
 
-fn put(rig: &mut Rig, name: u64, ticks: u64, content: Content) -> StoreOutcome {
+fn put(rig: &mut TestStore, name: u64, ticks: u64, content: Content) -> StoreOutcome {
     let version = Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT };
-    if let Some(ended) = rig.submit(merge(name, Record::stamped(version, content))) {
-        return ended;
+    if let Some(completed) = rig.submit(merge(name, Record::versioned(version, content))) {
+        return completed;
     }
-    let (mut ended, until) = (Vec::new(), Instant::now() + Duration::from_secs(60));
-    while ended.is_empty() {
-        rig.store.commit(true, &mut ended).unwrap();
-        rig.store.collect(&mut ended).unwrap();
-        assert!(Instant::now() < until, "the store must keep responding on a full disk");
+    let (mut completed, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
+    while completed.is_empty() {
+        rig.store.commit(true, &mut completed).unwrap();
+        rig.store.collect(&mut completed).unwrap();
+        assert!(Instant::now() < deadline, "the store must keep responding on a full disk");
     }
-    ended.remove(0).1
+    completed.remove(0).1
 }
 
 fn value(ticks: u64) -> Content {
@@ -80,22 +80,22 @@ fn clear(folder: &Path) {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_keeps_everything_and_recovers_by_itself() {
+fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
     for (options, by_files) in [("size=24m", false), ("size=200m,nr_inodes=40", true)] {
-        let Some(small) = Small::mounted(options) else { return };
+        let Some(small) = SmallFileSystem::mount(options) else { return };
         let folder = small.0.path();
-        let (mut rig, _) = Rig::open(folder);
+        let (mut rig, _) = TestStore::open(folder);
         assert!(matches!(put(&mut rig, 0, 1, value(1)), StoreOutcome::Applied { .. }));
         // The space reserve is created in the background.
-        let until = Instant::now() + Duration::from_secs(60);
+        let deadline = Instant::now() + Duration::from_secs(60);
         while !folder.join("tree.reserve").exists() {
             rig.store.collect(&mut Vec::new()).unwrap();
-            assert!(Instant::now() < until, "{options}: the space reserve was not created");
+            assert!(Instant::now() < deadline, "{options}: the space reserve was not created");
         }
         fill(folder, by_files);
         let (mut acknowledged, mut ticks) = (vec![(0, 1)], 1);
         let full = StoreOutcome::Failed { error: StoreError::Full };
-        let until = Instant::now() + Duration::from_secs(60);
+        let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             ticks += 1;
             let name = ticks % 50;
@@ -106,9 +106,9 @@ fn a_full_disk_refuses_writes_keeps_everything_and_recovers_by_itself() {
                     break;
                 }
             }
-            assert!(Instant::now() < until, "{options}: the disk never became full");
+            assert!(Instant::now() < deadline, "{options}: the disk never became full");
         }
-        assert!(rig.troubles.has(TroubleKind::DiskFull), "{options}");
+        assert!(rig.alarms.has(AlarmKind::DiskFull), "{options}");
         // Reads and deletes still work.
         let newest = |name| acknowledged.iter().filter(|(of, _)| *of == name).map(|(_, ticks)| *ticks).max();
         for name in 0..50 {
@@ -119,14 +119,14 @@ fn a_full_disk_refuses_writes_keeps_everything_and_recovers_by_itself() {
         assert!(matches!(deleted, StoreOutcome::Applied { .. }), "{options}: {deleted:?}");
         // Free the space. The store must recover without a restart.
         clear(folder);
-        let until = Instant::now() + Duration::from_secs(60);
-        while rig.troubles.has(TroubleKind::DiskFull) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while rig.alarms.has(AlarmKind::DiskFull) {
             rig.store.collect(&mut Vec::new()).unwrap();
-            assert!(Instant::now() < until, "{options}: the store did not recover: {:?}", rig.troubles.now());
+            assert!(Instant::now() < deadline, "{options}: the store did not recover: {:?}", rig.alarms.active());
         }
         assert!(matches!(put(&mut rig, 0, ticks + 1, value(2)), StoreOutcome::Applied { .. }), "{options}");
         drop(rig);
-        let (mut rig, _) = Rig::open(folder);
+        let (mut rig, _) = TestStore::open(folder);
         assert_eq!(rig.version_of(1).hlc.as_ticks(), ticks, "{options}");
         for name in 2..50 {
             assert_eq!(rig.version_of(name).hlc.as_ticks(), newest(name).unwrap_or(0), "{options}: key {name}");

@@ -9,7 +9,7 @@
 //! Scans run on their own thread, against a snapshot taken when they were submitted, because a partition may be large
 //! and the driver must not block.
 //!
-//! Storage faults do not stop the node; each raises an alarm in [`Troubles`]:
+//! Storage faults do not stop the node; each raises an alarm in [`Alarms`]:
 //! - On a full disk, writes that need space are rejected until there is some again. Data that could not be flushed
 //!   stays in the memtable and in the WAL.
 //! - After an I/O error during a write, reads continue, but nothing is written until a restart. A failed sync is never
@@ -36,16 +36,16 @@ use quorate_core::storage::wal::{Batch, Disk, DiskError, Prepared};
 use quorate_core::types::id::{LogPosition, StoreToken};
 use quorate_core::types::row::RowRange;
 
-use crate::alarms::{TroubleKind, Troubles};
-use crate::compactor::{Tender, TreeEnd, TreeJob};
-use crate::disk::{Claim, DirectoryError};
+use crate::alarms::{AlarmKind, Alarms};
+use crate::compactor::{Compactor, TreeJob, TreeJobResult};
+use crate::disk::{DirectoryError, DirectoryGuard};
 use crate::fault::{Fault, FaultKind};
-use crate::lsm::{LsmTree, Moment};
+use crate::lsm::{LsmTree, TreeSnapshot};
 use crate::recovery::{self, DiskOptions, StartError};
 use crate::reserve::{Reserve, Space};
-use crate::segments::{Keeper, Upkeep, UpkeepEnd};
-use crate::worker::{Haste, Wake, Worker};
-use crate::write_stall::Backlog;
+use crate::segments::{AllocatorJob, AllocatorResult, SegmentAllocator};
+use crate::worker::{Priority, Wake, Worker};
+use crate::write_stall::FlushBacklog;
 
 /// A storage failure that must stop the process. All other faults are tolerated; see the module documentation.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +60,7 @@ pub enum Failure {
 
 /// A snapshot of the storage statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StorageFigures {
+pub struct StorageStats {
     /// Group commits so far, not counting commit markers.
     pub commits: u64,
     /// Group commits that ran on the driver's own thread.
@@ -92,9 +92,9 @@ pub struct DiskStore<D> {
     store: Store<LsmTree>,
     /// The disk handle; `None` while the sync thread has it.
     disk: Option<D>,
-    syncer: Worker<(D, Batch), Synced<D>>,
-    preparer: Worker<Upkeep, UpkeepEnd>,
-    tender: Worker<TreeJob, TreeEnd>,
+    syncer: Worker<(D, Batch), SyncResult<D>>,
+    preparer: Worker<AllocatorJob, AllocatorResult>,
+    compactor: Worker<TreeJob, TreeJobResult>,
     scanner: Worker<ScanJob, ScanEnd>,
     /// The snapshot positions of the scans in progress, oldest first. Shadowed rows must be kept until these scans
     /// finish.
@@ -112,28 +112,28 @@ pub struct DiskStore<D> {
     /// When the last batch completed.
     last_batch: Instant,
     folder: PathBuf,
-    troubles: Troubles,
+    alarms: Alarms,
     /// Whether writing has stopped after an I/O error.
     is_stopped: bool,
     /// Whether the last flush failed for lack of space and must be retried.
-    flush_again: bool,
+    must_retry_flush: bool,
     /// When the periodic check of space, tables and directories is next due.
-    next_round: Instant,
+    next_check: Instant,
     /// Whether that check is in progress.
-    looking: bool,
+    is_checking: bool,
     /// Whether the check in progress may have seen a reserve that has since been released.
-    look_is_old: bool,
+    is_check_stale: bool,
     scrubbing: bool,
     /// Whether the metadata backup has been written since startup, or is being written.
-    is_remembered: bool,
-    figures: StorageFigures,
+    has_metadata_backup: bool,
+    stats: StorageStats,
     /// Durations of the syncs completed since the last [`Self::take_syncs`].
     syncs: Vec<Duration>,
     /// When the sync thread received its current batch.
     syncing_since: Option<Instant>,
 }
 
-struct Synced<D> {
+struct SyncResult<D> {
     disk: D,
     batch: Batch,
     result: Result<(), DiskError>,
@@ -143,7 +143,7 @@ struct Synced<D> {
 /// A request to read one page of a scan.
 struct ScanJob {
     token: StoreToken,
-    moment: Moment,
+    snapshot: TreeSnapshot,
     range: RowRange,
     after: Option<Bytes>,
     bytes_max: u32,
@@ -166,28 +166,30 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         tree_folder: &Path,
         options: DiskOptions,
         wake: &Wake,
-        mut claim: Claim,
-        troubles: &Troubles,
+        mut claim: DirectoryGuard,
+        alarms: &Alarms,
     ) -> Result<(Self, Opened), StartError> {
-        let (store, opened) = recovery::open(&mut disk, tree_folder, &options, troubles)?;
+        let (store, opened) = recovery::open(&mut disk, tree_folder, &options, alarms)?;
         claim.add(tree_folder)?;
-        let mut tree_tender = Tender::new(store.tree().inner(), tree_folder, troubles);
+        let mut tree_compactor = Compactor::new(store.tree().inner(), tree_folder, alarms);
         let reserve = Reserve::beside(tree_folder, options.memtable_bytes + u64::from(options.log.segment_bytes));
-        let mut keeper = Keeper { disk: second, folder: tree_folder.to_owned(), claim, reserve };
+        let mut allocator = SegmentAllocator { disk: second, folder: tree_folder.to_owned(), claim, reserve };
         let applied = store.applied();
         let start = StartError::Thread;
-        let syncer = Worker::start("log-sync", Haste::Now, Arc::clone(wake), carry_out).map_err(start)?;
-        let keep = move |job| keeper.work(job);
-        let preparer = Worker::start("log-segments", Haste::Now, Arc::clone(wake), keep).map_err(start)?;
-        let tend = move |job| tree_tender.work(job);
-        let tender = Worker::start("tree", Haste::Later, Arc::clone(wake), tend).map_err(start)?;
-        let scanner = Worker::start("tree-scans", Haste::Later, Arc::clone(wake), scan).map_err(start)?;
+        let syncer =
+            Worker::start("log-sync", Priority::Foreground, Arc::clone(wake), write_and_sync).map_err(start)?;
+        let allocate = move |job| allocator.run_job(job);
+        let preparer =
+            Worker::start("log-segments", Priority::Foreground, Arc::clone(wake), allocate).map_err(start)?;
+        let compact = move |job| tree_compactor.run_job(job);
+        let compactor = Worker::start("tree", Priority::Background, Arc::clone(wake), compact).map_err(start)?;
+        let scanner = Worker::start("tree-scans", Priority::Background, Arc::clone(wake), scan).map_err(start)?;
         let store = Self {
             store,
             disk: Some(disk),
             syncer,
             preparer,
-            tender,
+            compactor,
             scanner,
             scanning: VecDeque::new(),
             flushing: None,
@@ -198,15 +200,15 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             unwritten: None,
             last_batch: Instant::now(),
             folder: tree_folder.to_owned(),
-            troubles: troubles.clone(),
+            alarms: alarms.clone(),
             is_stopped: false,
-            flush_again: false,
-            next_round: Instant::now(),
-            looking: false,
-            look_is_old: false,
+            must_retry_flush: false,
+            next_check: Instant::now(),
+            is_checking: false,
+            is_check_stale: false,
             scrubbing: false,
-            is_remembered: false,
-            figures: StorageFigures::default(),
+            has_metadata_backup: false,
+            stats: StorageStats::default(),
             syncs: Vec::new(),
             syncing_since: None,
         };
@@ -224,15 +226,17 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
                 return Some(self.store.holds(&steps).unwrap_or(refused));
             }
             // Even a write that needs no new disk space occupies the memtable and the WAL until it is flushed.
-            StoreOp::Apply { steps } if self.store.is_full() && self.lags() && !steps.iter().any(is_own) => {
+            StoreOp::Apply { steps }
+                if self.store.is_full() && self.is_flush_lagging() && !steps.iter().any(is_node_metadata) =>
+            {
                 let refused = StoreOutcome::Failed { error: StoreError::Full };
                 return Some(self.store.holds(&steps).unwrap_or(refused));
             }
             op @ (StoreOp::Read { .. } | StoreOp::Apply { .. }) => return self.store.submit(token, op),
         };
-        let moment = self.store.tree().moment();
-        self.scanning.push_back(moment.position());
-        self.scanner.send(ScanJob { token, moment, range, after, bytes_max });
+        let snapshot = self.store.tree().snapshot();
+        self.scanning.push_back(snapshot.position());
+        self.scanner.send(ScanJob { token, snapshot, range, after, bytes_max });
         None
     }
 
@@ -243,8 +247,8 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     ///
     /// A job queued before the scan was submitted is safe: jobs run in order, so when it runs, no row is newer than the
     /// scan's snapshot.
-    fn expired(&self, cut: LogPosition) -> SeqNo {
-        if self.scanning.front().is_some_and(|oldest| *oldest < cut) { 0 } else { cut.0 + 1 }
+    fn gc_watermark(&self, position: LogPosition) -> SeqNo {
+        if self.scanning.front().is_some_and(|oldest| *oldest < position) { 0 } else { position.0 + 1 }
     }
 
     /// Commits the pending writes as one batch.
@@ -254,138 +258,142 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     ///
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
-    pub fn commit(&mut self, inline: bool, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
-        if self.is_stopped || self.must_wait() || !self.pause().is_zero() {
+    pub fn commit(&mut self, inline: bool, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
+        if self.is_stopped || self.must_wait() || !self.commit_delay().is_zero() {
             return Ok(());
         }
         let Some(batch) = self.store.seal() else { return Ok(()) };
-        self.figures.commits += 1;
-        self.figures.log_bytes_written += u64::from(batch.bytes());
-        self.figures.records += u64::from(batch.records());
+        self.stats.commits += 1;
+        self.stats.log_bytes_written += u64::from(batch.bytes());
+        self.stats.records += u64::from(batch.records());
         let is_small = batch.records() <= INLINE_RECORDS_MAX && batch.bytes() <= INLINE_BYTES_MAX;
-        if inline && is_small && !batch.makes_segment() {
-            self.figures.commits_inline += 1;
+        if inline && is_small && !batch.allocates_segment() {
+            self.stats.commits_inline += 1;
             let disk = self.disk.take().expect("a batch can be sealed only while none is in flight");
-            let synced = carry_out((disk, batch));
-            self.end(synced, ended);
+            let synced = write_and_sync((disk, batch));
+            self.on_batch_synced(synced, completions);
             return Ok(());
         }
-        self.hand_over(batch);
+        self.send_to_sync_thread(batch);
         Ok(())
     }
 
     /// Returns how much longer [`Self::commit`] delays the pending writes because a flush lags. Returns zero if there
     /// is no delay, and also if only the end of the flush can help, since that wakes the driver.
-    pub fn pause(&self) -> Duration {
+    pub fn commit_delay(&self) -> Duration {
         match self.backlog() {
             Some(backlog) if self.store.bytes_waiting() > 0 => {
-                backlog.pause().saturating_sub(self.last_batch.elapsed())
+                backlog.batch_delay().saturating_sub(self.last_batch.elapsed())
             }
             Some(_) | None => Duration::ZERO,
         }
     }
 
-    /// Appends a commit marker to an idle WAL, which proves that its last batch is durable; see [`Store::seal_mark`].
-    pub fn mark(&mut self) {
+    /// Appends a commit marker to an idle WAL, which proves that its last batch is durable; see [`Store::seal_commit_marker`].
+    pub fn write_commit_marker(&mut self) {
         if !self.is_stopped
-            && let Some(batch) = self.store.seal_mark()
+            && let Some(batch) = self.store.seal_commit_marker()
         {
-            self.hand_over(batch);
+            self.send_to_sync_thread(batch);
         }
     }
 
-    /// Returns whether the last batch still needs a commit marker from [`Self::mark`].
-    pub fn mark_due(&self) -> bool {
-        !self.is_stopped && self.store.mark_due()
+    /// Returns whether the last batch still needs a commit marker from [`Self::write_commit_marker`].
+    pub fn is_commit_marker_due(&self) -> bool {
+        !self.is_stopped && self.store.is_commit_marker_due()
     }
 
     /// Collects the results of the worker threads, and appends completed operations to `completions`.
     ///
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
-    pub fn collect(&mut self, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
+    pub fn collect(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         while let Some(synced) = self.syncer.take() {
-            self.end(synced, ended);
+            self.on_batch_synced(synced, completions);
         }
         while let Some(end) = self.scanner.take() {
             self.scanning.pop_front().expect("a completed scan was in progress");
-            ended.push(end);
+            completions.push(end);
         }
         while let Some(end) = self.preparer.take() {
             match end {
-                UpkeepEnd::Prepared(result) => self.prepared(result, ended),
-                UpkeepEnd::Looked { space, reserve, claim, missing } => {
+                AllocatorResult::Prepared(result) => self.on_segment_prepared(result, completions),
+                AllocatorResult::Checked { space, reserve, claim, missing } => {
                     claim?;
-                    self.looked(space, reserve);
-                    self.make_up_for(missing);
+                    self.on_space_checked(space, reserve);
+                    self.on_segments_missing(missing);
                 }
-                UpkeepEnd::Done => {}
+                AllocatorResult::Done => {}
             }
         }
-        while let Some(end) = self.tender.take() {
-            self.tended(end, ended);
+        while let Some(end) = self.compactor.take() {
+            self.on_tree_job_done(end, completions);
         }
-        if Instant::now() >= self.next_round {
-            self.go_round();
+        if Instant::now() >= self.next_check {
+            self.run_periodic_checks();
         }
         Ok(())
     }
 
-    fn prepared(&mut self, result: Result<(), DiskError>, ended: &mut Vec<(StoreToken, StoreOutcome)>) {
+    fn on_segment_prepared(
+        &mut self,
+        result: Result<(), DiskError>,
+        completions: &mut Vec<(StoreToken, StoreOutcome)>,
+    ) {
         match self.store.prepared(result) {
             Prepared::Ready => {}
-            Prepared::Full => self.run_full("no space for the next WAL segment"),
-            Prepared::Stopped => self.stop_writing("cannot create a WAL segment", ended),
+            Prepared::Full => self.on_disk_full("no space for the next WAL segment"),
+            Prepared::Stopped => self.stop_writing("cannot create a WAL segment", completions),
         }
     }
 
-    fn tended(&mut self, end: TreeEnd, ended: &mut Vec<(StoreToken, StoreOutcome)>) {
+    fn on_tree_job_done(&mut self, end: TreeJobResult, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
         match end {
-            TreeEnd::Flushed(cut) => {
-                self.is_flushed(cut);
-                self.tender.send(TreeJob::Compact { expired: self.expired(cut) });
+            TreeJobResult::Flushed(position) => {
+                self.on_flushed(position);
+                self.compactor.send(TreeJob::Compact { gc_watermark: self.gc_watermark(position) });
             }
             // The memtable is kept, and so is the part of the WAL that it covers.
-            TreeEnd::NotFlushed(fault) => {
+            TreeJobResult::FlushFailed(fault) => {
                 let reason = format!("cannot flush the LSM tree: {fault}");
                 match fault.kind {
                     FaultKind::Passing => {
-                        self.flush_again = true;
-                        self.run_full(&reason);
+                        self.must_retry_flush = true;
+                        self.on_disk_full(&reason);
                     }
-                    FaultKind::Damaged | FaultKind::Refused => self.stop_writing(&reason, ended),
+                    FaultKind::Damaged | FaultKind::Refused => self.stop_writing(&reason, completions),
                 }
             }
             // Compact one step at a time, so that a flush waits for at most one step.
-            TreeEnd::Compacted => {
-                self.figures.compactions += 1;
-                self.tender.send(TreeJob::Compact { expired: self.expired(self.flushed) });
+            TreeJobResult::Compacted => {
+                self.stats.compactions += 1;
+                self.compactor.send(TreeJob::Compact { gc_watermark: self.gc_watermark(self.flushed) });
             }
-            TreeEnd::NothingToCompact => {}
-            TreeEnd::Scrubbed => self.scrubbing = false,
-            TreeEnd::Remembered(is_written) => self.is_remembered = is_written,
+            TreeJobResult::NothingToCompact => {}
+            TreeJobResult::Scrubbed => self.scrubbing = false,
+            TreeJobResult::MetadataBackedUp(is_written) => self.has_metadata_backup = is_written,
         }
     }
 
-    fn is_flushed(&mut self, cut: LogPosition) {
-        self.flushing = self.flushing.filter(|wanted| *wanted > cut);
-        self.figures.flushes += 1;
-        self.release(cut);
-        self.flushed = cut;
+    fn on_flushed(&mut self, position: LogPosition) {
+        self.flushing = self.flushing.filter(|wanted| *wanted > position);
+        self.stats.flushes += 1;
+        self.delete_flushed_segments(position);
+        self.flushed = position;
     }
 
     /// Stops all writes after an I/O error. Pending writes may or may not survive a restart.
-    fn stop_writing(&mut self, reason: &str, ended: &mut Vec<(StoreToken, StoreOutcome)>) {
+    fn stop_writing(&mut self, reason: &str, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
         self.is_stopped = true;
-        if !self.troubles.has(TroubleKind::WritingStopped) {
-            self.troubles.begin(TroubleKind::WritingStopped, &self.folder, None, reason);
+        if !self.alarms.has(AlarmKind::WritingStopped) {
+            self.alarms.raise(AlarmKind::WritingStopped, &self.folder, None, reason);
         }
-        self.store.give_up(ended);
+        self.store.abort_pending(completions);
     }
 
-    fn release(&mut self, cut: LogPosition) {
-        for segment in self.store.flushed(cut) {
-            self.preparer.send(Upkeep::Delete(segment));
+    fn delete_flushed_segments(&mut self, position: LogPosition) {
+        for segment in self.store.flushed(position) {
+            self.preparer.send(AllocatorJob::Delete(segment));
         }
     }
 
@@ -397,15 +405,20 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         if self.is_stopped {
             return Ok(());
         }
-        if self.store.tree_mut().exchange_memtable() || self.flush_again {
+        if self.store.tree_mut().rotate_memtable() || self.must_retry_flush {
             self.send_flush(self.applied);
         }
         while self.flushing.is_some() {
-            match self.tender.take() {
-                Some(TreeEnd::NotFlushed(fault)) => return Err(Failure::Tree(fault)),
-                Some(TreeEnd::Flushed(cut)) => self.is_flushed(cut),
+            match self.compactor.take() {
+                Some(TreeJobResult::FlushFailed(fault)) => return Err(Failure::Tree(fault)),
+                Some(TreeJobResult::Flushed(position)) => self.on_flushed(position),
                 // The node is shutting down, so do not follow up on other jobs.
-                Some(TreeEnd::Compacted | TreeEnd::NothingToCompact | TreeEnd::Scrubbed | TreeEnd::Remembered(_)) => {}
+                Some(
+                    TreeJobResult::Compacted
+                    | TreeJobResult::NothingToCompact
+                    | TreeJobResult::Scrubbed
+                    | TreeJobResult::MetadataBackedUp(_),
+                ) => {}
                 None => std::thread::sleep(Duration::from_millis(1)),
             }
         }
@@ -443,43 +456,43 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     }
 
     /// A snapshot of the storage statistics.
-    pub fn figures(&self) -> StorageFigures {
+    pub fn stats(&self) -> StorageStats {
         let keys = self.keys();
         let overlapping_tables = self.store.tree().overlapping_tables() as u64;
         let (log_bytes, tree_bytes) = (self.store.log_bytes(), self.store.tree().table_bytes());
-        StorageFigures { log_bytes, keys, overlapping_tables, tree_bytes, ..self.figures }
+        StorageStats { log_bytes, keys, overlapping_tables, tree_bytes, ..self.stats }
     }
 
-    fn hand_over(&mut self, batch: Batch) {
+    fn send_to_sync_thread(&mut self, batch: Batch) {
         let disk = self.disk.take().expect("a batch can be sealed only while none is in flight");
         self.syncing_since = Some(Instant::now());
         self.syncer.send((disk, batch));
     }
 
-    fn end(&mut self, synced: Synced<D>, ended: &mut Vec<(StoreToken, StoreOutcome)>) {
-        let Synced { disk, batch, result, took } = synced;
+    fn on_batch_synced(&mut self, synced: SyncResult<D>, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
+        let SyncResult { disk, batch, result, took } = synced;
         self.disk = Some(disk);
         self.last_batch = Instant::now();
         self.syncing_since = None;
         self.syncs.push(took);
-        if result == Err(DiskError::Full) && !batch.makes_segment() {
+        if result == Err(DiskError::Full) && !batch.allocates_segment() {
             // Copy-on-write file systems need new space even to overwrite. The batch's writes stay pending: neither
             // completed nor rejected.
             self.unwritten = Some(batch);
-            return self.run_full("no space to overwrite the WAL");
+            return self.on_disk_full("no space to overwrite the WAL");
         }
-        if self.store.committed(batch.id(), result, ended).is_err() {
+        if self.store.committed(batch.id(), result, completions).is_err() {
             return match result {
-                Err(_) => self.stop_writing("cannot write the WAL", ended),
-                Ok(()) => self.stop_writing("cannot apply WAL records to the LSM tree", ended),
+                Err(_) => self.stop_writing("cannot write the WAL", completions),
+                Ok(()) => self.stop_writing("cannot apply WAL records to the LSM tree", completions),
             };
         }
         if result == Err(DiskError::Full) {
-            self.run_full("no space for the WAL");
+            self.on_disk_full("no space for the WAL");
         }
         self.applied = self.store.applied();
         if let Some(prepare) = self.store.prepare() {
-            self.preparer.send(Upkeep::Prepare(prepare));
+            self.preparer.send(AllocatorJob::Prepare(prepare));
         }
         self.checkpoint();
     }
@@ -490,39 +503,43 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         let tree = self.store.tree_mut();
         // Start at half the limit, so that the WAL can keep growing during the flush.
         let due = tree.memtable_bytes() >= self.options.memtable_bytes || log_bytes >= self.options.log_bytes_max / 2;
-        if due && self.flushing.is_none() && tree.exchange_memtable() {
+        if due && self.flushing.is_none() && tree.rotate_memtable() {
             debug!(applied = self.applied.0, log_bytes, "flushing the tree");
             self.send_flush(self.applied);
         }
     }
 
-    fn send_flush(&mut self, cut: LogPosition) {
-        self.flushing = Some(cut);
-        self.tender.send(TreeJob::Flush { cut, own: self.store.tree().own(), expired: self.expired(cut) });
+    fn send_flush(&mut self, position: LogPosition) {
+        self.flushing = Some(position);
+        self.compactor.send(TreeJob::Flush {
+            position,
+            metadata_rows: self.store.tree().metadata_rows(),
+            gc_watermark: self.gc_watermark(position),
+        });
     }
 
     /// Returns whether writes must stall because a flush or compaction lags.
     fn must_wait(&mut self) -> bool {
-        let waits = self.lags();
-        if waits && !self.stalled {
-            self.figures.stalls += 1;
+        let must_stall = self.is_flush_lagging();
+        if must_stall && !self.stalled {
+            self.stats.stalls += 1;
             warn!(
                 ev = "disk.slow",
                 log_bytes = self.store.log_bytes(),
                 "writes are stalled because the LSM tree flush is lagging"
             );
         }
-        self.stalled = waits;
-        waits
+        self.stalled = must_stall;
+        must_stall
     }
 
-    fn lags(&self) -> bool {
+    fn is_flush_lagging(&self) -> bool {
         self.backlog().is_some_and(|backlog| backlog.is_full())
     }
 
     /// Returns the data accumulated since the current flush began, or `None` if no flush is running.
-    fn backlog(&self) -> Option<Backlog> {
-        self.flushing.map(|_| Backlog {
+    fn backlog(&self) -> Option<FlushBacklog> {
+        self.flushing.map(|_| FlushBacklog {
             memtable_bytes: self.store.tree().memtable_bytes(),
             memtable_bytes_max: self.options.memtable_bytes,
             log_bytes: self.store.log_bytes(),
@@ -537,19 +554,19 @@ const INLINE_RECORDS_MAX: u32 = 2;
 /// Maximum size of an inline commit. A larger batch takes longer to write than the sync thread takes to wake up.
 const INLINE_BYTES_MAX: u32 = 128 << 10;
 
-fn is_own(step: &Step) -> bool {
+fn is_node_metadata(step: &Step) -> bool {
     step.range().kind.is_own()
 }
 
-fn carry_out<D: Disk>((mut disk, batch): (D, Batch)) -> Synced<D> {
-    let begun = Instant::now();
+fn write_and_sync<D: Disk>((mut disk, batch): (D, Batch)) -> SyncResult<D> {
+    let started_at = Instant::now();
     let result = batch.write(&mut disk).and_then(|()| batch.sync(&mut disk));
-    Synced { disk, batch, result, took: begun.elapsed() }
+    SyncResult { disk, batch, result, took: started_at.elapsed() }
 }
 
-fn scan(ScanJob { token, moment, range, after, bytes_max }: ScanJob) -> ScanEnd {
-    let at = moment.position();
-    let outcome = match moment.scan(range, after.as_ref(), bytes_max.min(SCAN_BYTES_MAX)) {
+fn scan(ScanJob { token, snapshot, range, after, bytes_max }: ScanJob) -> ScanEnd {
+    let at = snapshot.position();
+    let outcome = match snapshot.scan(range, after.as_ref(), bytes_max.min(SCAN_BYTES_MAX)) {
         Ok(Piece { rows, resume, .. }) => StoreOutcome::Scanned { rows, resume, at },
         Err(error) => StoreOutcome::Failed { error },
     };

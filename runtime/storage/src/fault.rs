@@ -1,13 +1,13 @@
 //! Classifies the errors of the LSM library and contains its panics.
 //!
 //! Errors, panics and poisoned locks in the library are all converted into a [`Fault`], and the node keeps running. A
-//! panic hook that aborts the process must check [`is_fenced`] first.
+//! panic hook that aborts the process must check [`is_catching_panics`] first.
 
 use std::cell::Cell;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::disk::is_passing;
+use crate::disk::is_transient;
 
 /// The class of a tree fault, which determines how the store reacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl std::error::Error for Fault {}
 impl From<io::Error> for Fault {
     fn from(error: io::Error) -> Self {
         let kind = match error.kind() {
-            _ if is_passing(&error) => FaultKind::Passing,
+            _ if is_transient(&error) => FaultKind::Passing,
             io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => FaultKind::Refused,
             // This includes bad sectors, and errors caused by lengths or offsets read from a corrupt file.
             _ => FaultKind::Damaged,
@@ -69,27 +69,27 @@ impl From<lsm_tree::Error> for Fault {
 }
 
 thread_local! {
-    static FENCED: Cell<bool> = const { Cell::new(false) };
+    static CATCHING_PANICS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Returns whether this thread is inside [`fenced`], where a panic fails only the call and not the process.
-pub fn is_fenced() -> bool {
-    FENCED.get()
+/// Returns whether this thread is inside [`catch_faults`], where a panic fails only the call and not the process.
+pub fn is_catching_panics() -> bool {
+    CATCHING_PANICS.get()
 }
 
 /// Calls the library, and converts its errors and panics into a `Fault`. A panic is treated as corruption that the
 /// library did not expect.
-pub(super) fn fenced<T>(call: impl FnOnce() -> lsm_tree::Result<T>) -> Result<T, Fault> {
-    let before = FENCED.replace(true);
+pub(super) fn catch_faults<T>(call: impl FnOnce() -> lsm_tree::Result<T>) -> Result<T, Fault> {
+    let before = CATCHING_PANICS.replace(true);
     // State left inconsistent by the panic is only ever accessed again through this function.
-    let ended = catch_unwind(AssertUnwindSafe(call));
-    FENCED.set(before);
-    match ended {
+    let outcome = catch_unwind(AssertUnwindSafe(call));
+    CATCHING_PANICS.set(before);
+    match outcome {
         Ok(result) => result.map_err(Fault::from),
         Err(panic) => {
-            let words = panic.downcast_ref::<String>().cloned();
-            let words = words.or_else(|| panic.downcast_ref::<&str>().map(|words| (*words).to_owned()));
-            let reason = format!("the LSM library panicked: {}", words.unwrap_or_default());
+            let message = panic.downcast_ref::<String>().cloned();
+            let message = message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned()));
+            let reason = format!("the LSM library panicked: {}", message.unwrap_or_default());
             Err(Fault { kind: FaultKind::Damaged, reason })
         }
     }
@@ -100,8 +100,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_and_panics_of_the_library_say_what_they_mean() {
-        let of = |number| lsm_tree::Error::Io(io::Error::from_raw_os_error(number));
+    fn library_errors_and_panics_are_classified() {
+        let os_error = |number| lsm_tree::Error::Io(io::Error::from_raw_os_error(number));
         // ENOSPC, EDQUOT, EFBIG, EMFILE; ENOENT, EIO; EACCES, EROFS.
         for (number, kind) in [
             (28, FaultKind::Passing),
@@ -113,11 +113,11 @@ mod tests {
             (13, FaultKind::Refused),
             (30, FaultKind::Refused),
         ] {
-            assert_eq!(fenced::<()>(|| Err(of(number))).unwrap_err().kind, kind, "{number}");
+            assert_eq!(catch_faults::<()>(|| Err(os_error(number))).unwrap_err().kind, kind, "{number}");
         }
-        let fault = fenced::<()>(|| panic!("table {} should exist", 7)).unwrap_err();
+        let fault = catch_faults::<()>(|| panic!("table {} should exist", 7)).unwrap_err();
         assert_eq!(fault.kind, FaultKind::Damaged);
         assert_eq!(fault.reason, "the LSM library panicked: table 7 should exist");
-        assert!(!is_fenced());
+        assert!(!is_catching_panics());
     }
 }

@@ -14,39 +14,39 @@ use std::thread;
 use std::time::Duration;
 
 /// Approximate maximum of unsynced bytes per table.
-const WAITING_BYTES: u64 = 1 << 20;
+const MAX_UNSYNCED_BYTES: u64 = 1 << 20;
 /// How often the file size is polled.
-const PAUSE: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Runs `write`, which creates `files` in order, and syncs each file as it grows.
-pub(super) fn synced_meanwhile<T>(files: impl Iterator<Item = PathBuf> + Send, write: impl FnOnce() -> T) -> T {
-    beside(files, File::sync_data, write)
+pub(super) fn with_incremental_sync<T>(files: impl Iterator<Item = PathBuf> + Send, write: impl FnOnce() -> T) -> T {
+    with_sync_thread(files, File::sync_data, write)
 }
 
-fn beside<T>(
+fn with_sync_thread<T>(
     mut files: impl Iterator<Item = PathBuf> + Send,
     sync: impl Fn(&File) -> io::Result<()> + Send,
     write: impl FnOnce() -> T,
 ) -> T {
-    let (end, ended) = channel::<()>();
-    let look = move || {
+    let (done_sender, done) = channel::<()>();
+    let sync_loop = move || {
         let (mut next, mut open) = (files.next(), None);
-        while ended.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+        while done.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             if let Some(file) = next.as_ref().and_then(|path| File::open(path).ok()) {
                 (next, open) = (files.next(), Some((file, 0)));
             }
             let Some((file, synced)) = &mut open else { continue };
             let Ok(bytes) = file.metadata().map(|metadata| metadata.len()) else { continue };
-            if bytes >= *synced + WAITING_BYTES && sync(file).is_ok() {
+            if bytes >= *synced + MAX_UNSYNCED_BYTES && sync(file).is_ok() {
                 *synced = bytes;
             }
         }
     };
     thread::scope(|scope| {
         // If the thread cannot be spawned, write without incremental syncs.
-        let _ = thread::Builder::new().name("tree-sync".to_owned()).spawn_scoped(scope, look);
+        let _ = thread::Builder::new().name("tree-sync".to_owned()).spawn_scoped(scope, sync_loop);
         let written = write();
-        drop(end);
+        drop(done_sender);
         written
     })
 }
@@ -58,20 +58,20 @@ mod tests {
     use std::io::Write;
 
     #[test]
-    fn each_file_is_synced_before_it_is_whole() {
+    fn each_file_is_synced_while_it_is_written() {
         let folder = tempfile::tempdir().unwrap();
         let path = |number: u32| folder.path().join(number.to_string());
-        let (said, synced) = channel();
+        let (sync_sender, synced) = channel();
         let sync = move |file: &File| {
-            said.send(file.metadata()?.len()).unwrap();
+            sync_sender.send(file.metadata()?.len()).unwrap();
             Ok(())
         };
-        let written = beside((1..).map(path), sync, || {
+        let written = with_sync_thread((1..).map(path), sync, || {
             for number in 1..=3 {
                 let mut file = File::create(path(number)).unwrap();
                 for pieces in 1..=3 {
-                    file.write_all(&vec![0; WAITING_BYTES as usize]).unwrap();
-                    assert_eq!(synced.recv(), Ok(pieces * WAITING_BYTES), "file {number}");
+                    file.write_all(&vec![0; MAX_UNSYNCED_BYTES as usize]).unwrap();
+                    assert_eq!(synced.recv(), Ok(pieces * MAX_UNSYNCED_BYTES), "file {number}");
                 }
             }
             "done"
@@ -80,8 +80,9 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_ends_as_it_would_alone() {
-        let nothing = || synced_meanwhile(std::iter::empty(), || panic!("simulated panic in the LSM library"));
-        assert!(std::panic::catch_unwind(nothing).is_err());
+    fn panic_in_write_propagates() {
+        let panicking_write =
+            || with_incremental_sync(std::iter::empty(), || panic!("simulated panic in the LSM library"));
+        assert!(std::panic::catch_unwind(panicking_write).is_err());
     }
 }

@@ -12,14 +12,14 @@ use quorate_core::storage::wal::{Disk, Lost};
 use quorate_core::types::id::LogPosition;
 use quorate_core::types::row::{Row, RowRange, RowValue};
 
-use crate::alarms::Troubles;
+use crate::alarms::Alarms;
 use crate::disk::DirectoryError;
 use crate::fault::{Fault, FaultKind};
 use crate::format_1::OldStore;
-use crate::last_segment::Newest;
+use crate::last_segment::LastSegmentMarker;
 use crate::lsm::{LsmTree, TreeOpenError};
 use crate::marker;
-use crate::metadata_backup::Ledger;
+use crate::metadata_backup::MetadataBackup;
 use crate::migration::Stage;
 use crate::read_only::{LogView, TreeView};
 use crate::recovery::{CURRENT, DiskOptions, StartError, check_manifest, start_error};
@@ -34,12 +34,12 @@ pub struct Contents {
     /// Acknowledged WAL records that cannot be read.
     pub lost: Vec<Lost>,
     /// Work that startup must do before the node can serve.
-    pub task: Option<Task>,
+    pub task: Option<StartupTask>,
 }
 
 /// Work that startup does automatically.
 #[derive(Debug)]
-pub enum Task {
+pub enum StartupTask {
     /// Migrate about `bytes` bytes from format 1.
     Migrate {
         /// The estimated size of the data to migrate.
@@ -52,7 +52,7 @@ pub enum Task {
 }
 
 /// A tree that keeps the node's own metadata rows and discards all others.
-struct OwnRows {
+struct MetadataTree {
     rows: MapTree,
     has_keys: bool,
 }
@@ -71,7 +71,9 @@ pub fn inspect(data_dir: &Path, options: &DiskOptions) -> Result<Contents, Start
     match Stage::of(data_dir)? {
         Stage::Current if !has_store(data_dir) => Ok(Contents::default()),
         Stage::Current => inspect_current(data_dir, options),
-        Stage::Committed => Ok(Contents { has_keys: true, task: Some(Task::FinishMigration), ..Contents::default() }),
+        Stage::Committed => {
+            Ok(Contents { has_keys: true, task: Some(StartupTask::FinishMigration), ..Contents::default() })
+        }
         Stage::Pending => {
             let view = TreeView::of(&data_dir.join("tree"))?;
             let summary = OldStore::open(data_dir, view.folder(), &options.tree)?.summary()?;
@@ -79,7 +81,7 @@ pub fn inspect(data_dir: &Path, options: &DiskOptions) -> Result<Contents, Start
                 identity: summary.node.map(|node| node.identity),
                 has_keys: summary.records > 0,
                 lost: summary.lost,
-                task: Some(Task::Migrate { bytes: summary.bytes }),
+                task: Some(StartupTask::Migrate { bytes: summary.bytes }),
             })
         }
     }
@@ -88,33 +90,33 @@ pub fn inspect(data_dir: &Path, options: &DiskOptions) -> Result<Contents, Start
 /// Makes the same decisions as startup recovery, without carrying them out.
 fn inspect_current(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
     let (log, tree) = (data_dir.join("log"), data_dir.join("tree"));
-    check_newest(&log)?;
-    let ledger = Ledger::read(&tree);
-    let cut = ledger.as_ref().map_or(LogPosition::ZERO, |ledger| ledger.cut);
-    let is_complete = |opened: &Opened| opened.lost.is_empty() && opened.recovered >= cut;
+    check_last_segment(&log)?;
+    let backup = MetadataBackup::read(&tree);
+    let backup_position = backup.as_ref().map_or(LogPosition::ZERO, |backup| backup.cut);
+    let is_complete = |opened: &Opened| opened.lost.is_empty() && opened.recovered >= backup_position;
     let view = TreeView::of(&tree)?;
     let fault = match read_tree(view.folder(), options) {
         Ok(own) => {
-            let had = own.rows.applied();
+            let tree_position = own.rows.applied();
             let (opened, has_keys) = replay(&log, own, options)?;
-            if had >= cut || is_complete(&opened) {
+            if tree_position >= backup_position || is_complete(&opened) {
                 return Ok(contents(opened, has_keys, None));
             }
-            Fault::damaged(format!("it ends at record {had}, but had reached record {cut}"))
+            Fault::damaged(format!("it ends at record {tree_position}, but had reached record {backup_position}"))
         }
         Err(TreeOpenError::Fault(fault)) if fault.kind == FaultKind::Damaged => fault,
         Err(error) => return Err(StartError::Tree { folder: tree.display().to_string(), error }),
     };
-    let (mut opened, mut has_keys) = replay(&log, OwnRows::new(Vec::new(), LogPosition::ZERO, false), options)?;
+    let (mut opened, mut has_keys) = replay(&log, MetadataTree::new(Vec::new(), LogPosition::ZERO, false), options)?;
     if !is_complete(&opened) || opened.recovered == LogPosition::ZERO {
-        let Some(Ledger { cut, own }) = ledger else { return Err(start_error(&tree, fault)) };
-        (opened, has_keys) = replay(&log, OwnRows::new(own, cut, true), options)?;
+        let Some(MetadataBackup { cut: backup_position, own }) = backup else { return Err(start_error(&tree, fault)) };
+        (opened, has_keys) = replay(&log, MetadataTree::new(own, backup_position, true), options)?;
     }
-    Ok(contents(opened, has_keys, Some(Task::RepairTree(fault))))
+    Ok(contents(opened, has_keys, Some(StartupTask::RepairTree(fault))))
 }
 
-fn check_newest(log: &Path) -> Result<(), StartError> {
-    let Some(number) = Newest::read(log).number() else { return Ok(()) };
+fn check_last_segment(log: &Path) -> Result<(), StartError> {
+    let Some(number) = LastSegmentMarker::read(log).number() else { return Ok(()) };
     let mut view = LogView::new(log);
     let segments = view.list().map_err(|error| view.explain(OpenError::Log(error.into())))?;
     if segments.iter().all(|segment| segment.sequence != number) {
@@ -123,25 +125,25 @@ fn check_newest(log: &Path) -> Result<(), StartError> {
     Ok(())
 }
 
-fn read_tree(folder: &Path, options: &DiskOptions) -> Result<OwnRows, TreeOpenError> {
+fn read_tree(folder: &Path, options: &DiskOptions) -> Result<MetadataTree, TreeOpenError> {
     check_manifest(folder)?;
-    let tree = LsmTree::open(folder, &options.tree, &Troubles::default())?;
-    let cut = tree.cut().map_err(|error| Fault::damaged(error.to_string()))?;
-    Ok(OwnRows::new(tree.own(), cut, tree.keys() > 0))
+    let tree = LsmTree::open(folder, &options.tree, &Alarms::default())?;
+    let flushed = tree.cut().map_err(|error| Fault::damaged(error.to_string()))?;
+    Ok(MetadataTree::new(tree.metadata_rows(), flushed, tree.keys() > 0))
 }
 
 /// Replays the WAL on top of `own`. Also returns whether the tree or the WAL holds client data.
-fn replay(log: &Path, own: OwnRows, options: &DiskOptions) -> Result<(Opened, bool), StartError> {
+fn replay(log: &Path, own: MetadataTree, options: &DiskOptions) -> Result<(Opened, bool), StartError> {
     let mut view = LogView::new(log);
     let (store, opened) = Store::open(&mut view, own, options.log.clone()).map_err(|error| view.explain(error))?;
     Ok((opened, store.tree().has_keys))
 }
 
-fn contents(opened: Opened, has_keys: bool, task: Option<Task>) -> Contents {
+fn contents(opened: Opened, has_keys: bool, task: Option<StartupTask>) -> Contents {
     Contents { identity: opened.facts.identity, has_keys, lost: opened.lost, task }
 }
 
-impl OwnRows {
+impl MetadataTree {
     /// Creates a tree from rows in the format of the metadata backup. Entries that are not rows describe losses and are
     /// skipped.
     fn new(own: Vec<(Bytes, Bytes)>, applied: LogPosition, has_keys: bool) -> Self {
@@ -152,7 +154,7 @@ impl OwnRows {
     }
 }
 
-impl Tree for OwnRows {
+impl Tree for MetadataTree {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
         self.rows.get(row)
     }

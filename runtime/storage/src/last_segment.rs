@@ -10,59 +10,59 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::atomic_file::{self, Magic, sync_folder};
+use crate::atomic_file::{self, Magic, sync_parent_dir};
 
 const MAGIC: &Magic = b"QNEWEST1";
 
 /// The `NEWEST` file and its cached content.
 #[derive(Debug)]
-pub(crate) struct Newest {
+pub(crate) struct LastSegmentMarker {
     path: PathBuf,
-    noted: Mutex<Option<u64>>,
+    recorded: Mutex<Option<u64>>,
 }
 
-impl Newest {
+impl LastSegmentMarker {
     /// Reads the marker from `directory`.
-    pub(crate) fn read(folder: &Path) -> Self {
-        let path = folder.join("NEWEST");
-        let noted = Mutex::new(atomic_file::read(&path, MAGIC));
-        Self { path, noted }
+    pub(crate) fn read(directory: &Path) -> Self {
+        let path = directory.join("NEWEST");
+        let recorded = Mutex::new(atomic_file::read(&path, MAGIC));
+        Self { path, recorded }
     }
 
     /// Returns the recorded segment number, if any.
     pub(crate) fn number(&self) -> Option<u64> {
-        *self.noted()
+        *self.recorded()
     }
 
     /// Records that segment `number` has been written to. Call this before the write is acknowledged.
-    pub(crate) fn is_written(&self, number: u64) -> io::Result<()> {
-        let mut noted = self.noted();
-        if noted.is_some_and(|noted| noted >= number) {
+    pub(crate) fn record_write(&self, number: u64) -> io::Result<()> {
+        let mut recorded = self.recorded();
+        if recorded.is_some_and(|recorded| recorded >= number) {
             return Ok(());
         }
         atomic_file::replace(&self.path, MAGIC, &number)?;
-        sync_folder(&self.path)?;
-        *noted = Some(number);
+        sync_parent_dir(&self.path)?;
+        *recorded = Some(number);
         Ok(())
     }
 
     /// Clears the marker if it names segment `number`. Call this before the log deletes or recycles that segment.
-    pub(crate) fn is_given_up(&self, number: u64) -> io::Result<()> {
-        let mut noted = self.noted();
-        if *noted != Some(number) {
+    pub(crate) fn clear_if_last(&self, number: u64) -> io::Result<()> {
+        let mut recorded = self.recorded();
+        if *recorded != Some(number) {
             return Ok(());
         }
         match fs::remove_file(&self.path) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => sync_folder(&self.path)?,
+            _ => sync_parent_dir(&self.path)?,
         }
-        *noted = None;
+        *recorded = None;
         Ok(())
     }
 
-    fn noted(&self) -> MutexGuard<'_, Option<u64>> {
+    fn recorded(&self) -> MutexGuard<'_, Option<u64>> {
         // Poisoning is harmless: the value is updated in a single assignment, after the file.
-        self.noted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recorded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -71,17 +71,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_segment_is_remembered_until_the_log_gives_it_up() {
-        let folder = tempfile::tempdir().unwrap();
-        let newest = Newest::read(folder.path());
-        assert_eq!(newest.number(), None);
+    fn last_segment_is_recorded_until_it_is_released() {
+        let directory = tempfile::tempdir().unwrap();
+        let marker = LastSegmentMarker::read(directory.path());
+        assert_eq!(marker.number(), None);
         for number in [3, 4, 2] {
-            newest.is_written(number).unwrap();
+            marker.record_write(number).unwrap();
         }
-        assert_eq!(Newest::read(folder.path()).number(), Some(4));
-        newest.is_given_up(3).unwrap();
-        assert_eq!(Newest::read(folder.path()).number(), Some(4));
-        newest.is_given_up(4).unwrap();
-        assert_eq!((newest.number(), Newest::read(folder.path()).number()), (None, None));
+        assert_eq!(LastSegmentMarker::read(directory.path()).number(), Some(4));
+        marker.clear_if_last(3).unwrap();
+        assert_eq!(LastSegmentMarker::read(directory.path()).number(), Some(4));
+        marker.clear_if_last(4).unwrap();
+        assert_eq!((marker.number(), LastSegmentMarker::read(directory.path()).number()), (None, None));
     }
 }

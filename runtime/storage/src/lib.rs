@@ -33,6 +33,7 @@
 pub mod alarms;
 pub mod atomic_file;
 mod compactor;
+mod compat;
 pub mod disk;
 mod disk_store;
 mod fault;
@@ -55,8 +56,8 @@ mod table_index;
 mod worker;
 mod write_stall;
 
-pub use disk_store::{DiskStore, Failure, StorageFigures};
-pub use fault::{Fault, is_fenced};
+pub use disk_store::{DiskStore, Failure, StorageStats};
+pub use fault::{Fault, is_catching_panics};
 pub use lsm::{LsmOptions, LsmTree};
 pub use memory::MemoryStore;
 pub use recovery::{DiskOptions, StartError};
@@ -97,17 +98,17 @@ impl<D: Disk + Send + 'static> Engine<D> {
     ///
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
-    pub fn commit(&mut self, inline: bool, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
+    pub fn commit(&mut self, inline: bool, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         match self {
-            Self::Disk(store) => store.commit(inline, ended),
+            Self::Disk(store) => store.commit(inline, completions),
             Self::Memory(_) => Ok(()),
         }
     }
 
-    /// See [`DiskStore::pause`].
-    pub fn pause(&self) -> Duration {
+    /// See [`DiskStore::commit_delay`].
+    pub fn commit_delay(&self) -> Duration {
         match self {
-            Self::Disk(store) => store.pause(),
+            Self::Disk(store) => store.commit_delay(),
             Self::Memory(_) => Duration::ZERO,
         }
     }
@@ -116,9 +117,9 @@ impl<D: Disk + Send + 'static> Engine<D> {
     ///
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
-    pub fn collect(&mut self, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
+    pub fn collect(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         match self {
-            Self::Disk(store) => store.collect(ended),
+            Self::Disk(store) => store.collect(completions),
             Self::Memory(_) => Ok(()),
         }
     }
@@ -140,18 +141,18 @@ impl<D: Disk + Send + 'static> Engine<D> {
         }
     }
 
-    /// See [`DiskStore::mark_due`].
-    pub fn mark_due(&self) -> bool {
+    /// See [`DiskStore::is_commit_marker_due`].
+    pub fn is_commit_marker_due(&self) -> bool {
         match self {
-            Self::Disk(store) => store.mark_due(),
+            Self::Disk(store) => store.is_commit_marker_due(),
             Self::Memory(_) => false,
         }
     }
 
-    /// See [`DiskStore::mark`].
-    pub fn mark(&mut self) {
+    /// See [`DiskStore::write_commit_marker`].
+    pub fn write_commit_marker(&mut self) {
         match self {
-            Self::Disk(store) => store.mark(),
+            Self::Disk(store) => store.write_commit_marker(),
             Self::Memory(_) => {}
         }
     }
@@ -176,10 +177,10 @@ impl<D: Disk + Send + 'static> Engine<D> {
     }
 
     /// Returns the storage statistics.
-    pub fn figures(&self) -> StorageFigures {
+    pub fn stats(&self) -> StorageStats {
         match self {
-            Self::Disk(store) => store.figures(),
-            Self::Memory(store) => StorageFigures { keys: store.keys(), ..StorageFigures::default() },
+            Self::Disk(store) => store.stats(),
+            Self::Memory(store) => StorageStats { keys: store.keys(), ..StorageStats::default() },
         }
     }
 }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 /// A range of lost rows. See the module documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Loss {
+pub(super) struct LostRange {
     /// The key of the first row that may be lost.
     pub(super) first: Bytes,
     /// The key of the last row that may be lost.
@@ -33,19 +33,19 @@ pub(super) struct Loss {
     pub(super) written_off: BTreeSet<(GroupId, PartitionId)>,
 }
 
-impl Loss {
+impl LostRange {
     /// The two key ranges that hold partition rows, before and after the node's own rows.
-    pub(super) const PARTS: [[&[u8]; 2]; 2] =
+    pub(super) const PARTITION_KEY_RANGES: [[&[u8]; 2]; 2] =
         [[&[RowKind::Data as u8], &[RowKind::Fact as u8]], [&[RowKind::Missed as u8], &[0xff]]];
 
-    pub(super) fn new([first, last]: [Bytes; 2], file: PathBuf, why: String) -> Self {
-        Self { first, last, file, why, written_off: BTreeSet::new() }
+    pub(super) fn new([first, last]: [Bytes; 2], file: PathBuf, reason: String) -> Self {
+        Self { first, last, file, why: reason, written_off: BTreeSet::new() }
     }
 
     /// Returns a loss that covers every row of every partition.
-    pub(super) fn everything(file: PathBuf, why: String) -> Self {
-        let [[first, _], [_, last]] = Self::PARTS;
-        Self::new([first, last].map(Bytes::from_static), file, why)
+    pub(super) fn everything(file: PathBuf, reason: String) -> Self {
+        let [[first, _], [_, last]] = Self::PARTITION_KEY_RANGES;
+        Self::new([first, last].map(Bytes::from_static), file, reason)
     }
 
     /// Encodes the loss for storage in the tree.
@@ -61,34 +61,37 @@ impl Loss {
     }
 
     /// Returns whether the loss affects any row of `range` between `first` and `last`, inclusive.
-    pub(super) fn takes(&self, range: RowRange, first: &[u8], last: &[u8]) -> bool {
-        self.meets(first, last) && !self.written_off.contains(&(range.group, range.partition))
+    pub(super) fn affects(&self, range: RowRange, first: &[u8], last: &[u8]) -> bool {
+        self.overlaps(first, last) && !self.written_off.contains(&(range.group, range.partition))
     }
 
-    fn meets(&self, first: &[u8], last: &[u8]) -> bool {
+    fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {
         self.first[..] <= *last && *first <= self.last[..]
     }
 
     /// Returns the first and last affected partition, if both ends are data rows of the same group.
     fn partitions(&self) -> Option<(RowRange, RowRange)> {
-        let of = |name: &Bytes| RowRange::decode(*name.first_chunk()?).filter(|range| range.kind == RowKind::Data);
-        let (first, last) = (of(&self.first)?, of(&self.last)?);
+        let data_range_of =
+            |name: &Bytes| RowRange::decode(*name.first_chunk()?).filter(|range| range.kind == RowKind::Data);
+        let (first, last) = (data_range_of(&self.first)?, data_range_of(&self.last)?);
         (first.group == last.group).then_some((first, last))
     }
 }
 
-impl fmt::Display for Loss {
+impl fmt::Display for LostRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { why, .. } = self;
+        let Self { why: reason, .. } = self;
         match self.partitions() {
-            None if self.first[..] == *Self::PARTS[0][0] => write!(f, "{why}: this node's copy of all keys is lost"),
-            None => write!(f, "{why}: this node's copy of some keys of many partitions is lost"),
+            None if self.first[..] == *Self::PARTITION_KEY_RANGES[0][0] => {
+                write!(f, "{reason}: this node's copy of all keys is lost")
+            }
+            None => write!(f, "{reason}: this node's copy of some keys of many partitions is lost"),
             Some((first, last)) if first == last => {
-                write!(f, "{why}: this node's copy of keys of partition {} is lost", first.partition.0)
+                write!(f, "{reason}: this node's copy of keys of partition {} is lost", first.partition.0)
             }
             Some((first, last)) => {
                 let (first, last) = (first.partition.0, last.partition.0);
-                write!(f, "{why}: this node's copy of keys of partitions {first} to {last} is lost")
+                write!(f, "{reason}: this node's copy of keys of partitions {first} to {last} is lost")
             }
         }
     }
@@ -99,41 +102,41 @@ mod tests {
     use super::*;
     use quorate_core::types::id::{GroupId, PartitionId};
 
-    fn loss(first: (u8, u16), last: (u8, u16)) -> Loss {
+    fn loss(first: (u8, u16), last: (u8, u16)) -> LostRange {
         let name = |(group, partition), key: &'static [u8]| {
             RowRange::data(GroupId(group), PartitionId(partition)).row(Bytes::from_static(key)).encode()
         };
-        Loss::new([name(first, b"k"), name(last, b"m")], PathBuf::new(), "gone".to_owned())
+        LostRange::new([name(first, b"k"), name(last, b"m")], PathBuf::new(), "gone".to_owned())
     }
 
     #[test]
-    fn a_loss_says_which_partitions_and_takes_all_between_its_ends() {
+    fn loss_names_its_partitions_and_covers_inclusive_range() {
         let lost = "gone: this node's copy of";
         assert_eq!(loss((0, 3), (0, 3)).to_string(), format!("{lost} keys of partition 3 is lost"));
         assert_eq!(loss((0, 3), (0, 9)).to_string(), format!("{lost} keys of partitions 3 to 9 is lost"));
         assert_eq!(loss((0, 3), (1, 0)).to_string(), format!("{lost} some keys of many partitions is lost"));
-        let all = Loss::everything(PathBuf::new(), "gone".to_owned());
+        let all = LostRange::everything(PathBuf::new(), "gone".to_owned());
         assert_eq!(all.to_string(), format!("{lost} all keys is lost"));
         let name =
             |key: &'static [u8]| RowRange::data(GroupId(0), PartitionId(3)).row(Bytes::from_static(key)).encode();
         for (key, is_lost) in [(&b"j"[..], false), (b"k", true), (b"l", true), (b"m", true), (b"m\0", false)] {
-            assert_eq!(loss((0, 3), (0, 3)).meets(&name(key), &name(key)), is_lost, "{key:?}");
-            assert!(all.meets(&name(key), &name(key)));
+            assert_eq!(loss((0, 3), (0, 3)).overlaps(&name(key), &name(key)), is_lost, "{key:?}");
+            assert!(all.overlaps(&name(key), &name(key)));
         }
-        assert!(loss((0, 3), (0, 3)).meets(&name(b"a"), &name(b"z")));
+        assert!(loss((0, 3), (0, 3)).overlaps(&name(b"a"), &name(b"z")));
     }
 
     #[test]
-    fn what_is_written_off_is_refused_no_more_and_an_older_form_is_read() {
+    fn written_off_partition_is_readable_and_old_encoding_decodes() {
         let mut lost = loss((0, 3), (0, 9));
         let old = postcard::to_allocvec(&lost).unwrap();
-        assert_eq!(Loss::decode(&old), Some(lost.clone()));
+        assert_eq!(LostRange::decode(&old), Some(lost.clone()));
         lost.written_off.insert((GroupId(0), PartitionId(4)));
-        assert_eq!(Loss::decode(&lost.encode()), Some(lost.clone()));
+        assert_eq!(LostRange::decode(&lost.encode()), Some(lost.clone()));
         for (partition, is_refused) in [(4, false), (5, true)] {
             let range = RowRange::data(GroupId(0), PartitionId(partition));
             let name = range.row(Bytes::from_static(b"a")).encode();
-            assert_eq!(lost.takes(range, &name, &name), is_refused);
+            assert_eq!(lost.affects(range, &name, &name), is_refused);
         }
     }
 }

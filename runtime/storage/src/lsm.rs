@@ -14,7 +14,7 @@
 //!                   the value is a record in its WAL encoding, or raw bytes
 //! ```
 //!
-//! All calls into the library go through [`fenced`]. Unreadable data fails the affected row and raises an alarm, but
+//! All calls into the library go through [`catch_faults`]. Unreadable data fails the affected row and raises an alarm, but
 //! never stops the node. The library does not skip what it cannot read, so a read error never exposes an older row.
 //!
 //! State: the library's tree; an in-memory copy of the node's own rows, which are few and must not depend on the tree
@@ -43,12 +43,12 @@ use quorate_core::storage::store::{Piece, Tree, TreeBatch};
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_core::types::version::Record;
 
-use crate::alarms::{TroubleKind, Troubles};
-use crate::fault::{Fault, fenced};
-use crate::loss::Loss;
-use crate::metadata_backup::Ledger;
-pub(super) use snapshot::Moment;
-use snapshot::unreadable;
+use crate::alarms::{AlarmKind, Alarms};
+use crate::fault::{Fault, catch_faults};
+use crate::loss::LostRange;
+use crate::metadata_backup::MetadataBackup;
+pub(super) use snapshot::TreeSnapshot;
+use snapshot::on_read_failure;
 
 const APPLIED: &[u8] = b"\0applied";
 pub(super) const FORMAT_ROW: &[u8] = b"\0format";
@@ -99,24 +99,24 @@ pub struct LsmOptions {
 pub struct LsmTree {
     tree: AnyTree,
     folder: PathBuf,
-    troubles: Troubles,
+    alarms: Alarms,
     /// All of the node's own rows.
-    own: BTreeMap<Row, Bytes>,
+    metadata_rows: BTreeMap<Row, Bytes>,
     /// The lost ranges, by id.
-    lost: Arc<BTreeMap<u32, Loss>>,
+    lost: Arc<BTreeMap<u32, LostRange>>,
     /// The number of keys that have a value.
     keys: u64,
     /// The record cache, keyed by encoded row key.
-    cache: RefCell<RecordCache<Bytes, Record, ByBytes>>,
+    cache: RefCell<RecordCache<Bytes, Record, RecordWeigher>>,
     /// Scratch buffer for encoding a row key during a lookup.
-    name: RefCell<BytesMut>,
+    key_buffer: RefCell<BytesMut>,
     applied: LogPosition,
 }
 
 #[derive(Clone)]
-struct ByBytes;
+struct RecordWeigher;
 
-impl Weighter<Bytes, Record> for ByBytes {
+impl Weighter<Bytes, Record> for RecordWeigher {
     fn weight(&self, name: &Bytes, record: &Record) -> u64 {
         name.len() as u64 + record.value_bytes() as u64 + CACHE_OVERHEAD_BYTES
     }
@@ -127,29 +127,29 @@ impl LsmTree {
     ///
     /// # Errors
     /// Returns a [`TreeOpenError`]. Nothing was modified.
-    pub fn open(folder: &Path, options: &LsmOptions, troubles: &Troubles) -> Result<Self, TreeOpenError> {
+    pub fn open(folder: &Path, options: &LsmOptions, alarms: &Alarms) -> Result<Self, TreeOpenError> {
         let average_record_bytes = 512;
         let items = usize::try_from(options.record_cache_bytes / average_record_bytes).unwrap_or(usize::MAX).max(16);
-        let cache = RecordCache::with_weighter(items, options.record_cache_bytes, ByBytes);
-        let tree = fenced(|| library(folder, options).open())?;
+        let cache = RecordCache::with_weighter(items, options.record_cache_bytes, RecordWeigher);
+        let tree = catch_faults(|| library_config(folder, options).open())?;
         let (applied, keys) = check_format(&tree)?;
         // A tree from a release that did not store the key count needs one full count.
         let is_uncounted = keys.is_none() && applied > LogPosition::ZERO;
         let mut tree = Self {
             tree,
             folder: folder.to_owned(),
-            troubles: troubles.clone(),
-            own: BTreeMap::new(),
+            alarms: alarms.clone(),
+            metadata_rows: BTreeMap::new(),
             lost: Arc::default(),
             keys: keys.unwrap_or(0),
             cache: RefCell::new(cache),
-            name: RefCell::default(),
+            key_buffer: RefCell::default(),
             applied,
         };
-        tree.own = tree.read_own()?;
+        tree.metadata_rows = tree.read_metadata_rows()?;
         tree.lost = Arc::new(tree.read_lost()?);
         for loss in tree.lost.values() {
-            troubles.begin(TroubleKind::Damaged, &loss.file, None, loss.to_string());
+            alarms.raise(AlarmKind::Damaged, &loss.file, None, loss.to_string());
         }
         if is_uncounted {
             tree.keys = tree.count_keys();
@@ -157,23 +157,23 @@ impl LsmTree {
         Ok(tree)
     }
 
-    fn read_lost(&self) -> Result<BTreeMap<u32, Loss>, Fault> {
-        let rows = fenced(|| {
+    fn read_lost(&self) -> Result<BTreeMap<u32, LostRange>, Fault> {
+        let rows = catch_faults(|| {
             let rows = self.tree.prefix(LOST, lsm_tree::SeqNo::MAX, None);
             rows.map(Guard::into_inner).collect::<lsm_tree::Result<Vec<_>>>()
         })?;
         let loss = |(name, value): (lsm_tree::Slice, lsm_tree::Slice)| {
-            Some((u32::from_be_bytes(*name.last_chunk()?), Loss::decode(&value)?))
+            Some((u32::from_be_bytes(*name.last_chunk()?), LostRange::decode(&value)?))
         };
-        let lost: Option<BTreeMap<u32, Loss>> = rows.into_iter().map(loss).collect();
+        let lost: Option<BTreeMap<u32, LostRange>> = rows.into_iter().map(loss).collect();
         lost.ok_or_else(|| Fault::damaged("its record of lost rows cannot be decoded"))
     }
 
-    fn read_own(&self) -> Result<BTreeMap<Row, Bytes>, Fault> {
+    fn read_metadata_rows(&self) -> Result<BTreeMap<Row, Bytes>, Fault> {
         let mut own = BTreeMap::new();
         for kind in RowKind::ALL.into_iter().filter(|kind| kind.is_own()) {
             // Select by the kind byte alone, to include such rows whatever partition they name.
-            let rows = fenced(|| {
+            let rows = catch_faults(|| {
                 let rows =
                     self.tree.range([kind as u8].as_slice()..[kind as u8 + 1].as_slice(), lsm_tree::SeqNo::MAX, None);
                 rows.map(Guard::into_inner).collect::<lsm_tree::Result<Vec<_>>>()
@@ -188,29 +188,34 @@ impl LsmTree {
     }
 
     /// Returns the node's own rows and the lost ranges, in the format of the metadata backup.
-    pub(super) fn own(&self) -> Vec<(Bytes, Bytes)> {
-        let own = self.own.iter().map(|(row, value)| (row.encode(), value.clone()));
+    pub(super) fn metadata_rows(&self) -> Vec<(Bytes, Bytes)> {
+        let own = self.metadata_rows.iter().map(|(row, value)| (row.encode(), value.clone()));
         own.chain(self.lost.iter().map(lost_row)).collect()
     }
 
     /// Records a data loss: restores the node's own rows from `backup`, and adds `lost` to the ranges that must not be
     /// read. The applied position is raised to at least `position`. The change becomes durable with the next flush.
-    pub(super) fn lose(&mut self, ledger: &Ledger, cut: LogPosition, lost: Vec<Loss>) -> Result<(), Fault> {
-        self.applied = self.applied.max(cut);
+    pub(super) fn record_loss(
+        &mut self,
+        backup: &MetadataBackup,
+        position: LogPosition,
+        lost: Vec<LostRange>,
+    ) -> Result<(), Fault> {
+        self.applied = self.applied.max(position);
         let at = self.applied.0;
-        fenced(|| {
-            for (name, value) in &ledger.own {
+        catch_faults(|| {
+            for (name, value) in &backup.own {
                 self.tree.insert(name.clone(), value.clone(), at);
             }
             Ok(())
         })?;
-        self.own = self.read_own()?;
+        self.metadata_rows = self.read_metadata_rows()?;
         let mut all = self.read_lost()?;
         let next = all.last_key_value().map_or(0, |(number, _)| number + 1);
         all.extend((next..).zip(lost));
         self.lost = Arc::new(all);
         self.keys = self.count_keys();
-        fenced(|| {
+        catch_faults(|| {
             for (name, value) in self.lost.iter().map(lost_row) {
                 self.tree.insert(name, value, at);
             }
@@ -224,7 +229,7 @@ impl LsmTree {
         let (mut keys, names) = (0, [RowKind::Data as u8].as_slice()..[RowKind::Data as u8 + 1].as_slice());
         // Rows of a lost table are not counted. Surviving rows in its range are, because they will become readable
         // again.
-        let _ = fenced(|| {
+        let _ = catch_faults(|| {
             for row in self.tree.range(names, lsm_tree::SeqNo::MAX, None) {
                 let (_, value) = row.into_inner()?;
                 keys += u64::from(Record::decode(Bytes::from(value)).is_some_and(|record| !record.is_deleted()));
@@ -235,11 +240,11 @@ impl LsmTree {
     }
 
     /// Returns a snapshot of the tree. Until it is dropped, flushes and compactions must keep all shadowed rows.
-    pub fn moment(&self) -> Moment {
-        Moment {
+    pub fn snapshot(&self) -> TreeSnapshot {
+        TreeSnapshot {
             tree: self.tree.clone(),
             folder: self.folder.clone(),
-            troubles: self.troubles.clone(),
+            alarms: self.alarms.clone(),
             lost: Arc::clone(&self.lost),
             position: self.applied,
         }
@@ -252,22 +257,22 @@ impl LsmTree {
 
     /// Returns the size of the active memtable.
     pub fn memtable_bytes(&self) -> u64 {
-        fenced(|| Ok(self.tree.active_memtable().size())).unwrap_or(0)
+        catch_faults(|| Ok(self.tree.active_memtable().size())).unwrap_or(0)
     }
 
     /// Returns the number of sealed memtables that are waiting to be flushed.
     pub fn memtables_waiting(&self) -> usize {
-        fenced(|| Ok(self.tree.sealed_memtable_count())).unwrap_or(0)
+        catch_faults(|| Ok(self.tree.sealed_memtable_count())).unwrap_or(0)
     }
 
     /// Returns the number of overlapping runs at the top level. More of them mean slower reads and lagging compaction.
     pub fn overlapping_tables(&self) -> usize {
-        fenced(|| Ok(self.tree.l0_run_count())).unwrap_or(0)
+        catch_faults(|| Ok(self.tree.l0_run_count())).unwrap_or(0)
     }
 
     /// Returns the total size of all tables.
     pub fn table_bytes(&self) -> u64 {
-        fenced(|| Ok(self.tree.disk_space())).unwrap_or(0)
+        catch_faults(|| Ok(self.tree.disk_space())).unwrap_or(0)
     }
 
     /// The number of keys that have a value.
@@ -277,13 +282,13 @@ impl LsmTree {
 
     /// Seals the active memtable, so that everything applied so far can be flushed as one consistent snapshot. Returns
     /// false if it is empty.
-    pub fn exchange_memtable(&mut self) -> bool {
-        fenced(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false)
+    pub fn rotate_memtable(&mut self) -> bool {
+        catch_faults(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false)
     }
 }
 
 /// Returns the library's configuration for the tree in `folder`.
-pub(super) fn library(folder: &Path, options: &LsmOptions) -> lsm_tree::Config {
+pub(super) fn library_config(folder: &Path, options: &LsmOptions) -> lsm_tree::Config {
     let bloom = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(f32::from(options.bloom_bits)));
     // Separate counters: they number the library's tree versions, not the rows.
     let counter = SequenceNumberCounter::default;
@@ -300,11 +305,11 @@ fn applied_row(applied: LogPosition, keys: u64) -> [u8; 16] {
     (u128::from(applied.0) | u128::from(keys) << 64).to_le_bytes()
 }
 
-fn lost_row((number, loss): (&u32, &Loss)) -> (Bytes, Bytes) {
-    (lost_name(*number), loss.encode().into())
+fn lost_row((number, loss): (&u32, &LostRange)) -> (Bytes, Bytes) {
+    (lost_row_key(*number), loss.encode().into())
 }
 
-fn lost_name(number: u32) -> Bytes {
+fn lost_row_key(number: u32) -> Bytes {
     [LOST, &number.to_be_bytes()].concat().into()
 }
 
@@ -312,19 +317,21 @@ fn lost_name(number: u32) -> Bytes {
 /// stored, the number of keys that have a value.
 fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>), TreeOpenError> {
     let number = |name: &[u8]| -> Result<Option<u128>, Fault> {
-        let row = fenced(|| tree.get(name, lsm_tree::SeqNo::MAX))?;
+        let row = catch_faults(|| tree.get(name, lsm_tree::SeqNo::MAX))?;
         Ok(row.map(|row| row.iter().rev().fold(0, |number, &byte| number << 8 | u128::from(byte))))
     };
     match number(FORMAT_ROW)? {
-        Some(theirs) if theirs != u128::from(FORMAT) => {
-            return Err(TreeOpenError::Format { theirs: u32::try_from(theirs).unwrap_or(u32::MAX) });
+        Some(found_format) if found_format != u128::from(FORMAT) => {
+            return Err(TreeOpenError::Format { theirs: u32::try_from(found_format).unwrap_or(u32::MAX) });
         }
         Some(_) => {}
         None if number(APPLIED_OF_FORMAT_1)?.is_some() => return Err(TreeOpenError::Format { theirs: 1 }),
         // The format row becomes durable in the same flush as the first rows.
-        None => drop(fenced(|| Ok(tree.insert(FORMAT_ROW, FORMAT.to_le_bytes(), 0)))?),
+        None => drop(catch_faults(|| Ok(tree.insert(FORMAT_ROW, FORMAT.to_le_bytes(), 0)))?),
     }
-    let Some(row) = fenced(|| tree.get(APPLIED, lsm_tree::SeqNo::MAX))? else { return Ok((LogPosition::ZERO, None)) };
+    let Some(row) = catch_faults(|| tree.get(APPLIED, lsm_tree::SeqNo::MAX))? else {
+        return Ok((LogPosition::ZERO, None));
+    };
     let part =
         |at: usize| Some(u64::from_le_bytes(row.get(at..at + 8)?.try_into().expect("the slice has eight bytes")));
     let applied = part(0).ok_or_else(|| Fault::damaged("its applied position cannot be decoded"))?;
@@ -334,21 +341,21 @@ fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>), TreeOpenEr
 impl Tree for LsmTree {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
         if row.range.kind.is_own() {
-            return Ok(self.own.get(row).cloned().map(RowValue::Bytes));
+            return Ok(self.metadata_rows.get(row).cloned().map(RowValue::Bytes));
         }
-        let mut name = self.name.borrow_mut();
+        let mut name = self.key_buffer.borrow_mut();
         name.clear();
         row.put(&mut *name);
-        if self.lost.values().any(|loss| loss.takes(row.range, &name, &name)) {
+        if self.lost.values().any(|loss| loss.affects(row.range, &name, &name)) {
             return Err(StoreError::Corrupt);
         }
         if let Some(record) = self.cache.borrow().get(&name[..]) {
             return Ok(Some(RowValue::Record(record.clone())));
         }
         // Point reads need no snapshot: they always want the newest row.
-        let found = fenced(|| self.tree.get(&name[..], lsm_tree::SeqNo::MAX));
+        let found = catch_faults(|| self.tree.get(&name[..], lsm_tree::SeqNo::MAX));
         let found =
-            found.map_err(|fault| unreadable(&self.tree, &self.folder, &self.troubles, [&name, &name], &fault))?;
+            found.map_err(|fault| on_read_failure(&self.tree, &self.folder, &self.alarms, [&name, &name], &fault))?;
         let Some(found) = found else { return Ok(None) };
         let value = decode(row.range.kind, Bytes::from(found))?;
         if let RowValue::Record(record) = &value {
@@ -359,11 +366,11 @@ impl Tree for LsmTree {
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
         if !range.kind.is_own() {
-            return self.moment().scan(range, after, bytes_max);
+            return self.snapshot().scan(range, after, bytes_max);
         }
         let mut piece = Piece::default();
         let from = after.map_or(Bound::Included(Bytes::new()), |after| Bound::Excluded(after.clone()));
-        let rows = self.own.range((from.map(|key| range.row(key)), Bound::Unbounded));
+        let rows = self.metadata_rows.range((from.map(|key| range.row(key)), Bound::Unbounded));
         for (row, value) in rows.take_while(|(row, _)| row.range == range) {
             if piece.push(row.key.clone(), RowValue::Bytes(value.clone()), bytes_max) {
                 break;
@@ -375,7 +382,7 @@ impl Tree for LsmTree {
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         let TreeBatch { rows, applied, keys_more } = batch;
         let keys = self.keys.saturating_add_signed(keys_more);
-        let (tree, cache, own) = (&self.tree, self.cache.get_mut(), &mut self.own);
+        let (tree, cache, own) = (&self.tree, self.cache.get_mut(), &mut self.metadata_rows);
         let write = || {
             for (row, value) in rows {
                 let name = row.encode();
@@ -406,7 +413,7 @@ impl Tree for LsmTree {
             tree.insert(APPLIED, applied_row(applied, keys), applied.0);
             Ok(())
         };
-        fenced(write).map_err(|_| StoreError::Io)?;
+        catch_faults(write).map_err(|_| StoreError::Io)?;
         (self.applied, self.keys) = (applied, keys);
         Ok(())
     }
@@ -416,29 +423,32 @@ impl Tree for LsmTree {
     }
 
     fn lost(&self) -> Vec<LostRows> {
-        let lost =
-            |(&number, loss): (&u32, &Loss)| LostRows { number, first: loss.first.clone(), last: loss.last.clone() };
+        let lost = |(&number, loss): (&u32, &LostRange)| LostRows {
+            number,
+            first: loss.first.clone(),
+            last: loss.last.clone(),
+        };
         self.lost.iter().map(lost).collect()
     }
 
     fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
         let mut lost = BTreeMap::clone(&self.lost);
-        let concerned: Vec<u32> = lost.range(..=off.up_to).map(|(number, _)| *number).collect();
+        let affected: Vec<u32> = lost.range(..=off.up_to).map(|(number, _)| *number).collect();
         let write = || {
-            for &number in &concerned {
+            for &number in &affected {
                 if off.is_all {
                     let loss = lost.remove(&number).expect("the id was taken from this map");
-                    self.tree.remove(lost_name(number), at.0);
-                    self.troubles.end_at(TroubleKind::Damaged, &loss.file);
+                    self.tree.remove(lost_row_key(number), at.0);
+                    self.alarms.clear_at(AlarmKind::Damaged, &loss.file);
                 } else {
                     let loss = lost.get_mut(&number).expect("the id was taken from this map");
                     loss.written_off.extend(&off.partitions);
-                    self.tree.insert(lost_name(number), loss.encode(), at.0);
+                    self.tree.insert(lost_row_key(number), loss.encode(), at.0);
                 }
             }
             Ok(())
         };
-        fenced(write).map_err(|_| StoreError::Io)?;
+        catch_faults(write).map_err(|_| StoreError::Io)?;
         self.lost = Arc::new(lost);
         Ok(())
     }
@@ -475,7 +485,7 @@ mod tests {
         let version = Version { hlc: Hlc::from_ticks(ticks).unwrap(), dot: Dot { actor, sequence: ticks } };
         let content =
             value.map_or(Content::Tombstone, |value| Content::Value(Bytes::copy_from_slice(value.as_bytes())));
-        RowValue::Record(Record::stamped(version, content))
+        RowValue::Record(Record::versioned(version, content))
     }
     fn bytes(text: &'static str) -> Option<RowValue> {
         Some(RowValue::Bytes(Bytes::from_static(text.as_bytes())))
@@ -484,16 +494,16 @@ mod tests {
         tree.apply(TreeBatch { rows: rows.to_vec(), applied: LogPosition(position), keys_more: 0 }).unwrap();
     }
     fn flush(tree: &mut LsmTree) {
-        assert!(tree.exchange_memtable());
+        assert!(tree.rotate_memtable());
         let inner = tree.inner();
         inner.flush(&inner.get_flush_lock(), u64::MAX).unwrap();
     }
 
     #[test]
-    fn a_reopened_tree_holds_exactly_the_last_flushed_cut() {
+    fn reopened_tree_holds_exactly_the_last_flush() {
         let folder = tempfile::tempdir().unwrap();
         {
-            let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+            let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
             assert_eq!(tree.cut().unwrap(), LogPosition::ZERO);
             let rows =
                 [(row("a"), Some(record(1, Some("one")))), (row("b"), Some(record(2, None))), (boot(), bytes("x"))];
@@ -503,7 +513,7 @@ mod tests {
             assert_eq!(tree.get(&row("a")).unwrap(), Some(record(5, Some("five"))));
             assert_eq!(tree.get(&row("b")).unwrap(), None);
         }
-        let tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        let tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
         assert_eq!(tree.cut().unwrap(), LogPosition(3));
         assert_eq!(tree.get(&row("a")).unwrap(), Some(record(1, Some("one"))));
         assert_eq!(tree.get(&row("b")).unwrap(), Some(record(2, None)));
@@ -511,25 +521,25 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_that_never_counted_its_keys_counts_them_once() {
+    fn missing_key_count_is_recomputed_on_open() {
         let folder = tempfile::tempdir().unwrap();
         {
-            let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+            let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
             let rows = [("a", Some("one")), ("b", None), ("c", Some("two"))];
             apply(&mut tree, 3, &rows.map(|(name, value)| (row(name), Some(record(1, value)))));
             // The old form of the row, without a key count.
             tree.tree.insert(APPLIED, 3u64.to_le_bytes(), 3);
             flush(&mut tree);
         }
-        let tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        let tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
         assert_eq!((tree.cut().unwrap(), tree.keys()), (LogPosition(3), 2));
     }
 
     #[test]
-    fn the_cut_survives_compaction_and_what_was_deleted_stays_away() {
+    fn compaction_keeps_flushed_position_and_deletions() {
         let folder = tempfile::tempdir().unwrap();
         {
-            let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+            let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
             for position in 1..=8 {
                 let gone = (row("gone"), (position < 4).then(|| record(position, Some("old"))));
                 apply(&mut tree, position, &[(row("k"), Some(record(position, Some("v")))), gone]);
@@ -537,16 +547,16 @@ mod tests {
             }
             tree.inner().major_compact(64 << 20, u64::MAX).unwrap();
         }
-        let tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        let tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
         assert_eq!(tree.cut().unwrap(), LogPosition(8));
         assert_eq!(tree.get(&row("k")).unwrap(), Some(record(8, Some("v"))));
         assert_eq!(tree.get(&row("gone")).unwrap(), None);
     }
 
     #[test]
-    fn a_small_cache_never_shows_an_older_record() {
+    fn small_cache_never_returns_stale_record() {
         let folder = tempfile::tempdir().unwrap();
-        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
         let value = "x".repeat(200);
         for round in 1..=4u64 {
             for name in 0..100 {
@@ -562,18 +572,18 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_shows_what_was_there_then() {
+    fn snapshot_ignores_later_writes() {
         let folder = tempfile::tempdir().unwrap();
-        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
         apply(&mut tree, 1, &[(row("a"), Some(record(1, Some("one")))), (row("b"), Some(record(1, Some("one"))))]);
-        let moment = tree.moment();
+        let snapshot = tree.snapshot();
         apply(&mut tree, 2, &[(row("a"), Some(record(2, Some("two")))), (row("b"), None)]);
         apply(&mut tree, 3, &[(row("aa"), Some(record(3, Some("three"))))]);
-        assert!(tree.exchange_memtable());
+        assert!(tree.rotate_memtable());
         // Flush while keeping shadowed rows, as the store does during a scan.
         let inner = tree.inner();
         inner.flush(&inner.get_flush_lock(), 0).unwrap();
-        let then = moment.scan(row("").range, None, u32::MAX).unwrap();
+        let then = snapshot.scan(row("").range, None, u32::MAX).unwrap();
         let name = |name: &'static str| Bytes::from_static(name.as_bytes());
         assert_eq!(then.rows, [(name("a"), record(1, Some("one"))), (name("b"), record(1, Some("one")))]);
         let now = tree.scan(row("").range, None, u32::MAX).unwrap();
@@ -581,7 +591,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_of_another_format_is_refused_by_its_number() {
+    fn tree_of_another_format_is_rejected_with_its_version() {
         for (name, value, theirs) in
             [(APPLIED_OF_FORMAT_1, &[7u8; 8][..], 1), (FORMAT_ROW, &99u32.to_le_bytes()[..], 99)]
         {
@@ -593,17 +603,17 @@ mod tests {
                 tree.rotate_memtable();
                 tree.flush(&tree.get_flush_lock(), 8).unwrap();
             }
-            let error = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).err().unwrap();
+            let error = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).err().unwrap();
             assert!(matches!(error, TreeOpenError::Format { theirs: found } if found == theirs), "{error}");
-            let words = format!("it has format {theirs}, but this release reads format {FORMAT}");
-            assert!(error.to_string().starts_with(&words), "{error}");
+            let expected = format!("it has format {theirs}, but this release reads format {FORMAT}");
+            assert!(error.to_string().starts_with(&expected), "{error}");
         }
     }
 
     #[test]
-    fn bytes_that_are_no_record_are_an_error() {
+    fn undecodable_record_is_reported_as_corrupt() {
         let folder = tempfile::tempdir().unwrap();
-        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
         apply(&mut tree, 1, &[(row("a"), bytes("no record"))]);
         assert_eq!(tree.get(&row("a")), Err(StoreError::Corrupt));
         assert_eq!(tree.scan(row("").range, None, 1), Err(StoreError::Corrupt));

@@ -13,8 +13,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::Path;
 
-use crate::atomic_file::sync_folder;
-use crate::disk::{DirectoryError, is_passing};
+use crate::atomic_file::sync_parent_dir;
+use crate::disk::{DirectoryError, is_transient};
 use crate::lsm;
 
 const FILE: &str = "FORMAT";
@@ -58,11 +58,11 @@ pub fn write(data_dir: &Path) -> Result<(), DirectoryError> {
         file.write_all(format!("{}\n", current()).as_bytes())?;
         file.sync_all()?;
         fs::rename(&unfinished, &path)?;
-        sync_folder(&path)
+        sync_parent_dir(&path)
     };
     match write() {
         // A full disk must not keep the node from serving reads. The next start writes the marker.
-        Err(error) if is_passing(&error) => Ok(()),
+        Err(error) if is_transient(&error) => Ok(()),
         written => written.map_err(|source| DirectoryError::Io { operation: "write", path, source }),
     }
 }

@@ -12,7 +12,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::storage::store::{Piece, Tree, TreeBatch, carry_out};
+use quorate_core::storage::store::{Piece, Tree, TreeBatch, execute};
 use quorate_core::types::id::LogPosition;
 use quorate_core::types::row::{Row, RowRange, RowValue};
 use quorate_core::types::version::Content;
@@ -32,7 +32,7 @@ pub struct MemoryStore {
 
 #[derive(Default)]
 struct Rows {
-    held: HashMap<Row, RowValue>,
+    by_key: HashMap<Row, RowValue>,
     /// The sorted keys of all rows, except those in `unsorted`.
     order: BTreeSet<Row>,
     /// Keys inserted since `order` was last updated. Some may have been deleted again.
@@ -45,16 +45,16 @@ struct Rows {
 impl MemoryStore {
     /// Executes an operation.
     pub fn submit(&mut self, mut op: StoreOp) -> StoreOutcome {
-        let mut scans = matches!(op, StoreOp::Scan { .. });
+        let mut needs_order = matches!(op, StoreOp::Scan { .. });
         if let StoreOp::Apply { steps } = &mut op {
             std::iter::once(&mut steps.first).chain(&mut steps.more).for_each(detach);
-            scans = steps.iter().any(|step| matches!(step, Step::DeleteRange { .. } | Step::Expire { .. }));
+            needs_order = steps.iter().any(|step| matches!(step, Step::DeleteRange { .. } | Step::Expire { .. }));
         }
         // Also sort when `unsorted` grows large, so that rows that are inserted and deleted cannot fill the memory.
-        if scans || self.rows.unsorted.len() > 2 * self.rows.held.len() + UNSORTED_MIN {
+        if needs_order || self.rows.unsorted.len() > 2 * self.rows.by_key.len() + UNSORTED_MIN {
             self.rows.sort();
         }
-        carry_out(&mut self.rows, op)
+        execute(&mut self.rows, op)
     }
 
     /// The number of keys that have a value.
@@ -65,14 +65,14 @@ impl MemoryStore {
 
 impl Rows {
     fn sort(&mut self) {
-        let held = &self.held;
-        self.order.extend(self.unsorted.drain(..).filter(|row| held.contains_key(row)));
+        let stored = &self.by_key;
+        self.order.extend(self.unsorted.drain(..).filter(|row| stored.contains_key(row)));
     }
 }
 
 impl Tree for Rows {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
-        Ok(self.held.get(row).cloned())
+        Ok(self.by_key.get(row).cloned())
     }
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
@@ -83,7 +83,7 @@ impl Tree for Rows {
             None => Bound::Included(range.row(Bytes::new())),
         };
         for row in self.order.range((from, Bound::Unbounded)).take_while(|row| row.range == range) {
-            if piece.push(row.key.clone(), self.held[row].clone(), bytes_max) {
+            if piece.push(row.key.clone(), self.by_key[row].clone(), bytes_max) {
                 break;
             }
         }
@@ -93,15 +93,15 @@ impl Tree for Rows {
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         for (row, value) in batch.rows {
             match value {
-                Some(value) => match self.held.get_mut(&row) {
-                    Some(held) => *held = value,
+                Some(value) => match self.by_key.get_mut(&row) {
+                    Some(stored) => *stored = value,
                     None => {
                         self.unsorted.push(row.clone());
-                        self.held.insert(row, value);
+                        self.by_key.insert(row, value);
                     }
                 },
                 None => {
-                    self.held.remove(&row);
+                    self.by_key.remove(&row);
                     self.order.remove(&row);
                 }
             }
@@ -118,20 +118,20 @@ impl Tree for Rows {
 
 /// Copies the bytes of a step, so that stored data does not keep a read buffer alive.
 fn detach(step: &mut Step) {
-    let own = |row: &mut Row| row.key = Bytes::copy_from_slice(&row.key);
+    let copy_key = |row: &mut Row| row.key = Bytes::copy_from_slice(&row.key);
     match step {
         Step::Merge { row, record } => {
-            own(row);
+            copy_key(row);
             *record = record.clone().detached(COPY_BELOW);
         }
         Step::Mint { row, put } => {
-            own(row);
+            copy_key(row);
             if let Content::Value(value) = &mut put.content {
                 *value = Bytes::copy_from_slice(value);
             }
         }
         Step::Put { row, value } => {
-            own(row);
+            copy_key(row);
             *value = Bytes::copy_from_slice(value);
         }
         Step::Delete { .. }

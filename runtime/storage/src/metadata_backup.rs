@@ -18,7 +18,7 @@ const MAGIC: &Magic = b"QLEDGER1";
 
 /// The contents of the metadata backup. See the module documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Ledger {
+pub(super) struct MetadataBackup {
     /// The WAL position up to which the tree was flushed, or was about to be, when this was written.
     pub(super) cut: LogPosition,
     /// The node's own rows, as key and value.
@@ -30,7 +30,7 @@ pub(super) fn path(tree: &Path) -> PathBuf {
     tree.with_extension("ledger")
 }
 
-impl Ledger {
+impl MetadataBackup {
     /// Reads the backup. Returns `None` if it is missing or corrupt.
     pub(super) fn read(tree: &Path) -> Option<Self> {
         atomic_file::read(&path(tree), MAGIC)
@@ -48,21 +48,22 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_ledger_comes_back_whole_or_not_at_all() {
+    fn backup_is_read_intact_or_not_at_all() {
         let folder = tempfile::tempdir().unwrap();
         let tree = folder.path().join("tree");
-        assert_eq!(Ledger::read(&tree), None);
-        let ledger = Ledger { cut: LogPosition(7), own: vec![(Bytes::from_static(b"a"), Bytes::from_static(b"b"))] };
-        ledger.write(&tree).unwrap();
-        assert_eq!(Ledger::read(&tree).as_ref(), Some(&ledger));
-        let whole = fs::read(path(&tree)).unwrap();
-        for at in 0..whole.len() {
-            let mut damaged = whole.clone();
+        assert_eq!(MetadataBackup::read(&tree), None);
+        let backup =
+            MetadataBackup { cut: LogPosition(7), own: vec![(Bytes::from_static(b"a"), Bytes::from_static(b"b"))] };
+        backup.write(&tree).unwrap();
+        assert_eq!(MetadataBackup::read(&tree).as_ref(), Some(&backup));
+        let intact = fs::read(path(&tree)).unwrap();
+        for at in 0..intact.len() {
+            let mut damaged = intact.clone();
             damaged[at] ^= 1;
             fs::write(path(&tree), damaged).unwrap();
-            assert_eq!(Ledger::read(&tree), None, "byte {at}");
-            fs::write(path(&tree), &whole[..at]).unwrap();
-            assert_eq!(Ledger::read(&tree), None, "truncated to {at} bytes");
+            assert_eq!(MetadataBackup::read(&tree), None, "byte {at}");
+            fs::write(path(&tree), &intact[..at]).unwrap();
+            assert_eq!(MetadataBackup::read(&tree), None, "truncated to {at} bytes");
         }
     }
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
 
-use crate::disk::{DirectoryError, segment_of};
+use crate::disk::{DirectoryError, parse_segment_name};
 use crate::recovery::{StartError, TABLES, is_table, is_tree_file};
 
 /// The segments in a directory, as a [`Disk`] that discards all changes. A missing directory is an empty WAL.
@@ -52,7 +52,7 @@ impl LogView {
 impl Disk for LogView {
     fn list(&mut self) -> Result<Vec<SegmentId>, DiskError> {
         let names = names_in(&self.folder).map_err(|error| self.failed(self.folder.clone(), error))?;
-        Ok(names.iter().filter_map(|name| segment_of(name)).collect())
+        Ok(names.iter().filter_map(|name| parse_segment_name(name)).collect())
     }
 
     fn len(&mut self, segment: SegmentId) -> Result<u64, DiskError> {

@@ -27,16 +27,16 @@ use quorate_core::storage::store::{OpenError, Opened, Store, Tree};
 use quorate_core::storage::wal::{self, Disk, DiskError};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::alarms::Troubles;
-use crate::atomic_file::sync_folder;
-use crate::compactor::{Tender, checksum_of, table_path};
+use crate::alarms::Alarms;
+use crate::atomic_file::sync_parent_dir;
+use crate::compactor::{Compactor, checksum_of, table_path};
 use crate::disk::DirectoryError;
 use crate::fault::{Fault, FaultKind};
-use crate::loss::Loss;
+use crate::loss::LostRange;
 use crate::lsm::{LsmOptions, LsmTree, TreeOpenError};
-use crate::metadata_backup::Ledger;
-use crate::salvage::{aside, clear, give_up_old_names, salvage};
-use crate::table_index::{self, Catalogue};
+use crate::metadata_backup::MetadataBackup;
+use crate::salvage::{damaged_path, remove_dir_if_exists, salvage, unlink_adopted_tables};
+use crate::table_index::{self, TableIndex};
 
 /// Options of the disk engine.
 #[derive(Clone, Debug)]
@@ -83,17 +83,17 @@ impl StartError {
             Self::Store(error) => {
                 matches!(error, OpenError::Log(wal::OpenError::Mixed { .. }) | OpenError::Tree(StoreError::Corrupt))
             }
-            Self::Directory(error) => error.is_damage(),
+            Self::Directory(error) => error.is_data_loss(),
             Self::Tree { error: TreeOpenError::Fault(fault), .. } => fault.kind == FaultKind::Damaged,
             Self::Tree { error: TreeOpenError::Format { .. }, .. } | Self::Thread(_) => false,
         }
     }
 
     /// Returns whether the error will go away once there is free disk space.
-    pub fn is_for_want_of_room(&self) -> bool {
+    pub fn is_out_of_space(&self) -> bool {
         match self {
             Self::Store(error) => *error == OpenError::Log(wal::OpenError::Disk(DiskError::Full)),
-            Self::Directory(error) => error.is_for_want_of_room(),
+            Self::Directory(error) => error.is_resource_exhausted(),
             Self::Tree { error: TreeOpenError::Fault(fault), .. } => fault.kind == FaultKind::Passing,
             Self::Tree { error: TreeOpenError::Format { .. }, .. } | Self::Thread(_) => false,
         }
@@ -110,19 +110,19 @@ pub(super) fn open<D: Disk>(
     disk: &mut D,
     folder: &Path,
     options: &DiskOptions,
-    troubles: &Troubles,
+    alarms: &Alarms,
 ) -> Result<(Store<LsmTree>, Opened), StartError> {
-    let ledger = Ledger::read(folder);
-    let cut = ledger.as_ref().map_or(LogPosition::ZERO, |ledger| ledger.cut);
-    let is_sound = || check_manifest(folder).and_then(|()| check_tables(folder, ledger.as_ref()));
-    let fault = match settle(folder).map_err(Fault::from).and_then(|()| is_sound()) {
-        Ok(()) => match plainly(disk, folder, options, troubles) {
-            Ok((had, store, opened)) => {
+    let backup = MetadataBackup::read(folder);
+    let flushed = backup.as_ref().map_or(LogPosition::ZERO, |backup| backup.cut);
+    let verify = || check_manifest(folder).and_then(|()| check_tables(folder, backup.as_ref()));
+    let fault = match clean_up_directory(folder).map_err(Fault::from).and_then(|()| verify()) {
+        Ok(()) => match open_without_repair(disk, folder, options, alarms) {
+            Ok((tree_position, store, opened)) => {
                 // A crash during a flush leaves the tree behind its metadata backup, but then the WAL has the rest.
-                if had >= cut || (opened.lost.is_empty() && opened.recovered >= cut) {
+                if tree_position >= flushed || (opened.lost.is_empty() && opened.recovered >= flushed) {
                     return Ok((store, opened));
                 }
-                Fault::damaged(format!("it ends at record {had}, but had reached record {cut}"))
+                Fault::damaged(format!("it ends at record {tree_position}, but had reached record {flushed}"))
             }
             Err(error) => fault_of(error)?,
         },
@@ -133,33 +133,34 @@ pub(super) fn open<D: Disk>(
     }
     error!(ev = "disk.corrupt", "the LSM tree in {} is unusable: {fault}", folder.display());
     let new = folder.with_extension("new");
-    if !from_log(disk, folder, &new, cut, options)? {
-        let Some(ledger) = &ledger else { return Err(start_error(folder, fault)) };
-        if !salvage(folder, &new, ledger, &options.tree).map_err(|fault| start_error(&new, fault))? {
-            refusing(folder, &new, ledger, options, &fault)?;
+    if !rebuild_from_wal(disk, folder, &new, flushed, options)? {
+        let Some(backup) = &backup else { return Err(start_error(folder, fault)) };
+        if !salvage(folder, &new, backup, &options.tree).map_err(|fault| start_error(&new, fault))? {
+            create_with_all_rows_lost(folder, &new, backup, options, &fault)?;
         }
     }
-    exchange(folder, &new).map_err(|error| start_error(folder, error.into()))?;
-    give_up_old_names(folder);
-    table_index::acquit(folder);
-    plainly(disk, folder, options, troubles).map(|(_, store, opened)| (store, opened))
+    replace_tree(folder, &new).map_err(|error| start_error(folder, error.into()))?;
+    unlink_adopted_tables(folder);
+    table_index::clear_corruption_marker(folder);
+    open_without_repair(disk, folder, options, alarms).map(|(_, store, opened)| (store, opened))
 }
 
 /// Opens the store without any repair. Also returns the tree's position before the WAL was replayed.
-fn plainly<D: Disk>(
+fn open_without_repair<D: Disk>(
     disk: &mut D,
     folder: &Path,
     options: &DiskOptions,
-    troubles: &Troubles,
+    alarms: &Alarms,
 ) -> Result<(LogPosition, Store<LsmTree>, Opened), StartError> {
     let failed = |error| StartError::Tree { folder: folder.display().to_string(), error };
-    let tree = LsmTree::open(folder, &options.tree, troubles).map_err(failed)?;
-    let had = tree.cut().map_err(OpenError::Tree)?;
+    let tree = LsmTree::open(folder, &options.tree, alarms).map_err(failed)?;
+    let tree_position = tree.cut().map_err(OpenError::Tree)?;
     // Refresh the table index in case the next start finds corruption. If it cannot be written, such a loss only covers
     // more keys.
-    let _ = Catalogue::of(&tree.inner(), had, Catalogue::read(folder).as_ref()).map(|now| now.write(folder));
+    let _ =
+        TableIndex::build(&tree.inner(), tree_position, TableIndex::read(folder).as_ref()).map(|now| now.write(folder));
     let (store, opened) = Store::open(disk, tree, options.log.clone())?;
-    Ok((had, store, opened))
+    Ok((tree_position, store, opened))
 }
 
 /// Returns the fault if the error concerns the tree, and the error itself otherwise.
@@ -179,24 +180,24 @@ pub(super) fn start_error(folder: &Path, fault: Fault) -> StartError {
 
 /// Builds a complete tree from the WAL alone. Returns false if the WAL does not start at the first record, or ends
 /// before the position that the old tree had reached.
-fn from_log<D: Disk>(
+fn rebuild_from_wal<D: Disk>(
     disk: &mut D,
     folder: &Path,
     new: &Path,
-    cut: LogPosition,
+    flushed: LogPosition,
     options: &DiskOptions,
 ) -> Result<bool, StartError> {
-    clear(new).map_err(|error| start_error(new, error.into()))?;
+    remove_dir_if_exists(new).map_err(|error| start_error(new, error.into()))?;
     // Discard alarms here: they are raised again when the tree is opened under its final name.
-    let board = Troubles::default();
-    let (_, mut store, opened) = plainly(disk, new, options, &board)?;
+    let alarms = Alarms::default();
+    let (_, mut store, opened) = open_without_repair(disk, new, options, &alarms)?;
     let recovered = opened.recovered;
-    if !opened.lost.is_empty() || recovered < cut || recovered == LogPosition::ZERO {
+    if !opened.lost.is_empty() || recovered < flushed || recovered == LogPosition::ZERO {
         return Ok(false);
     }
-    let ledger = Ledger { cut: recovered, own: store.tree().own() };
-    store.tree_mut().exchange_memtable();
-    Tender::new(store.tree().inner(), new, &board).flush(ledger, 0).map_err(|fault| start_error(new, fault))?;
+    let backup = MetadataBackup { cut: recovered, own: store.tree().metadata_rows() };
+    store.tree_mut().rotate_memtable();
+    Compactor::new(store.tree().inner(), new, &alarms).flush(backup, 0).map_err(|fault| start_error(new, fault))?;
     warn!(
         ev = "disk.corrupt",
         records = opened.replayed,
@@ -207,44 +208,44 @@ fn from_log<D: Disk>(
 }
 
 /// Builds a tree that holds the node's own rows and marks all others as lost.
-fn refusing(
+fn create_with_all_rows_lost(
     folder: &Path,
     new: &Path,
-    ledger: &Ledger,
+    backup: &MetadataBackup,
     options: &DiskOptions,
     fault: &Fault,
 ) -> Result<(), StartError> {
-    clear(new).map_err(|error| start_error(new, error.into()))?;
+    remove_dir_if_exists(new).map_err(|error| start_error(new, error.into()))?;
     let failed = |error| StartError::Tree { folder: new.display().to_string(), error };
-    let board = Troubles::default();
-    let mut tree = LsmTree::open(new, &options.tree, &board).map_err(failed)?;
-    let lost = Loss::everything(aside(folder), fault.reason.clone());
-    tree.lose(ledger, ledger.cut, vec![lost]).map_err(|fault| start_error(new, fault))?;
-    tree.exchange_memtable();
-    let ledger = Ledger { cut: ledger.cut, own: tree.own() };
-    Tender::new(tree.inner(), new, &board).flush(ledger, 0).map_err(|fault| start_error(new, fault))
+    let alarms = Alarms::default();
+    let mut tree = LsmTree::open(new, &options.tree, &alarms).map_err(failed)?;
+    let lost = LostRange::everything(damaged_path(folder), fault.reason.clone());
+    tree.record_loss(backup, backup.cut, vec![lost]).map_err(|fault| start_error(new, fault))?;
+    tree.rotate_memtable();
+    let backup = MetadataBackup { cut: backup.cut, own: tree.metadata_rows() };
+    Compactor::new(tree.inner(), new, &alarms).flush(backup, 0).map_err(|fault| start_error(new, fault))
 }
 
 /// Sets the old tree aside and renames the new one into its place.
-fn exchange(folder: &Path, new: &Path) -> io::Result<()> {
+fn replace_tree(folder: &Path, new: &Path) -> io::Result<()> {
     if fs::symlink_metadata(folder).is_ok() {
-        clear(&aside(folder))?;
-        fs::rename(folder, aside(folder))?;
+        remove_dir_if_exists(&damaged_path(folder))?;
+        fs::rename(folder, damaged_path(folder))?;
     }
-    table_index::exchange(folder, new)?;
+    table_index::replace_index(folder, new)?;
     fs::rename(new, folder)?;
-    sync_folder(folder)
+    sync_parent_dir(folder)
 }
 
 /// Finishes a tree replacement that a crash interrupted, and sets aside foreign files that would confuse the library,
 /// such as those left by a file manager, a backup tool or an operator.
-fn settle(folder: &Path) -> io::Result<()> {
+fn clean_up_directory(folder: &Path) -> io::Result<()> {
     let new = folder.with_extension("new");
-    if fs::symlink_metadata(folder).is_err() && new.join(CURRENT).exists() && aside(folder).exists() {
-        exchange(folder, &new)?;
+    if fs::symlink_metadata(folder).is_err() && new.join(CURRENT).exists() && damaged_path(folder).exists() {
+        replace_tree(folder, &new)?;
     }
-    set_aside(folder, folder, is_tree_file)?;
-    set_aside(folder, &folder.join(TABLES), is_table)
+    move_foreign_files(folder, folder, is_tree_file)?;
+    move_foreign_files(folder, &folder.join(TABLES), is_table)
 }
 
 /// Returns whether `name` is a valid file name in the library's directory of tables.
@@ -258,7 +259,7 @@ pub(super) fn is_tree_file(name: &str) -> bool {
     [CURRENT, TABLES, "blobs"].contains(&name) || is_version || name.starts_with(".tmp")
 }
 
-fn set_aside(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool) -> io::Result<()> {
+fn move_foreign_files(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool) -> io::Result<()> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
@@ -271,9 +272,9 @@ fn set_aside(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool) -> io::
         if name.to_str().is_some_and(&is_ours) && !is_folder {
             continue;
         }
-        let strangers = tree.with_extension("strangers");
-        fs::create_dir_all(&strangers)?;
-        let mut to = (0..).map(|number| strangers.join(format!("{number}-{}", name.to_string_lossy())));
+        let foreign_dir = tree.with_extension("strangers");
+        fs::create_dir_all(&foreign_dir)?;
+        let mut to = (0..).map(|number| foreign_dir.join(format!("{number}-{}", name.to_string_lossy())));
         let to = to.find(|to| fs::symlink_metadata(to).is_err()).expect("some number is unused");
         fs::rename(entry.path(), &to)?;
         warn!(
@@ -287,24 +288,24 @@ fn set_aside(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool) -> io::
 }
 
 /// Verifies the checksums of all tables, if corruption was recorded earlier and other nodes can restore the data.
-fn check_tables(folder: &Path, ledger: Option<&Ledger>) -> Result<(), Fault> {
-    if !table_index::is_suspected(folder) || !ledger.is_some_and(has_copies_elsewhere) {
+fn check_tables(folder: &Path, backup: Option<&MetadataBackup>) -> Result<(), Fault> {
+    if !table_index::is_marked_corrupt(folder) || !backup.is_some_and(is_fully_replicated) {
         return Ok(());
     }
-    let Some(catalogue) = Catalogue::read(folder) else { return Ok(()) };
-    for table in catalogue.runs.iter().flatten() {
+    let Some(table_index) = TableIndex::read(folder) else { return Ok(()) };
+    for table in table_index.runs.iter().flatten() {
         let path = table_path(folder, table.table);
         if checksum_of(&path)? != table.checksum {
             return Err(Fault::damaged(format!("{}: checksum mismatch", path.display())));
         }
     }
-    table_index::acquit(folder);
+    table_index::clear_corruption_marker(folder);
     Ok(())
 }
 
 /// Returns whether every keyspace has more than one replica.
-fn has_copies_elsewhere(ledger: &Ledger) -> bool {
-    let identity = ledger.own.iter().find_map(|(_, value)| match Fact::decode(value) {
+fn is_fully_replicated(backup: &MetadataBackup) -> bool {
+    let identity = backup.own.iter().find_map(|(_, value)| match Fact::decode(value) {
         Some(Fact::Identity(identity)) => Some(identity),
         _ => None,
     });
@@ -314,22 +315,22 @@ fn has_copies_elsewhere(ledger: &Ledger) -> bool {
 /// Verifies the checksum of the manifest (the list of tables). The library writes it but never checks it, and a wrong
 /// manifest means a wrong tree.
 pub(super) fn check_manifest(folder: &Path) -> Result<(), Fault> {
-    let named = match fs::read(folder.join(CURRENT)) {
+    let current = match fs::read(folder.join(CURRENT)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             // With tables but no manifest, the library would create a new tree and discard them.
             let has_tables = fs::read_dir(folder.join(TABLES)).is_ok_and(|mut tables| tables.next().is_some());
             return if has_tables { Err(Fault::damaged(format!("{CURRENT} is missing"))) } else { Ok(()) };
         }
-        named => named?,
+        current => current?,
     };
-    let parts = || Some((named.first_chunk::<8>()?, named.get(8..)?.first_chunk::<16>()?));
-    let Some((version, sum)) = parts() else { return Err(Fault::damaged(format!("{CURRENT} is truncated"))) };
+    let parts = || Some((current.first_chunk::<8>()?, current.get(8..)?.first_chunk::<16>()?));
+    let Some((version, checksum)) = parts() else { return Err(Fault::damaged(format!("{CURRENT} is truncated"))) };
     let name = format!("v{}", u64::from_le_bytes(*version));
-    let list = fs::read(folder.join(&name)).map_err(|error| {
+    let manifest = fs::read(folder.join(&name)).map_err(|error| {
         let fault = Fault::from(error);
         Fault { reason: format!("{name}: {}", fault.reason), ..fault }
     })?;
-    if xxh3_128(&list).to_le_bytes() != *sum {
+    if xxh3_128(&manifest).to_le_bytes() != *checksum {
         return Err(Fault::damaged(format!("{name} or {CURRENT}: checksum mismatch")));
     }
     Ok(())

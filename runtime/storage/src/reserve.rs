@@ -9,7 +9,7 @@ use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::disk::is_passing;
+use crate::disk::is_transient;
 
 /// The capacity and free space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct Space {
 
 impl Space {
     /// Measures the file system that holds `folder`.
-    pub(super) fn around(folder: &Path) -> Option<Self> {
+    pub(super) fn of_folder(folder: &Path) -> Option<Self> {
         let found = rustix::fs::statvfs(folder).ok()?;
         Some(Self { free_bytes: found.f_bavail * found.f_frsize, total_bytes: found.f_blocks * found.f_frsize })
     }
@@ -62,7 +62,7 @@ impl Reserve {
         }
         // Check first: that is cheap, whereas allocating on a nearly full disk briefly takes space from other writers.
         let folder = self.path.parent().unwrap_or(Path::new("."));
-        if Space::around(folder).is_some_and(|space| space.free_bytes < self.bytes + self.bytes / 4) {
+        if Space::of_folder(folder).is_some_and(|space| space.free_bytes < self.bytes + self.bytes / 4) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         match self.allocate() {
@@ -70,7 +70,7 @@ impl Reserve {
             // those cases, rely on the check above.
             Err(error) if matches!(error.kind(), io::ErrorKind::FileTooLarge | io::ErrorKind::Unsupported) => Ok(()),
             Err(error) => {
-                self.give_up();
+                self.release();
                 Err(error)
             }
             Ok(()) => Ok(()),
@@ -84,10 +84,10 @@ impl Reserve {
     }
 
     /// Releases the reserved space.
-    pub(super) fn give_up(&self) {
+    pub(super) fn release(&self) {
         if let Err(error) = fs::remove_file(&self.path)
             && error.kind() != io::ErrorKind::NotFound
-            && !is_passing(&error)
+            && !is_transient(&error)
         {
             quorate_console::debug!("cannot remove the space reserve: {error}");
         }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_stand_before_the_end_of_the_disk() {
+    fn usage_thresholds_trigger_before_disk_is_full() {
         let with_free = |free_bytes| Space { free_bytes, total_bytes: 1_000 };
         assert!(with_free(99).is_used_beyond(90) && !with_free(100).is_used_beyond(90));
         assert!(
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reserve_takes_its_room_and_gives_it_back() {
+    fn reserve_allocates_and_releases_its_space() {
         let folder = tempfile::tempdir().unwrap();
         let tree = folder.path().join("tree");
         let reserve = Reserve::beside(&tree, 40 << 20);
@@ -119,9 +119,9 @@ mod tests {
         reserve.fill().unwrap();
         reserve.fill().unwrap();
         assert_eq!(fs::metadata(&path).unwrap().len(), 40 << 20);
-        reserve.give_up();
+        reserve.release();
         assert!(!path.exists());
-        reserve.give_up();
+        reserve.release();
         let huge = Reserve::beside(&tree, u64::MAX / 4);
         assert_eq!(huge.fill().unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert!(!path.exists(), "a reserve that does not fit leaves no file");

@@ -11,74 +11,80 @@ use std::sync::Arc;
 
 use lsm_tree::{AbstractTree, AnyTree, Cache, Checksum, Table};
 
-use crate::alarms::Troubles;
-use crate::compactor::{Tender, checksum_of, table_path};
-use crate::fault::{Fault, FaultKind, fenced};
-use crate::loss::Loss;
+use crate::alarms::Alarms;
+use crate::compactor::{Compactor, checksum_of, table_path};
+use crate::fault::{Fault, FaultKind, catch_faults};
+use crate::loss::LostRange;
 use crate::lsm::{self, LsmOptions, LsmTree};
-use crate::metadata_backup::Ledger;
-use crate::table_index::{Catalogue, Entry};
+use crate::metadata_backup::MetadataBackup;
+use crate::table_index::{TableEntry, TableIndex};
 
 /// Builds the new tree in the empty directory `new`. Returns false if no individual table is corrupt, or if the old
 /// tree has no valid table index.
-pub(super) fn salvage(old: &Path, new: &Path, ledger: &Ledger, options: &LsmOptions) -> Result<bool, Fault> {
-    let Some(catalogue) = Catalogue::read(old) else { return Ok(false) };
+pub(super) fn salvage(old: &Path, new: &Path, backup: &MetadataBackup, options: &LsmOptions) -> Result<bool, Fault> {
+    let Some(table_index) = TableIndex::read(old) else { return Ok(false) };
     // The library can open some tables that are corrupt inside. Verify checksums only if all tables open.
-    let lost = match take_over(old, new, &catalogue, options, false)? {
-        None => take_over(old, new, &catalogue, options, true)?,
+    let lost = match adopt_intact_tables(old, new, &table_index, options, false)? {
+        None => adopt_intact_tables(old, new, &table_index, options, true)?,
         lost => lost,
     };
     let Some(lost) = lost else { return Ok(false) };
-    let board = Troubles::default();
-    let mut tree = LsmTree::open(new, options, &board).map_err(|error| Fault::damaged(error.to_string()))?;
-    tree.lose(ledger, catalogue.cut, lost)?;
-    tree.exchange_memtable();
-    let ledger = Ledger { cut: ledger.cut, own: tree.own() };
-    Tender::new(tree.inner(), new, &board).flush(ledger, 0)?;
+    let alarms = Alarms::default();
+    let mut tree = LsmTree::open(new, options, &alarms).map_err(|error| Fault::damaged(error.to_string()))?;
+    tree.record_loss(backup, table_index.cut, lost)?;
+    tree.rotate_memtable();
+    let backup = MetadataBackup { cut: backup.cut, own: tree.metadata_rows() };
+    Compactor::new(tree.inner(), new, &alarms).flush(backup, 0)?;
     Ok(true)
 }
 
 /// Adds the intact tables to a new tree. Returns the row ranges of the corrupt ones, or `None` if all are intact.
-fn take_over(
+fn adopt_intact_tables(
     old: &Path,
     new: &Path,
-    catalogue: &Catalogue,
+    table_index: &TableIndex,
     options: &LsmOptions,
-    is_thorough: bool,
-) -> Result<Option<Vec<Loss>>, Fault> {
-    clear(new)?;
-    let tree = fenced(|| lsm::library(new, options).open())?;
-    let (mut all_whole, mut lost) = (true, Vec::new());
+    verify_checksums: bool,
+) -> Result<Option<Vec<LostRange>>, Fault> {
+    remove_dir_if_exists(new)?;
+    let tree = catch_faults(|| lsm::library_config(new, options).open())?;
+    let (mut all_intact, mut lost) = (true, Vec::new());
     // Add the oldest run first, because each new run shadows the earlier ones.
-    for run in catalogue.runs.iter().rev() {
-        let mut whole = Vec::new();
+    for run in table_index.runs.iter().rev() {
+        let mut intact = Vec::new();
         for entry in run {
-            match take(old, new, entry, &tree, is_thorough) {
-                Ok(table) => whole.push(table),
+            match adopt_table(old, new, entry, &tree, verify_checksums) {
+                Ok(table) => intact.push(table),
                 Err(fault) if fault.kind == FaultKind::Damaged => {
-                    all_whole = false;
-                    lost.extend(loss(old, entry, fault));
+                    all_intact = false;
+                    lost.extend(lost_range(old, entry, fault));
                 }
                 Err(fault) => return Err(fault),
             }
         }
-        if !whole.is_empty() {
-            fenced(|| tree.register_tables(&whole, None, None, &[], 0))?;
+        if !intact.is_empty() {
+            catch_faults(|| tree.register_tables(&intact, None, None, &[], 0))?;
         }
     }
-    Ok((!all_whole).then_some(lost))
+    Ok((!all_intact).then_some(lost))
 }
 
 /// Returns the lost range of a table, or `None` if it held only the node's own rows, which the metadata backup
 /// restores.
-fn loss(old: &Path, entry: &Entry, fault: Fault) -> Option<Loss> {
+fn lost_range(old: &Path, entry: &TableEntry, fault: Fault) -> Option<LostRange> {
     let (first, last) = entry.rows.clone()?;
-    Some(Loss::new([first, last], table_path(&aside(old), entry.table), fault.reason))
+    Some(LostRange::new([first, last], table_path(&damaged_path(old), entry.table), fault.reason))
 }
 
-fn take(old: &Path, new: &Path, entry: &Entry, tree: &AnyTree, is_thorough: bool) -> Result<Table, Fault> {
+fn adopt_table(
+    old: &Path,
+    new: &Path,
+    entry: &TableEntry,
+    tree: &AnyTree,
+    verify_checksums: bool,
+) -> Result<Table, Fault> {
     let (from, to) = (table_path(old, entry.table), table_path(new, entry.table));
-    if is_thorough && checksum_of(&from)? != entry.checksum {
+    if verify_checksums && checksum_of(&from)? != entry.checksum {
         return Err(Fault::damaged("checksum mismatch"));
     }
     fs::metadata(&from)?;
@@ -87,24 +93,24 @@ fn take(old: &Path, new: &Path, entry: &Entry, tree: &AnyTree, is_thorough: bool
         fs::copy(&from, &to)?;
     }
     let open = || open(&to, entry, tree);
-    fenced(open).inspect_err(|_| drop(fs::remove_file(&to)))
+    catch_faults(open).inspect_err(|_| drop(fs::remove_file(&to)))
 }
 
-fn open(path: &Path, entry: &Entry, tree: &AnyTree) -> lsm_tree::Result<Table> {
+fn open(path: &Path, entry: &TableEntry, tree: &AnyTree) -> lsm_tree::Result<Table> {
     let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
     let checksum = Checksum::from_raw(entry.checksum);
     let table = Table::recover(path.to_owned(), checksum, 0, tree.id(), cache, None, false, false)?;
-    let is_that = table.id() == entry.table;
-    if is_that { Ok(table) } else { Err(lsm_tree::Error::Unrecoverable) }
+    let has_expected_id = table.id() == entry.table;
+    if has_expected_id { Ok(table) } else { Err(lsm_tree::Error::Unrecoverable) }
 }
 
 /// Returns the path to which an unusable tree is set aside.
-pub(super) fn aside(folder: &Path) -> PathBuf {
+pub(super) fn damaged_path(folder: &Path) -> PathBuf {
     folder.with_extension("damaged")
 }
 
 /// Removes a directory if it exists.
-pub(super) fn clear(folder: &Path) -> io::Result<()> {
+pub(super) fn remove_dir_if_exists(folder: &Path) -> io::Result<()> {
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -112,12 +118,12 @@ pub(super) fn clear(folder: &Path) -> io::Result<()> {
 }
 
 /// Removes the old hard links of tables that the new tree has adopted. Otherwise their space would never be freed.
-pub(super) fn give_up_old_names(tree: &Path) {
-    let place = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    let Ok(tables) = fs::read_dir(aside(tree).join("tables")) else { return };
+pub(super) fn unlink_adopted_tables(tree: &Path) {
+    let inode = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    let Ok(tables) = fs::read_dir(damaged_path(tree).join("tables")) else { return };
     for old in tables.filter_map(|entry| Some(entry.ok()?.path())) {
         let new = tree.join("tables").join(old.file_name().unwrap_or_default());
-        if place(&old).is_some() && place(&old) == place(&new) {
+        if inode(&old).is_some() && inode(&old) == inode(&new) {
             // A leftover link only wastes space.
             let _ = fs::remove_file(&old);
         }

@@ -8,73 +8,73 @@ use std::path::PathBuf;
 use quorate_console::warn;
 use quorate_core::storage::wal::{Disk, DiskError, Prepare, SegmentId};
 
-use crate::disk::{Claim, DirectoryError};
+use crate::disk::{DirectoryError, DirectoryGuard};
 use crate::reserve::{Reserve, Space};
 
 /// A job for the segment allocator.
-pub(super) enum Upkeep {
+pub(super) enum AllocatorJob {
     Prepare(Prepare),
     Delete(SegmentId),
     /// Checks the free space, that the directories have not been replaced, and that the `segments` a restart would read
     /// still exist. With `refill`, also restores the space reserve if possible.
-    Look {
+    Check {
         refill: bool,
         segments: Vec<SegmentId>,
     },
     /// Releases the space reserve, because the disk is full.
-    GiveUpReserve,
+    ReleaseReserve,
 }
 
-pub(super) enum UpkeepEnd {
+pub(super) enum AllocatorResult {
     Prepared(Result<(), DiskError>),
-    Looked { space: Option<Space>, reserve: ReserveState, claim: Result<(), DirectoryError>, missing: Vec<SegmentId> },
+    Checked { space: Option<Space>, reserve: ReserveState, claim: Result<(), DirectoryError>, missing: Vec<SegmentId> },
     Done,
 }
 
 /// The state of the space reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReserveState {
-    Whole,
+    Allocated,
     /// Released, and no refill was requested.
-    GivenUp,
+    Released,
     /// There is not enough space to refill it.
-    Refused,
+    NoSpace,
 }
 
 /// The state of the segment allocator thread, which owns the second disk handle.
-pub(super) struct Keeper<D> {
+pub(super) struct SegmentAllocator<D> {
     pub(super) disk: D,
     pub(super) folder: PathBuf,
-    pub(super) claim: Claim,
+    pub(super) claim: DirectoryGuard,
     pub(super) reserve: Reserve,
 }
 
-impl<D: Disk> Keeper<D> {
-    pub(super) fn work(&mut self, job: Upkeep) -> UpkeepEnd {
+impl<D: Disk> SegmentAllocator<D> {
+    pub(super) fn run_job(&mut self, job: AllocatorJob) -> AllocatorResult {
         match job {
-            Upkeep::Prepare(prepare) => return UpkeepEnd::Prepared(prepare.carry_out(&mut self.disk)),
-            Upkeep::Delete(segment) => {
+            AllocatorJob::Prepare(prepare) => return AllocatorResult::Prepared(prepare.execute(&mut self.disk)),
+            AllocatorJob::Delete(segment) => {
                 if let Err(error) = self.disk.delete(segment) {
                     // The segment holds no needed data, and the next start releases it again.
                     warn!(ev = "disk.error", %segment, %error, "cannot delete an obsolete WAL segment");
                 }
             }
-            Upkeep::Look { refill, mut segments } => {
+            AllocatorJob::Check { refill, mut segments } => {
                 let reserve = match refill.then(|| self.reserve.fill()) {
-                    Some(Ok(())) => ReserveState::Whole,
-                    None => ReserveState::GivenUp,
-                    Some(Err(_)) => ReserveState::Refused,
+                    Some(Ok(())) => ReserveState::Allocated,
+                    None => ReserveState::Released,
+                    Some(Err(_)) => ReserveState::NoSpace,
                 };
-                let (space, claim) = (Space::around(&self.folder), self.claim.check());
+                let (space, claim) = (Space::of_folder(&self.folder), self.claim.check());
                 // If the directory cannot be listed right now, report no segment as missing.
                 match self.disk.list() {
-                    Ok(there) => segments.retain(|segment| !there.contains(segment)),
+                    Ok(present) => segments.retain(|segment| !present.contains(segment)),
                     Err(_) => segments.clear(),
                 }
-                return UpkeepEnd::Looked { space, reserve, claim, missing: segments };
+                return AllocatorResult::Checked { space, reserve, claim, missing: segments };
             }
-            Upkeep::GiveUpReserve => self.reserve.give_up(),
+            AllocatorJob::ReleaseReserve => self.reserve.release(),
         }
-        UpkeepEnd::Done
+        AllocatorResult::Done
     }
 }

@@ -14,25 +14,25 @@ use lsm_tree::{AbstractTree, AnyTree, Slice, Table, TableId};
 use serde::{Deserialize, Serialize};
 
 use crate::atomic_file::{self, Magic};
-use crate::fault::{Fault, fenced};
-use crate::loss::Loss;
+use crate::fault::{Fault, catch_faults};
+use crate::loss::LostRange;
 
 const MAGIC: &Magic = b"QTABLES1";
 
 /// The table index of one version of a tree. See the module documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Catalogue {
+pub(super) struct TableIndex {
     /// The library's id for this version of the tree.
     version: u64,
     /// The WAL position up to which the tree was flushed.
     pub(super) cut: LogPosition,
     /// The sorted runs. Tables within a run do not overlap, and rows in an earlier run shadow those in a later one.
-    pub(super) runs: Vec<Vec<Entry>>,
+    pub(super) runs: Vec<Vec<TableEntry>>,
 }
 
 /// The index entry of one table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Entry {
+pub(super) struct TableEntry {
     pub(super) table: TableId,
     /// Checksum of the whole table file.
     pub(super) checksum: u128,
@@ -47,28 +47,28 @@ pub(super) fn path(tree: &Path) -> PathBuf {
 }
 
 /// Returns the path of the marker file that records that a table was found corrupt.
-fn suspicion(tree: &Path) -> PathBuf {
+fn corruption_marker_path(tree: &Path) -> PathBuf {
     tree.with_extension("suspect")
 }
 
 /// Records that a table is corrupt, so that the next start verifies all tables. A failure to record it is ignored,
 /// because the corruption will be detected again.
-pub(super) fn suspect(tree: &Path) {
-    let _ = fs::write(suspicion(tree), []);
+pub(super) fn mark_corrupt(tree: &Path) {
+    let _ = fs::write(corruption_marker_path(tree), []);
 }
 
-pub(super) fn is_suspected(tree: &Path) -> bool {
-    suspicion(tree).exists()
+pub(super) fn is_marked_corrupt(tree: &Path) -> bool {
+    corruption_marker_path(tree).exists()
 }
 
 /// Removes the corruption marker after all tables have been verified.
-pub(super) fn acquit(tree: &Path) {
-    let _ = fs::remove_file(suspicion(tree));
+pub(super) fn clear_corruption_marker(tree: &Path) {
+    let _ = fs::remove_file(corruption_marker_path(tree));
 }
 
 /// Replaces the old tree's index with the new tree's, before the new tree is renamed into place. If the new tree has no
 /// index, deletes the old one so that it cannot be mistaken for the new tree's.
-pub(super) fn exchange(old: &Path, new: &Path) -> io::Result<()> {
+pub(super) fn replace_index(old: &Path, new: &Path) -> io::Result<()> {
     match fs::rename(path(new), path(old)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => match fs::remove_file(path(old)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -79,31 +79,32 @@ pub(super) fn exchange(old: &Path, new: &Path) -> io::Result<()> {
 }
 
 /// Returns the id of the tree version that the library will open.
-fn current(tree: &Path) -> Option<u64> {
+fn current_version(tree: &Path) -> Option<u64> {
     Some(u64::from_le_bytes(*fs::read(tree.join("current")).ok()?.first_chunk()?))
 }
 
-impl Catalogue {
+impl TableIndex {
     /// Builds the index of a tree that is flushed up to `flushed`. Entries found in `known` are reused without reading
     /// their tables.
-    pub(super) fn of(tree: &AnyTree, cut: LogPosition, known: Option<&Self>) -> Result<Self, Fault> {
-        let is =
-            |entry: &&Entry, table: &Table| entry.table == table.id() && entry.checksum == table.checksum().into_u128();
-        let known = |table: &Table| known?.runs.iter().flatten().find(|entry| is(entry, table)).cloned();
-        fenced(|| {
+    pub(super) fn build(tree: &AnyTree, flushed: LogPosition, known: Option<&Self>) -> Result<Self, Fault> {
+        let describes = |entry: &&TableEntry, table: &Table| {
+            entry.table == table.id() && entry.checksum == table.checksum().into_u128()
+        };
+        let known = |table: &Table| known?.runs.iter().flatten().find(|entry| describes(entry, table)).cloned();
+        catch_faults(|| {
             let version = tree.current_version();
             let mut runs = Vec::new();
             for run in version.iter_levels().flat_map(|level| level.iter()) {
                 let entries = run.iter().map(|table| known(table).map_or_else(|| entry(table), Ok));
                 runs.push(entries.collect::<lsm_tree::Result<_>>()?);
             }
-            Ok(Self { version: version.id(), cut, runs })
+            Ok(Self { version: version.id(), cut: flushed, runs })
         })
     }
 
     /// Reads the index of the tree at `tree`. Returns `None` if it is missing, corrupt or describes another version.
     pub(super) fn read(tree: &Path) -> Option<Self> {
-        atomic_file::read(&path(tree), MAGIC).filter(|found: &Self| Some(found.version) == current(tree))
+        atomic_file::read(&path(tree), MAGIC).filter(|found: &Self| Some(found.version) == current_version(tree))
     }
 
     /// Atomically replaces the index file.
@@ -112,11 +113,11 @@ impl Catalogue {
     }
 }
 
-fn entry(table: &Table) -> lsm_tree::Result<Entry> {
-    let mut parts = Loss::PARTS.map(|[from, to]| table.range(Slice::from(from)..Slice::from(to)));
+fn entry(table: &Table) -> lsm_tree::Result<TableEntry> {
+    let mut parts = LostRange::PARTITION_KEY_RANGES.map(|[from, to]| table.range(Slice::from(from)..Slice::from(to)));
     let name = |row: lsm_tree::InternalValue| Bytes::copy_from_slice(&row.key.user_key);
     let first = parts.iter_mut().find_map(Iterator::next).transpose()?.map(name);
     let last = parts.iter_mut().rev().find_map(DoubleEndedIterator::next_back).transpose()?.map(name);
     let rows = first.map(|first| (first.clone(), last.unwrap_or(first)));
-    Ok(Entry { table: table.id(), checksum: table.checksum().into_u128(), rows })
+    Ok(TableEntry { table: table.id(), checksum: table.checksum().into_u128(), rows })
 }

@@ -13,17 +13,17 @@ pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
 /// The scheduling priority of a worker. It matters when there are more busy threads than cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Haste {
+pub(super) enum Priority {
     /// Normal priority, for work that clients wait for.
-    Now,
+    Foreground,
     /// Background priority: about a third of the CPU share of a normal thread.
-    Later,
+    Background,
 }
 
 /// A handle to a worker thread, with its job queue and results.
 pub(super) struct Worker<Job, End> {
     jobs: Option<Sender<Job>>,
-    ends: Arc<Mutex<VecDeque<End>>>,
+    results: Arc<Mutex<VecDeque<End>>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -34,24 +34,24 @@ impl<Job: Send + 'static, End: Send + 'static> Worker<Job, End> {
     /// Fails if the operating system cannot spawn a thread.
     pub(super) fn start(
         name: &str,
-        haste: Haste,
+        priority: Priority,
         wake: Wake,
         mut work: impl FnMut(Job) -> End + Send + 'static,
     ) -> io::Result<Self> {
         let (jobs, inbox) = channel::<Job>();
-        let ends = Arc::new(Mutex::new(VecDeque::new()));
-        let outbox = Arc::clone(&ends);
+        let results = Arc::new(Mutex::new(VecDeque::new()));
+        let outbox = Arc::clone(&results);
         let thread = Builder::new().name(name.to_owned()).spawn(move || {
-            if haste == Haste::Later {
-                stand_back();
+            if priority == Priority::Background {
+                lower_priority();
             }
             for job in inbox {
-                let end = work(job);
-                outbox.lock().unwrap_or_else(PoisonError::into_inner).push_back(end);
+                let result = work(job);
+                outbox.lock().unwrap_or_else(PoisonError::into_inner).push_back(result);
                 wake();
             }
         })?;
-        Ok(Self { jobs: Some(jobs), ends, thread: Some(thread) })
+        Ok(Self { jobs: Some(jobs), results, thread: Some(thread) })
     }
 
     /// Queues a job.
@@ -62,7 +62,7 @@ impl<Job: Send + 'static, End: Send + 'static> Worker<Job, End> {
 
     /// Returns the oldest result that has not been taken yet.
     pub(super) fn take(&self) -> Option<End> {
-        self.ends.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+        self.results.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
     }
 }
 
@@ -77,7 +77,7 @@ impl<Job, End> Drop for Worker<Job, End> {
 }
 
 /// Lowers this thread's priority. Failure is harmless and ignored.
-fn stand_back() {
+fn lower_priority() {
     // On other systems, the priority applies to the whole process.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::setpriority_process(None, 5);
@@ -89,20 +89,20 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[test]
-    fn ends_come_in_the_order_of_the_jobs_and_ring_the_bell() {
-        let rung = Arc::new(AtomicUsize::new(0));
+    fn results_arrive_in_job_order_and_wake_the_driver() {
+        let wakeups = Arc::new(AtomicUsize::new(0));
         let wake: Wake = {
-            let rung = Arc::clone(&rung);
+            let wakeups = Arc::clone(&wakeups);
             Arc::new(move || {
-                rung.fetch_add(1, Ordering::SeqCst);
+                wakeups.fetch_add(1, Ordering::SeqCst);
             })
         };
-        let worker = Worker::start("doubler", Haste::Later, wake, |job: u32| job * 2).unwrap();
+        let worker = Worker::start("doubler", Priority::Background, wake, |job: u32| job * 2).unwrap();
         (0..100).for_each(|job| worker.send(job));
-        let ends = Arc::clone(&worker.ends);
+        let results = Arc::clone(&worker.results);
         drop(worker);
-        assert_eq!(rung.load(Ordering::SeqCst), 100);
-        let ends: Vec<_> = ends.lock().unwrap().iter().copied().collect();
-        assert_eq!(ends, (0..100).map(|job| job * 2).collect::<Vec<_>>());
+        assert_eq!(wakeups.load(Ordering::SeqCst), 100);
+        let results: Vec<_> = results.lock().unwrap().iter().copied().collect();
+        assert_eq!(results, (0..100).map(|job| job * 2).collect::<Vec<_>>());
     }
 }

@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 /// Delay between batches at the maximum lag. It is well below the request timeout.
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+const DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// The data accumulated since the current flush began.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Backlog {
+pub(super) struct FlushBacklog {
     /// Size of the active memtable, which is normally rotated at `memtable_bytes_max`.
     pub(super) memtable_bytes: u64,
     pub(super) memtable_bytes_max: u64,
@@ -20,24 +20,24 @@ pub(super) struct Backlog {
     pub(super) log_bytes_max: u64,
 }
 
-impl Backlog {
+impl FlushBacklog {
     /// Returns whether writes must stop.
     pub(super) fn is_full(self) -> bool {
         self.memtable_bytes >= 2 * self.memtable_bytes_max || self.log_bytes >= self.log_bytes_max
     }
 
     /// Returns the delay between batches.
-    pub(super) fn pause(self) -> Duration {
-        let memtable = share(self.memtable_bytes, self.memtable_bytes_max, 2 * self.memtable_bytes_max);
-        let log = share(self.log_bytes, self.log_bytes_max / 2, self.log_bytes_max);
-        PAUSE_MAX * memtable.max(log) / 1_000
+    pub(super) fn batch_delay(self) -> Duration {
+        let memtable = progress_permille(self.memtable_bytes, self.memtable_bytes_max, 2 * self.memtable_bytes_max);
+        let log = progress_permille(self.log_bytes, self.log_bytes_max / 2, self.log_bytes_max);
+        DELAY_MAX * memtable.max(log) / 1_000
     }
 }
 
 /// Returns how far `now` has advanced from `from` to `to`, in thousandths.
-fn share(now: u64, from: u64, to: u64) -> u32 {
-    let gone = now.saturating_sub(from).saturating_mul(1_000) / (to - from).max(1);
-    u32::try_from(gone).unwrap_or(u32::MAX).min(1_000)
+fn progress_permille(now: u64, from: u64, to: u64) -> u32 {
+    let permille = now.saturating_sub(from).saturating_mul(1_000) / (to - from).max(1);
+    u32::try_from(permille).unwrap_or(u32::MAX).min(1_000)
 }
 
 #[cfg(test)]
@@ -48,7 +48,7 @@ mod tests {
     fn writes_are_slowed_before_they_are_stopped() {
         // Columns: memtable and WAL size in percent of their limits, the delay in milliseconds, and whether writes
         // stop.
-        for (memtable, log, pause, is_full) in [
+        for (memtable, log, delay, is_full) in [
             (0, 0, 0, false),
             (100, 50, 0, false),
             (150, 0, 100, false),
@@ -58,14 +58,14 @@ mod tests {
             (50, 100, 200, true),
             (900, 900, 200, true),
         ] {
-            let backlog = Backlog {
+            let backlog = FlushBacklog {
                 memtable_bytes: memtable << 20,
                 memtable_bytes_max: 100 << 20,
                 log_bytes: log << 20,
                 log_bytes_max: 100 << 20,
             };
-            let found = (backlog.pause().as_millis(), backlog.is_full());
-            assert_eq!(found, (pause, is_full), "{memtable} {log}");
+            let found = (backlog.batch_delay().as_millis(), backlog.is_full());
+            assert_eq!(found, (delay, is_full), "{memtable} {log}");
         }
     }
 }

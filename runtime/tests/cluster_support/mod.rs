@@ -15,7 +15,7 @@ use quorate_server::observe::metrics::Metrics;
 use quorate_server::process::{ServeError, serve};
 
 /// Timeout for anything that must eventually happen. It is long enough for a heavily loaded machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster of child processes on loopback.
 pub(crate) struct Cluster {
@@ -29,9 +29,9 @@ pub(crate) struct Cluster {
     /// Whether nodes are started with `cluster.bootstrap` set.
     pub(crate) bootstrap: bool,
     /// Path of libfaketime, if the processes run with fake wall clocks.
-    clocks: Option<PathBuf>,
+    faketime_library: Option<PathBuf>,
     /// Path of the preload library that injects disk errors, if it is used.
-    disks: Option<PathBuf>,
+    disk_fault_library: Option<PathBuf>,
 }
 
 impl Cluster {
@@ -47,13 +47,13 @@ impl Cluster {
 
     /// Starts a cluster whose wall clocks can be set with [`Self::set_clock_offset`]. Returns `None` if libfaketime
     /// (Debian package `faketime`) is not installed.
-    pub(crate) fn start_with_calendars(nodes: usize) -> Option<Self> {
+    pub(crate) fn start_with_fake_clocks(nodes: usize) -> Option<Self> {
         let folders = fs::read_dir("/usr/lib").ok()?.flatten().map(|entry| entry.path()).chain(["/usr/lib".into()]);
-        let clocks = folders.map(|folder| folder.join("faketime/libfaketimeMT.so.1")).find(|path| path.exists())?;
+        let library = folders.map(|folder| folder.join("faketime/libfaketimeMT.so.1")).find(|path| path.exists())?;
         let mut cluster = Self::prepare(nodes, "lsm");
-        cluster.clocks = Some(clocks);
-        (0..nodes).for_each(|node| cluster.set_calendar(node, 0));
-        cluster.begin();
+        cluster.faketime_library = Some(library);
+        (0..nodes).for_each(|node| cluster.set_clock_offset(node, 0));
+        cluster.start_all();
         Some(cluster)
     }
 
@@ -66,40 +66,40 @@ impl Cluster {
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).args([source, "-ldl"]);
         let is_built = compiler.status().is_ok_and(|status| status.success());
-        cluster.disks = is_built.then_some(library);
-        cluster.disks.is_some().then(|| {
-            cluster.begin();
+        cluster.disk_fault_library = is_built.then_some(library);
+        cluster.disk_fault_library.is_some().then(|| {
+            cluster.start_all();
             cluster
         })
     }
 
-    fn disk_error(&self, node: usize) -> PathBuf {
+    fn disk_error_file(&self, node: usize) -> PathBuf {
         self.folder.path().join(format!("disk{node}"))
     }
 
     /// Makes every later modification of the node's files fail with `errno`. With a `+` prefix, only file creation
     /// fails.
     pub(crate) fn fail_disk(&self, node: usize, errno: &str) {
-        fs::write(self.disk_error(node), errno).unwrap();
+        fs::write(self.disk_error_file(node), errno).unwrap();
     }
 
     /// Stops injecting disk errors on the node.
-    pub(crate) fn mend_disk(&self, node: usize) {
-        fs::remove_file(self.disk_error(node)).unwrap();
+    pub(crate) fn restore_disk(&self, node: usize) {
+        fs::remove_file(self.disk_error_file(node)).unwrap();
     }
 
     fn start_with(nodes: usize, engine: &'static str) -> Self {
         let mut cluster = Self::prepare(nodes, engine);
-        cluster.begin();
+        cluster.start_all();
         cluster
     }
 
     /// Starts every node and waits until all of them serve requests.
-    pub(crate) fn begin(&mut self) {
+    pub(crate) fn start_all(&mut self) {
         let nodes = self.processes.len();
         (0..nodes).for_each(|node| self.restart(node));
         for node in 0..nodes {
-            self.wait_for(node, PATIENCE, &["SET", "warm", "up"], &Reply::status("OK"));
+            self.wait_for(node, TIMEOUT, &["SET", "warm", "up"], &Reply::status("OK"));
         }
     }
 
@@ -117,8 +117,8 @@ impl Cluster {
             engine,
             memtable: "16MiB",
             bootstrap: true,
-            clocks: None,
-            disks: None,
+            faketime_library: None,
+            disk_fault_library: None,
         }
     }
 
@@ -132,12 +132,12 @@ impl Cluster {
         assert!(self.processes[node].is_none());
         let log = File::create(self.log_path(node)).unwrap();
         let mut process = self.command(node, node, log).spawn().unwrap();
-        let until = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !self.log(node).contains("serving after") {
             if process.try_wait().unwrap().is_some() {
                 return false;
             }
-            assert!(Instant::now() < until, "node {node} neither started nor exited:\n{}", self.log(node));
+            assert!(Instant::now() < deadline, "node {node} neither started nor exited:\n{}", self.log(node));
             std::thread::sleep(Duration::from_millis(5));
         }
         self.processes[node] = Some(process);
@@ -145,16 +145,16 @@ impl Cluster {
     }
 
     /// Runs `node` on the data directory of `owner` until it exits with an error, and returns its output.
-    pub(crate) fn run_beside(&self, node: usize, owner: usize) -> String {
+    pub(crate) fn run_on_directory_of(&self, node: usize, owner: usize) -> String {
         let path = self.folder.path().join("beside.log");
         let mut command = self.command(node, owner, File::create(&path).unwrap());
-        self.listen_elsewhere(&mut command, node);
+        self.use_fresh_ports(&mut command, node);
         assert!(!command.status().unwrap().success());
         fs::read_to_string(path).unwrap()
     }
 
     /// Makes `command`, which starts `node`, use newly allocated ports.
-    fn listen_elsewhere(&self, command: &mut Command, node: usize) {
+    fn use_fresh_ports(&self, command: &mut Command, node: usize) {
         let free = free_ports(2);
         let ports = |mut all: Vec<u16>, port| {
             all[node] = port;
@@ -165,12 +165,12 @@ impl Cluster {
     }
 
     /// Starts `node` as a member of a cluster with a different name, with its own ports and data directory.
-    pub(crate) fn run_as_other_cluster(&self, node: usize) -> Stranger {
+    pub(crate) fn run_as_other_cluster(&self, node: usize) -> ForeignNode {
         let path = self.folder.path().join("stranger.log");
         let mut command = self.command(node, self.clients.len(), File::create(&path).unwrap());
-        self.listen_elsewhere(&mut command, node);
+        self.use_fresh_ports(&mut command, node);
         command.env("QUORATE_TEST_CLUSTER", "elsewhere");
-        Stranger { process: command.spawn().unwrap(), path }
+        ForeignNode { process: command.spawn().unwrap(), path }
     }
 
     fn command(&self, node: usize, owner: usize, log: File) -> Command {
@@ -187,29 +187,29 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log);
-        if let Some(library) = &self.clocks {
+        if let Some(library) = &self.faketime_library {
             command
                 .env("LD_PRELOAD", library)
-                .env("FAKETIME_TIMESTAMP_FILE", self.calendar(node))
+                .env("FAKETIME_TIMESTAMP_FILE", self.faketime_file(node))
                 .env("FAKETIME_NO_CACHE", "1")
                 .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }
-        if let Some(library) = &self.disks {
-            command.env("LD_PRELOAD", library).env("QUORATE_TEST_DISK_ERROR", self.disk_error(node));
+        if let Some(library) = &self.disk_fault_library {
+            command.env("LD_PRELOAD", library).env("QUORATE_TEST_DISK_ERROR", self.disk_error_file(node));
         }
         command
     }
 
-    fn calendar(&self, node: usize) -> PathBuf {
+    fn faketime_file(&self, node: usize) -> PathBuf {
         self.folder.path().join(format!("calendar{node}"))
     }
 
     /// Sets the node's wall clock `ahead` seconds ahead of real time.
-    pub(crate) fn set_calendar(&self, node: usize, ahead: i64) {
+    pub(crate) fn set_clock_offset(&self, node: usize, ahead: i64) {
         // Replace the file atomically, so that no process reads it half written.
         let next = self.folder.path().join("calendar.next");
         fs::write(&next, format!("{ahead:+}\n")).unwrap();
-        fs::rename(next, self.calendar(node)).unwrap();
+        fs::rename(next, self.faketime_file(node)).unwrap();
     }
 
     /// Returns the node's log since its last start.
@@ -218,10 +218,10 @@ impl Cluster {
     }
 
     /// Waits until the node's log contains `expected`. A connection may close shortly before the reason is logged.
-    pub(crate) fn wait_for_log(&self, node: usize, what: &str) {
-        let until = Instant::now() + PATIENCE;
-        while !self.log(node).contains(what) {
-            assert!(Instant::now() < until, "the log must contain {what:?}:\n{}", self.log(node));
+    pub(crate) fn wait_for_log(&self, node: usize, expected: &str) {
+        let deadline = Instant::now() + TIMEOUT;
+        while !self.log(node).contains(expected) {
+            assert!(Instant::now() < deadline, "the log must contain {expected:?}:\n{}", self.log(node));
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -241,7 +241,7 @@ impl Cluster {
     }
 
     /// Returns the node's resident memory in bytes.
-    pub(crate) fn memory(&self, node: usize) -> u64 {
+    pub(crate) fn resident_bytes(&self, node: usize) -> u64 {
         let pid = self.pid(node);
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
         let resident =
@@ -267,17 +267,17 @@ impl Cluster {
     }
 
     /// Repeats a command until its reply contains every string in `wanted`.
-    pub(crate) fn wait_until_it_says(&self, node: usize, ask: &[&str], wanted: &[&str]) {
-        let until = Instant::now() + Duration::from_secs(60);
+    pub(crate) fn wait_for_reply_containing(&self, node: usize, args: &[&str], wanted: &[&str]) {
+        let deadline = Instant::now() + Duration::from_secs(60);
         loop {
-            let answer = match self.client(node).ask(ask) {
+            let answer = match self.client(node).request(args) {
                 Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) => text,
                 Reply::Array(_) | Reply::Missing => String::new(),
             };
-            if wanted.iter().all(|words| answer.contains(words)) {
+            if wanted.iter().all(|text| answer.contains(text)) {
                 return;
             }
-            assert!(Instant::now() < until, "expected {wanted:?} in the reply to {ask:?}: {answer}");
+            assert!(Instant::now() < deadline, "expected {wanted:?} in the reply to {args:?}: {answer}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -295,22 +295,22 @@ impl Cluster {
     /// Connects to the node's client port.
     pub(crate) fn client(&self, node: usize) -> Client {
         let stream = TcpStream::connect(("127.0.0.1", self.clients[node])).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         Client { stream: BufReader::new(stream) }
     }
 
     /// Repeats a command until its reply equals `wanted`.
-    pub(crate) fn wait_for(&self, node: usize, patience: Duration, ask: &[&str], wanted: &Reply) {
-        let until = Instant::now() + patience;
+    pub(crate) fn wait_for(&self, node: usize, timeout: Duration, args: &[&str], wanted: &Reply) {
+        let deadline = Instant::now() + timeout;
         loop {
-            let answer = self.client(node).ask(ask);
+            let answer = self.client(node).request(args);
             if answer == *wanted {
                 return;
             }
             assert!(
-                Instant::now() < until,
-                "timed out; node {node} replies to {ask:?} with {answer:?}:\n{}",
+                Instant::now() < deadline,
+                "timed out; node {node} replies to {args:?} with {answer:?}:\n{}",
                 self.log(node)
             );
             std::thread::sleep(Duration::from_millis(10));
@@ -318,14 +318,14 @@ impl Cluster {
     }
 
     /// Sends `bytes` to the node's peer port. Returns whether the node closes the connection before the read timeout.
-    pub(crate) fn peer_hangs_up(&self, node: usize, bytes: &[u8]) -> bool {
+    pub(crate) fn peer_port_closes_after(&self, node: usize, bytes: &[u8]) -> bool {
         let mut stream = TcpStream::connect(("127.0.0.1", self.peers[node])).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(7))).unwrap();
         // The node may close the connection before it has read everything.
         let _ = stream.write_all(bytes);
-        let mut heard = [0; 1_024];
+        let mut buffer = [0; 1_024];
         loop {
-            match stream.read(&mut heard) {
+            match stream.read(&mut buffer) {
                 Ok(0) => return true,
                 Ok(_) => {}
                 Err(error) => return error.kind() == std::io::ErrorKind::ConnectionReset,
@@ -335,27 +335,27 @@ impl Cluster {
 }
 
 /// A server process that belongs to a different cluster.
-pub(crate) struct Stranger {
+pub(crate) struct ForeignNode {
     process: Child,
     path: PathBuf,
 }
 
-impl Stranger {
+impl ForeignNode {
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.path).unwrap()
     }
 
     /// Waits until the process's log contains `expected`.
-    pub(crate) fn wait_for_log(&self, what: &str) {
-        let until = Instant::now() + Duration::from_secs(60);
-        while !self.log().contains(what) {
-            assert!(Instant::now() < until, "the log must contain {what:?}:\n{}", self.log());
+    pub(crate) fn wait_for_log(&self, expected: &str) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !self.log().contains(expected) {
+            assert!(Instant::now() < deadline, "the log must contain {expected:?}:\n{}", self.log());
             std::thread::sleep(Duration::from_millis(5));
         }
     }
 }
 
-impl Drop for Stranger {
+impl Drop for ForeignNode {
     fn drop(&mut self) {
         // The process may already have exited.
         let _ = self.process.kill();
@@ -410,20 +410,20 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn say(&mut self, words: &[&str]) {
-        let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-        for word in words {
-            bytes.extend(format!("${}\r\n{word}\r\n", word.len()).bytes());
+    pub(crate) fn send(&mut self, args: &[&str]) {
+        let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+        for arg in args {
+            bytes.extend(format!("${}\r\n{arg}\r\n", arg.len()).bytes());
         }
         self.stream.get_mut().write_all(&bytes).unwrap();
     }
 
-    pub(crate) fn hear(&mut self) -> Reply {
-        self.try_hear().expect("the server replies before closing the connection")
+    pub(crate) fn receive(&mut self) -> Reply {
+        self.try_receive().expect("the server replies before closing the connection")
     }
 
     /// Reads one reply. Returns `None` if the connection is closed.
-    pub(crate) fn try_hear(&mut self) -> Option<Reply> {
+    pub(crate) fn try_receive(&mut self) -> Option<Reply> {
         let mut line = String::new();
         if self.stream.read_line(&mut line).ok()? == 0 {
             return None;
@@ -439,21 +439,21 @@ impl Client {
                 bytes.truncate(bytes.len() - 2);
                 Reply::Bulk(String::from_utf8(bytes).unwrap())
             }
-            ("*", _) => Reply::Array((0..rest.parse().unwrap()).map(|_| self.hear()).collect()),
+            ("*", _) => Reply::Array((0..rest.parse().unwrap()).map(|_| self.receive()).collect()),
             _ => panic!("unexpected reply {line:?}"),
         })
     }
 
-    pub(crate) fn ask(&mut self, words: &[&str]) -> Reply {
-        self.say(words);
-        self.hear()
+    pub(crate) fn request(&mut self, args: &[&str]) -> Reply {
+        self.send(args);
+        self.receive()
     }
 }
 
 /// The `[cluster]` section used by all tests.
-const CLUSTER: &str = "[cluster]\nname = \"test\"\npartitions = 64";
+const CLUSTER_SECTION: &str = "[cluster]\nname = \"test\"\npartitions = 64";
 /// The line of `CLUSTER` that is replaced when `QUORATE_TEST_CLUSTER` sets another cluster name.
-const NAME: &str = "name = \"test\"";
+const CLUSTER_NAME_LINE: &str = "name = \"test\"";
 
 /// Returns the settings of node `index` in a cluster on the given ports.
 fn settings(index: usize, clients: &[u16], peers: &[u16], rest: &str) -> Settings {
@@ -474,14 +474,14 @@ fn settings(index: usize, clients: &[u16], peers: &[u16], rest: &str) -> Setting
 }
 
 /// Returns cases of invalid peer traffic: a name, the bytes to send, and the text expected in the node's log.
-pub(crate) fn peer_talk(cluster: &Cluster) -> Vec<(&'static str, Vec<u8>, &'static str)> {
-    let founding = settings(1, &cluster.clients, &cluster.peers, CLUSTER).founding;
-    let hello = Hello::new(&founding, NodeId(1), NodeId(2));
+pub(crate) fn invalid_peer_traffic(cluster: &Cluster) -> Vec<(&'static str, Vec<u8>, &'static str)> {
+    let bootstrap = settings(1, &cluster.clients, &cluster.peers, CLUSTER_SECTION).founding;
+    let hello = Hello::new(&bootstrap, NodeId(1), NodeId(2));
     let encoded = |hello: Hello| hello.encode().to_vec();
     let mut damaged = encoded(hello);
     *damaged.last_mut().unwrap() ^= 1;
-    let mut behind = encoded(hello);
-    behind.extend([0xff; 200]);
+    let mut trailing_noise = encoded(hello);
+    trailing_noise.extend([0xff; 200]);
     let mut huge = encoded(hello)[..20].to_vec();
     huge.extend([0xff; 60]);
     vec![
@@ -504,31 +504,31 @@ pub(crate) fn peer_talk(cluster: &Cluster) -> Vec<(&'static str, Vec<u8>, &'stat
             "never calls it",
         ),
         ("hello addressed to another node", encoded(Hello { to: NodeId(3), ..hello }), "takes this node for"),
-        ("noise after a valid hello", behind, "what no node sends"),
+        ("noise after a valid hello", trailing_noise, "what no node sends"),
     ]
 }
 
 /// Runs a server configured by the `QUORATE_TEST_*` environment variables until it receives SIGTERM.
-pub(crate) fn serve_as_told() {
+pub(crate) fn serve_from_env() {
     if std::env::var_os("QUORATE_TEST_NODE").is_none() {
         // Not a child process: the user ran all ignored tests.
         return;
     }
-    let told = |name: &str| std::env::var(format!("QUORATE_TEST_{name}")).unwrap();
-    let ports = |name| told(name).split(',').map(|port| port.parse().unwrap()).collect::<Vec<u16>>();
+    let env_value = |name: &str| std::env::var(format!("QUORATE_TEST_{name}")).unwrap();
+    let ports = |name| env_value(name).split(',').map(|port| port.parse().unwrap()).collect::<Vec<u16>>();
     let (clients, peers) = (ports("CLIENTS"), ports("PEERS"));
-    let index: usize = told("NODE").parse().unwrap();
+    let index: usize = env_value("NODE").parse().unwrap();
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
     let other = std::env::var("QUORATE_TEST_CLUSTER").ok().map(|name| format!("name = {name:?}"));
-    let cluster = CLUSTER.replace(NAME, other.as_deref().unwrap_or(NAME));
+    let cluster = CLUSTER_SECTION.replace(CLUSTER_NAME_LINE, other.as_deref().unwrap_or(CLUSTER_NAME_LINE));
     let rest = format!(
         "data_dir = {:?}\n{cluster}\nbootstrap = {}\n\
          [storage]\nengine = {:?}\nmemtable = {:?}\nblock_cache = \"16MiB\"\nlog_bytes_max = \"192MiB\"\n\
          [timeouts]\nrequest = \"20s\"",
-        told("DIR"),
-        !told("BOOTSTRAP").is_empty(),
-        told("ENGINE"),
-        told("MEMTABLE"),
+        env_value("DIR"),
+        !env_value("BOOTSTRAP").is_empty(),
+        env_value("ENGINE"),
+        env_value("MEMTABLE"),
     );
     let mut settings = settings(index, &clients, &peers, &rest);
     if let EngineSettings::Lsm(options) = &mut settings.engine {

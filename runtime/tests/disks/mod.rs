@@ -1,14 +1,14 @@
 //! Disk fault tests on real processes: full disks, resource limits, I/O errors and damaged data directories. A node
 //! must either serve all the data it held or report why it cannot.
 
-use crate::cluster_support::{Client, Cluster, PATIENCE, Reply};
+use crate::cluster_support::{Client, Cluster, Reply, TIMEOUT};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Returns a pseudo-random 1 MiB value that depends only on `key`.
-fn large(key: usize) -> String {
+fn large_value(key: usize) -> String {
     let mut state = key as u64 + 1;
     let letter = |_| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -18,80 +18,85 @@ fn large(key: usize) -> String {
 }
 
 /// A small tmpfs mount, unmounted on drop.
-struct Small(PathBuf);
+struct SmallTmpfs(PathBuf);
 
-impl Small {
-    fn mounted(at: &Path, options: &str) -> Option<Self> {
+impl SmallTmpfs {
+    fn try_mount(at: &Path, options: &str) -> Option<Self> {
         fs::create_dir_all(at).unwrap();
         let mount = Command::new("mount").args(["-t", "tmpfs", "-o", options, "quorate-test"]).arg(at).status();
         mount.is_ok_and(|status| status.success()).then(|| Self(at.to_owned()))
     }
 }
 
-impl Drop for Small {
+impl Drop for SmallTmpfs {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
 
 /// Sets a resource limit on a running node with `prlimit`. If that fails, prints a skip notice and returns `false`.
-fn limit(cluster: &Cluster, node: usize, what: &str) -> bool {
+fn set_limit(cluster: &Cluster, node: usize, limit_flag: &str) -> bool {
     let pid = cluster.pid(node).to_string();
-    let set = Command::new("prlimit").args(["--pid", &pid, what]).status().is_ok_and(|status| status.success());
+    let set = Command::new("prlimit").args(["--pid", &pid, limit_flag]).status().is_ok_and(|status| status.success());
     if !set {
-        eprintln!("SKIPPED: cannot run prlimit {what} in this environment");
+        eprintln!("SKIPPED: cannot run prlimit {limit_flag} in this environment");
     }
     set
 }
 
-fn open_files(cluster: &Cluster, node: usize) -> usize {
+fn count_open_files(cluster: &Cluster, node: usize) -> usize {
     fs::read_dir(format!("/proc/{}/fd", cluster.pid(node))).unwrap().count()
 }
 
 #[test]
-fn homes_that_can_write_no_more_go_on_reading_and_recover_by_themselves() {
+fn replicas_out_of_space_serve_reads_and_recover_without_restart() {
     let mut cluster = Cluster::prepare(3, "lsm");
-    let small = Small::mounted(&cluster.directory(0), "size=160m,mode=700");
+    let small = SmallTmpfs::try_mount(&cluster.directory(0), "size=160m,mode=700");
     if small.is_none() {
         eprintln!(
             "SKIPPED: the full file system case, because tmpfs cannot be mounted; the other limits are still tested"
         );
     }
-    cluster.begin();
+    cluster.start_all();
     let mut clients: Vec<Client> = (0..3).map(|node| cluster.client(node)).collect();
-    assert_eq!(clients[0].ask(&["SET", "keep", "this"]), Reply::status("OK"));
+    assert_eq!(clients[0].request(&["SET", "keep", "this"]), Reply::status("OK"));
     // Node 0 has a full disk, node 1 has a file size limit below the WAL segment size, and node 2 cannot open more
     // files.
-    let theirs = cluster.directory(0).join("theirs");
+    let filler_file = cluster.directory(0).join("theirs");
     if small.is_some() {
         // The write is expected to fail once it has filled the file system.
-        let _ = fs::write(&theirs, vec![1; 200 << 20]);
-    } else if !limit(&cluster, 0, &format!("--fsize={}:", (16 << 20) - 512)) {
+        let _ = fs::write(&filler_file, vec![1; 200 << 20]);
+    } else if !set_limit(&cluster, 0, &format!("--fsize={}:", (16 << 20) - 512)) {
         return;
     }
-    let files = open_files(&cluster, 2);
-    if !limit(&cluster, 1, &format!("--fsize={}:", (16 << 20) - 512))
-        || !limit(&cluster, 2, &format!("--nofile={files}:"))
+    let files = count_open_files(&cluster, 2);
+    if !set_limit(&cluster, 1, &format!("--fsize={}:", (16 << 20) - 512))
+        || !set_limit(&cluster, 2, &format!("--nofile={files}:"))
     {
         return;
     }
     let refused = (0..150).find(|&key| {
-        let set = ["SET", &format!("k{key}"), &large(key)];
-        ask(&cluster, &mut clients[key % 3], &set).is_error()
+        let set = ["SET", &format!("k{key}"), &large_value(key)];
+        request_or_dump_logs(&cluster, &mut clients[key % 3], &set).is_error()
     });
     let refused = refused.expect("writes are eventually rejected when there is no space");
     for (node, client) in clients.iter_mut().enumerate() {
-        assert_eq!(ask(&cluster, client, &["GET", "keep"]), Reply::bulk("this"), "node {node} must keep serving reads");
+        assert_eq!(
+            request_or_dump_logs(&cluster, client, &["GET", "keep"]),
+            Reply::bulk("this"),
+            "node {node} must keep serving reads"
+        );
         for key in (0..refused).step_by(7) {
-            let found = ask(&cluster, client, &["GET", &format!("k{key}")]);
+            let found = request_or_dump_logs(&cluster, client, &["GET", &format!("k{key}")]);
             let logs = || (0..3).map(|node| format!("node {node}: {}", cluster.log(node))).collect::<String>();
-            assert!(found == Reply::bulk(&large(key)), "node {node}: key {key}: {found:.200?}\n{}", logs());
+            assert!(found == Reply::bulk(&large_value(key)), "node {node}: key {key}: {found:.200?}\n{}", logs());
         }
     }
     // At least two of three replicas rejected the write, or it would have succeeded. Each logs the condition once.
-    let told = |node: &usize| cluster.log(*node).matches("writes are rejected, reads and deletes still work").count();
+    let warning_count =
+        |node: &usize| cluster.log(*node).matches("writes are rejected, reads and deletes still work").count();
     assert!(
-        (0..3).filter(|node| told(node) == 1).count() >= 2,
+        (0..3).filter(|node| warning_count(node) == 1).count() >= 2,
         "{}",
         (0..3).map(|node| cluster.log(node)).collect::<String>()
     );
@@ -99,21 +104,23 @@ fn homes_that_can_write_no_more_go_on_reading_and_recover_by_themselves() {
         // A node restarted on a full disk still serves reads.
         cluster.kill(0);
         cluster.restart(0);
-        cluster.wait_for(0, PATIENCE, &["GET", "keep"], &Reply::bulk("this"));
+        cluster.wait_for(0, TIMEOUT, &["GET", "keep"], &Reply::bulk("this"));
         clients[0] = cluster.client(0);
     }
     // Lift the limits. The nodes must recover without a restart.
     if small.is_some() {
-        fs::remove_file(&theirs).unwrap();
+        fs::remove_file(&filler_file).unwrap();
     } else {
-        limit(&cluster, 0, "--fsize=unlimited:");
+        set_limit(&cluster, 0, "--fsize=unlimited:");
     }
-    limit(&cluster, 1, "--fsize=unlimited:");
-    limit(&cluster, 2, "--nofile=1024:");
-    let until = Instant::now() + PATIENCE;
+    set_limit(&cluster, 1, "--fsize=unlimited:");
+    set_limit(&cluster, 2, "--nofile=1024:");
+    let deadline = Instant::now() + TIMEOUT;
     for (node, client) in clients.iter_mut().enumerate() {
-        while ask(&cluster, client, &["SET", &format!("again{node}"), &large(node)]) != Reply::status("OK") {
-            assert!(Instant::now() < until, "node {node} must recover:\n{}", cluster.log(node));
+        while request_or_dump_logs(&cluster, client, &["SET", &format!("again{node}"), &large_value(node)])
+            != Reply::status("OK")
+        {
+            assert!(Instant::now() < deadline, "node {node} must recover:\n{}", cluster.log(node));
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -129,14 +136,15 @@ const FAILURES: [(&str, &str); 3] = [
 ];
 
 #[test]
-fn a_home_whose_disk_fails_reads_on_and_writes_no_more_until_a_restart() {
+fn replica_with_failed_disk_is_read_only_until_restart() {
     let Some(mut cluster) = Cluster::start_with_failing_disks(3) else {
         return eprintln!("SKIPPED: disk error injection needs a C compiler");
     };
     for (node, (errno, reason)) in FAILURES.into_iter().enumerate() {
         let mut client = cluster.client(node);
-        let set =
-            |client: &mut Client, key: usize| ask(&cluster, client, &["SET", &format!("{node}.{key}"), &large(key)]);
+        let set = |client: &mut Client, key: usize| {
+            request_or_dump_logs(&cluster, client, &["SET", &format!("{node}.{key}"), &large_value(key)])
+        };
         assert_eq!(set(&mut client, 0), Reply::status("OK"));
         cluster.fail_disk(node, errno);
         // Two replicas form a quorum, whichever node coordinates.
@@ -150,38 +158,41 @@ fn a_home_whose_disk_fails_reads_on_and_writes_no_more_until_a_restart() {
             "{reason} must be logged exactly once:\n{}",
             cluster.log(node)
         );
-        cluster.wait_until_it_says(node, &["INFO", "quorate"], &["writing-stopped"]);
+        cluster.wait_for_reply_containing(node, &["INFO", "quorate"], &["writing-stopped"]);
         for key in 0..40 {
-            assert!(ask(&cluster, &mut client, &["GET", &format!("{node}.{key}")]) == Reply::bulk(&large(key)));
+            assert!(
+                request_or_dump_logs(&cluster, &mut client, &["GET", &format!("{node}.{key}")])
+                    == Reply::bulk(&large_value(key))
+            );
         }
         assert_eq!(set(&mut client, 40), Reply::status("OK"));
         // A failed sync is not retried, even if the disk works again, because the page cache can no longer be trusted.
         // A write that needs this replica is therefore rejected until the node restarts.
-        cluster.mend_disk(node);
+        cluster.restore_disk(node);
         let other = (node + 1) % 3;
         cluster.kill(other);
         for _ in 0..5 {
-            let answer = cluster.client(node).ask(&["Q.PUT", "needs", "both", "TIMEOUT", "200"]);
+            let answer = cluster.client(node).request(&["Q.PUT", "needs", "both", "TIMEOUT", "200"]);
             assert!(answer.is_error(), "{reason}: nothing may be stored before the restart");
         }
         drop(client);
         cluster.kill(node);
         cluster.restart(node);
-        cluster.wait_for(node, PATIENCE, &["SET", "needs", "both"], &Reply::status("OK"));
+        cluster.wait_for(node, TIMEOUT, &["SET", "needs", "both"], &Reply::status("OK"));
         cluster.restart(other);
-        let last = Reply::bulk(&large(40));
-        for back in [node, other] {
-            cluster.wait_for(back, PATIENCE, &["GET", &format!("{node}.40")], &last);
+        let last = Reply::bulk(&large_value(40));
+        for restarted_node in [node, other] {
+            cluster.wait_for(restarted_node, TIMEOUT, &["GET", &format!("{node}.40")], &last);
         }
         assert!(!cluster.log(node).contains("until a restart"), "{}", cluster.log(node));
     }
 }
 
 /// Sends a command and returns its reply. Panics with the logs of all nodes if the connection closes.
-fn ask(cluster: &Cluster, client: &mut Client, words: &[&str]) -> Reply {
-    client.say(words);
+fn request_or_dump_logs(cluster: &Cluster, client: &mut Client, args: &[&str]) -> Reply {
+    client.send(args);
     let logs = || (0..3).map(|node| format!("node {node}: {}", cluster.log(node))).collect::<String>();
-    client.try_hear().unwrap_or_else(|| panic!("a connection was closed:\n{}", logs()))
+    client.try_receive().unwrap_or_else(|| panic!("a connection was closed:\n{}", logs()))
 }
 
 /// Returns the non-empty WAL segments in a data directory, oldest first.
@@ -196,7 +207,7 @@ fn segments(folder: &Path) -> Vec<PathBuf> {
     used
 }
 
-fn copy(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
     assert!(Command::new("cp").args(["-a", "--sparse=always"]).arg(from).arg(to).status().unwrap().success());
 }
@@ -204,9 +215,9 @@ fn copy(from: &Path, to: &Path) {
 const KEYS: usize = 24;
 
 /// Damage that an operator, a cleanup job or a restore script might do to a data directory.
-type Harm = fn(&Path);
+type Damage = fn(&Path);
 
-const HARMS: [(&str, Harm); 9] = [
+const DAMAGE_CASES: [(&str, Damage); 9] = [
     ("the oldest segment is deleted", |data| fs::remove_file(&segments(data)[0]).unwrap()),
     ("the newest segment is deleted", |data| fs::remove_file(segments(data).last().unwrap()).unwrap()),
     ("the oldest segment is renamed", |data| {
@@ -238,19 +249,21 @@ const HARMS: [(&str, Harm); 9] = [
 ];
 
 #[test]
-fn whatever_is_done_to_its_directory_a_node_serves_all_that_it_held_or_says_why_not() {
+fn node_with_damaged_directory_serves_all_data_or_reports_the_loss() {
     let mut cluster = Cluster::prepare(3, "lsm");
     // With this memtable size nothing is flushed to the tree, so a restart needs both WAL segments.
     cluster.memtable = "64MiB";
-    cluster.begin();
-    let (data, older, whole) = (cluster.directory(2), cluster.directory(10), cluster.directory(11));
-    copy(&data, &older);
+    cluster.start_all();
+    let (data, older, intact) = (cluster.directory(2), cluster.directory(10), cluster.directory(11));
+    copy_directory(&data, &older);
     let mut client = cluster.client(0);
-    (0..KEYS).for_each(|key| assert_eq!(client.ask(&["SET", &format!("k{key}"), &large(key)]), Reply::status("OK")));
+    (0..KEYS).for_each(|key| {
+        assert_eq!(client.request(&["SET", &format!("k{key}"), &large_value(key)]), Reply::status("OK"))
+    });
     let all = Reply::status(&(KEYS + 1).to_string());
-    cluster.wait_for(2, PATIENCE, &["DBSIZE"], &all);
+    cluster.wait_for(2, TIMEOUT, &["DBSIZE"], &all);
     cluster.kill(2);
-    copy(&data, &whole);
+    copy_directory(&data, &intact);
     assert!(segments(&data).len() >= 2);
     // Delete a segment while the node runs. It must flush the affected data to the tree in time.
     cluster.restart(2);
@@ -258,43 +271,46 @@ fn whatever_is_done_to_its_directory_a_node_serves_all_that_it_held_or_says_why_
     let before = tables();
     fs::remove_file(&segments(&data)[0]).unwrap();
     cluster.wait_for_log(2, "is missing; flushing its records to the tree");
-    cluster.wait_for(2, PATIENCE, &["SET", "k0", "new"], &Reply::status("OK"));
-    let until = Instant::now() + PATIENCE;
+    cluster.wait_for(2, TIMEOUT, &["SET", "k0", "new"], &Reply::status("OK"));
+    let deadline = Instant::now() + TIMEOUT;
     while tables() == before {
-        assert!(Instant::now() < until, "the data must be flushed to the tree:\n{}", cluster.log(2));
+        assert!(Instant::now() < deadline, "the data must be flushed to the tree:\n{}", cluster.log(2));
         std::thread::sleep(Duration::from_millis(20));
     }
     cluster.kill(2);
     cluster.restart(2);
-    assert_eq!(cluster.client(2).ask(&["DBSIZE"]), all, "{}", cluster.log(2));
+    assert_eq!(cluster.client(2).request(&["DBSIZE"]), all, "{}", cluster.log(2));
     cluster.kill(2);
-    copy(&whole, &data);
+    copy_directory(&intact, &data);
     let mut served = 0;
-    for (harm, inflict) in HARMS {
-        inflict(&data);
+    for (damage_name, apply_damage) in DAMAGE_CASES {
+        apply_damage(&data);
         let has_started = cluster.try_start(2);
-        if has_started && cluster.client(2).ask(&["DBSIZE"]) == all {
+        if has_started && cluster.client(2).request(&["DBSIZE"]) == all {
             served += 1;
         } else {
             // Some or all data is lost. The node must be fenced, or reject requests for the data it cannot read.
             let (log, folder) = (cluster.log(2), data.to_str().unwrap());
-            assert!(log.contains(folder), "{harm}: the log must name the directory:\n{log}");
-            let says_what =
+            assert!(log.contains(folder), "{damage_name}: the log must name the directory:\n{log}");
+            let reports_loss =
                 ["this node's copy of all keys is lost", "this node stays out"].map(|what| log.contains(what));
-            assert!(!has_started || says_what.contains(&true), "{harm}: the log must describe the loss:\n{log}");
+            assert!(
+                !has_started || reports_loss.contains(&true),
+                "{damage_name}: the log must describe the loss:\n{log}"
+            );
         }
         if has_started {
             cluster.kill(2);
         }
-        copy(&whole, &data);
+        copy_directory(&intact, &data);
     }
     assert!(served >= 2, "a node must serve if it can rebuild its tree from the WAL");
     // An older backup of the whole directory is self-consistent. Only the peers can detect the rollback.
-    copy(&older, &data);
+    copy_directory(&older, &data);
     assert!(cluster.try_start(2));
-    let until = Instant::now() + PATIENCE;
-    while !cluster.client(2).ask(&["GET", "k0"]).is_error() {
-        assert!(Instant::now() < until, "a node restored from an old backup must be fenced:\n{}", cluster.log(2));
+    let deadline = Instant::now() + TIMEOUT;
+    while !cluster.client(2).request(&["GET", "k0"]).is_error() {
+        assert!(Instant::now() < deadline, "a node restored from an old backup must be fenced:\n{}", cluster.log(2));
         std::thread::sleep(Duration::from_millis(20));
     }
     cluster.kill(2);

@@ -16,25 +16,25 @@ fn run(folder: &Path, line: &str) -> (i32, String) {
 }
 
 #[test]
-fn each_file_is_fit_to_run_wherever_it_is_started_from() {
+fn generated_files_are_valid_from_any_working_directory() {
     let folder = TempDir::new().unwrap();
-    let (code, said) = run(folder.path(), &format!("config new --members {MEMBERS} --cluster prod --out conf"));
-    assert_eq!(code, 0, "{said}");
-    assert!(said.starts_with("cluster prod: 3 members, any 1 may fail\n"), "{said}");
+    let (code, output) = run(folder.path(), &format!("config new --members {MEMBERS} --cluster prod --out conf"));
+    assert_eq!(code, 0, "{output}");
+    assert!(output.starts_with("cluster prod: 3 members, any 1 may fail\n"), "{output}");
     for member in ["n1", "n2", "n3"] {
-        let (code, said) = run(folder.path(), &format!("serve --config conf/{member}.toml --check-config"));
-        assert!(code == 0 && said.contains("fit to run"), "{member}: {said}");
+        let (code, output) = run(folder.path(), &format!("serve --config conf/{member}.toml --check-config"));
+        assert!(code == 0 && output.contains("fit to run"), "{member}: {output}");
     }
     let password = folder.path().join("conf/clients.password");
     assert_eq!(fs::metadata(&password).unwrap().permissions().mode() & 0o777, 0o600);
     // Without the client password the port would be open to other machines, so the configuration must be rejected.
     fs::remove_file(password).unwrap();
-    let (code, said) = run(folder.path(), "serve --config conf/n1.toml --check-config");
-    assert!(code == 2 && said.contains("auth.password_file conf/clients.password cannot be read"), "{said}");
+    let (code, output) = run(folder.path(), "serve --config conf/n1.toml --check-config");
+    assert!(code == 2 && output.contains("auth.password_file conf/clients.password cannot be read"), "{output}");
 }
 
 #[test]
-fn nothing_is_written_over_unless_asked_and_a_password_never() {
+fn files_are_overwritten_only_with_force_and_password_is_kept() {
     let folder = TempDir::new().unwrap();
     let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
     assert_eq!(run(folder.path(), &format!("config new --members {MEMBERS}")).0, 0);
@@ -42,12 +42,12 @@ fn nothing_is_written_over_unless_asked_and_a_password_never() {
     assert_eq!(password.trim_end().len(), 32);
     fs::write(folder.path().join("n2.toml"), "mine").unwrap();
     fs::remove_file(folder.path().join("n1.toml")).unwrap();
-    let (code, said) = run(folder.path(), &format!("config new --members {MEMBERS}"));
-    assert!(code == 2 && said.contains("n2.toml, n3.toml: there already"), "{said}");
+    let (code, output) = run(folder.path(), &format!("config new --members {MEMBERS}"));
+    assert!(code == 2 && output.contains("n2.toml, n3.toml: there already"), "{output}");
     assert!(!folder.path().join("n1.toml").exists(), "no file may be written");
     assert_eq!(read("n2.toml"), "mine");
-    let (code, said) = run(folder.path(), &format!("config new --members {MEMBERS} --force"));
-    assert!(code == 0 && said.contains("clients.password  kept: "), "{said}");
+    let (code, output) = run(folder.path(), &format!("config new --members {MEMBERS} --force"));
+    assert!(code == 0 && output.contains("clients.password  kept: "), "{output}");
     assert!(read("n2.toml").starts_with("# What n2 runs on."));
     assert_eq!(read("clients.password"), password);
 }

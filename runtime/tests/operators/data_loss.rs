@@ -3,22 +3,24 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::harness::{Machines, quorate, until};
+use crate::harness::{ProcessCluster, quorate, wait_until};
 
-fn cluster(machines: &Machines, words: &[&str]) -> (i32, String) {
-    quorate(machines.folder.path(), &[&["cluster"], words, &["--admin", &machines.admins[0]]].concat())
+fn cluster(machines: &ProcessCluster, args: &[&str]) -> (i32, String) {
+    quorate(machines.folder.path(), &[&["cluster"], args, &["--admin", &machines.admins[0]]].concat())
 }
 
 /// Writes keys of every mode through the first node.
-fn fill(machines: &Machines, tag: &str) -> BTreeSet<String> {
+fn fill(machines: &ProcessCluster, tag: &str) -> BTreeSet<String> {
     let keys = (0..10).flat_map(|at| ["", "lin:", "sib:", "cas:"].map(|prefix| format!("{prefix}{tag}{at}")));
-    keys.inspect(|key| until("the write is acknowledged", || machines.say(0, &format!("SET {key} v")) == "+OK"))
-        .collect()
+    keys.inspect(|key| {
+        wait_until("the write is acknowledged", || machines.send_command(0, &format!("SET {key} v")) == "+OK")
+    })
+    .collect()
 }
 
 /// Returns the keys that `quorate keys` prints, or `None` if it reports that some may be missing. Asserts that no key
 /// is printed twice.
-fn listed(machines: &Machines) -> Option<BTreeSet<String>> {
+fn list_keys(machines: &ProcessCluster) -> Option<BTreeSet<String>> {
     let (code, output) = quorate(machines.folder.path(), &["keys", "--addr", &machines.clients[0]]);
     if code != 0 {
         assert!(code == 75 && output.contains("may be incomplete"), "{code}: {output}");
@@ -30,18 +32,18 @@ fn listed(machines: &Machines) -> Option<BTreeSet<String>> {
 }
 
 /// Waits for a listing to succeed and asserts that it equals `keys`.
-fn assert_listed(machines: &Machines, keys: &BTreeSet<String>) {
-    until("a listing succeeds", || listed(machines).inspect(|listed| assert_eq!(listed, keys)).is_some());
+fn assert_listed(machines: &ProcessCluster, keys: &BTreeSet<String>) {
+    wait_until("a listing succeeds", || list_keys(machines).inspect(|found| assert_eq!(found, keys)).is_some());
 }
 
-fn wipe(machines: &mut Machines, at: usize, name: &str) {
+fn wipe(machines: &mut ProcessCluster, at: usize, name: &str) {
     machines.kill(at);
     fs::remove_dir_all(machines.folder.path().join(format!("{name}.data"))).unwrap();
 }
 
 #[test]
 fn recover_works_on_the_restarted_survivor_that_status_names_twice() {
-    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
     let keys = fill(&machines, "k");
     for _ in 0..2 {
         assert_eq!(cluster(&machines, &["repair"]).0, 0);
@@ -59,25 +61,25 @@ fn recover_works_on_the_restarted_survivor_that_status_names_twice() {
         let (code, output) = cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "120s"]);
         assert!(code == 0 && output.contains("RECOVERED"), "{output}");
         for key in &keys {
-            until("the key is readable again", || machines.say(1, &format!("GET {key}")) == "$1 v");
+            wait_until("the key is readable again", || machines.send_command(1, &format!("GET {key}")) == "$1 v");
         }
-        until("all three nodes are voters again", || {
-            machines.ask(0, "/v1/members").matches(r#""votes":true"#).count() == 3
+        wait_until("all three nodes are voters again", || {
+            machines.http_get(0, "/v1/members").matches(r#""votes":true"#).count() == 3
         });
     }
 }
 
 #[test]
 fn remove_lost_refuses_a_running_member_and_accepts_it_once_stopped() {
-    let mut machines = Machines::start_small(&["n1", "n2", "n3", "n4"]);
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3", "n4"]);
     let (code, output) = cluster(&machines, &["remove", "n4", "--lost", "--within", "5s"]);
     assert!(code == 2 && output.contains("n4 is running"), "{output}");
     for at in [0, 3] {
-        until("the node also rejects the command", || {
-            machines.say(at, "Q.REMOVE n4 LOST").starts_with("-ERR n4 is running")
+        wait_until("the node also rejects the command", || {
+            machines.send_command(at, "Q.REMOVE n4 LOST").starts_with("-ERR n4 is running")
         });
     }
-    assert!(!machines.ask(0, "/v1/members").contains(r#""leaving":true"#));
+    assert!(!machines.http_get(0, "/v1/members").contains(r#""leaving":true"#));
     machines.kill(3);
     let (code, output) = cluster(&machines, &["remove", "n4", "--lost", "--within", "120s"]);
     assert!(code == 0 && output.contains("GONE"), "{output}");
@@ -85,7 +87,7 @@ fn remove_lost_refuses_a_running_member_and_accepts_it_once_stopped() {
 
 #[test]
 fn key_listing_is_complete_or_fails() {
-    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
     let mut keys = fill(&machines, "a");
     assert_listed(&machines, &keys);
 
@@ -101,14 +103,14 @@ fn key_listing_is_complete_or_fails() {
     wipe(&mut machines, 1, "n2");
     machines.serve_with(1, "n2", &[]);
     machines.wait_for_status("n2 has requested to rejoin", |_, output| output.contains("quorate cluster replace n2"));
-    assert!(machines.say(1, "SCAN 0").starts_with("-TRYAGAIN"));
+    assert!(machines.send_command(1, "SCAN 0").starts_with("-TRYAGAIN"));
     assert_listed(&machines, &keys);
     machines.kill(2);
-    assert_eq!(listed(&machines), None, "one replica of three may have missed a write");
+    assert_eq!(list_keys(&machines), None, "one replica of three may have missed a write");
     machines.serve_with(2, "n3", &[]);
-    until("n2 lists its replicas again", || {
-        machines.say(0, "Q.ADMIT n2");
-        let page = machines.say(1, "SCAN 0 COUNT 10000");
+    wait_until("n2 lists its replicas again", || {
+        machines.send_command(0, "Q.ADMIT n2");
+        let page = machines.send_command(1, "SCAN 0 COUNT 10000");
         let is_refused = page.starts_with("-TRYAGAIN");
         assert!(is_refused || keys.iter().all(|key| page.split(' ').any(|word| word == key)), "{page}");
         !is_refused
@@ -117,12 +119,12 @@ fn key_listing_is_complete_or_fails() {
 
 #[test]
 fn scan_shows_a_chain_write_as_soon_as_it_is_acknowledged() {
-    let machines = Machines::start_small(&["n1"]);
+    let machines = ProcessCluster::start_small(&["n1"]);
     for round in 0..10 {
         let scan = format!("SCAN 0 MATCH cas:{round} COUNT 10000");
-        until("the write is acknowledged", || machines.say(0, &format!("SET cas:{round} v")) == "+OK");
-        assert!(machines.say(0, &scan).ends_with(&format!("cas:{round}")));
-        assert_eq!(machines.say(0, &format!("DEL cas:{round}")), ":1");
-        assert!(machines.say(0, &scan).ends_with("*0"));
+        wait_until("the write is acknowledged", || machines.send_command(0, &format!("SET cas:{round} v")) == "+OK");
+        assert!(machines.send_command(0, &scan).ends_with(&format!("cas:{round}")));
+        assert_eq!(machines.send_command(0, &format!("DEL cas:{round}")), ":1");
+        assert!(machines.send_command(0, &scan).ends_with("*0"));
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Instant;
 
-use crate::harness::PATIENCE;
+use crate::harness::TIMEOUT;
 
 struct Demo {
     process: Child,
@@ -27,31 +27,31 @@ impl Demo {
             .unwrap();
         let mut output = BufReader::new(process.stdout.take().unwrap());
         // The title, one line per node, and a line for the whole cluster.
-        let lines: Vec<String> = (0..5).map(|_| line(&mut output)).collect();
-        let words: Vec<&str> = lines[1].split_whitespace().collect();
-        let folder = Path::new(words.last().unwrap()).parent().unwrap().to_owned();
-        let client = format!("{}:{}", words[3], words[5]);
+        let lines: Vec<String> = (0..5).map(|_| read_output_line(&mut output)).collect();
+        let fields: Vec<&str> = lines[1].split_whitespace().collect();
+        let folder = Path::new(fields.last().unwrap()).parent().unwrap().to_owned();
+        let client = format!("{}:{}", fields[3], fields[5]);
         assert!(folder.exists() && TcpStream::connect(&client).is_ok(), "{lines:?}");
         Self { process, output, client, folder }
     }
 
-    fn say(&mut self, words: &str) -> String {
-        writeln!(self.process.stdin.as_mut().unwrap(), "{words}").unwrap();
-        line(&mut self.output)
+    fn send_command(&mut self, command: &str) -> String {
+        writeln!(self.process.stdin.as_mut().unwrap(), "{command}").unwrap();
+        read_output_line(&mut self.output)
     }
 
     /// Sends `signal` to the demo and waits for its cleanup. Returns the exit code (`None` if it was killed) and the
     /// remaining output.
-    fn end(mut self, signal: &str) -> (Option<i32>, String) {
+    fn stop_with_signal(mut self, signal: &str) -> (Option<i32>, String) {
         let sent = Command::new("kill").args([signal, &self.process.id().to_string()]).status();
         assert!(sent.unwrap().success());
         // `wait` closes stdin, and end of input would also end the demo. Keep it open so that only the signal does.
         let input = self.process.stdin.take();
         let code = self.process.wait().unwrap().code();
         drop(input);
-        let until = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while self.folder.exists() || TcpStream::connect(&self.client).is_ok() {
-            assert!(Instant::now() < until, "{} or the demo's nodes were not cleaned up", self.folder.display());
+            assert!(Instant::now() < deadline, "{} or the demo's nodes were not cleaned up", self.folder.display());
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
         let mut rest = String::new();
@@ -60,57 +60,57 @@ impl Demo {
     }
 }
 
-fn line(output: &mut BufReader<ChildStdout>) -> String {
-    let mut line = String::new();
-    output.read_line(&mut line).unwrap();
-    line.trim_end().to_owned()
+fn read_output_line(output: &mut BufReader<ChildStdout>) -> String {
+    let mut text = String::new();
+    output.read_line(&mut text).unwrap();
+    text.trim_end().to_owned()
 }
 
 #[test]
-fn ctrl_c_asks_for_the_verdict() {
+fn ctrl_c_prints_the_verdict() {
     let mut demo = Demo::start();
-    assert_eq!(demo.say("put cart apple on n1"), "stored");
-    assert_eq!(demo.say("get cart on n3"), "apple");
-    let (code, rest) = demo.end("-INT");
+    assert_eq!(demo.send_command("put cart apple on n1"), "stored");
+    assert_eq!(demo.send_command("get cart on n3"), "apple");
+    let (code, rest) = demo.stop_with_signal("-INT");
     assert_eq!(code, Some(130));
     assert!(rest.starts_with("OK  "), "{rest}");
 }
 
 #[test]
-fn a_demo_that_is_killed_leaves_neither_processes_nor_files() {
+fn killed_demo_leaves_no_processes_or_files() {
     let mut demo = Demo::start();
     // Even a stopped (SIGSTOP) node must be cleaned up.
-    assert_eq!(demo.say("stop n1"), "n1 is stopped");
-    assert_eq!(demo.end("-KILL").0, None);
+    assert_eq!(demo.send_command("stop n1"), "n1 is stopped");
+    assert_eq!(demo.stop_with_signal("-KILL").0, None);
 }
 
 #[test]
-fn what_it_costs_to_lose_the_leader_and_another_node_is_measured() {
+fn chaos_reports_the_cost_of_killing_the_leader_and_another_node() {
     let command =
         ["demo", "-n", "3", "--chaos", "--faults", "leader,kill", "--kills", "1", "--yes", "--format", "json"];
-    let ended = Command::new(env!("CARGO_BIN_EXE_quorate")).args(command).output().unwrap();
-    assert!(ended.status.success(), "{ended:?}");
-    let told: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
-    let costs = &told["chaos"]["costs"];
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).args(command).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let costs = &report["chaos"]["costs"];
     for kind in ["leader", "kill"] {
-        assert_eq!(costs[kind]["count"], 1, "{told}");
+        assert_eq!(costs[kind]["count"], 1, "{report}");
         for keys in ["chains", "others"] {
-            assert!(costs[kind][keys]["write_gap_us"]["max"].as_u64() > Some(0), "{told}");
+            assert!(costs[kind][keys]["write_gap_us"]["max"].as_u64() > Some(0), "{report}");
         }
     }
     // No node starts an election before its election timeout expires.
-    let after = |kind: &str| costs[kind]["next_change_us"]["max"].as_u64().unwrap();
-    assert!(after("leader") > 100_000 && after("kill") > 0, "{told}");
+    let next_change_us = |kind: &str| costs[kind]["next_change_us"]["max"].as_u64().unwrap();
+    assert!(next_change_us("leader") > 100_000 && next_change_us("kill") > 0, "{report}");
 }
 
 #[test]
-fn a_region_that_is_cut_off_serves_local_levels() {
+fn isolated_region_serves_local_levels() {
     let command = "demo --regions 3 --chaos --faults region --time 8s --rate 50 --yes --format json";
-    let ended = Command::new(env!("CARGO_BIN_EXE_quorate")).args(command.split(' ')).output().unwrap();
-    assert!(ended.status.success(), "{ended:?}");
-    let told: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
-    let count = |what: &str| told["in_cut_off_regions"][what].as_u64().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).args(command.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let count = |field: &str| report["in_cut_off_regions"][field].as_u64().unwrap();
     // If local levels depended on another region, no request would be served. Require only half, because requests may
     // time out on a slow machine.
-    assert!(told["chaos"]["region_cuts"].as_u64() > Some(0) && 2 * count("served") > count("asked"), "{told}");
+    assert!(report["chaos"]["region_cuts"].as_u64() > Some(0) && 2 * count("served") > count("asked"), "{report}");
 }

@@ -3,37 +3,37 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::harness::{Machines, PATIENCE, quorate};
+use crate::harness::{ProcessCluster, TIMEOUT, quorate};
 
 const DASHBOARD: &str = include_str!("../../deploy/grafana.json");
 const ALERTS: &str = include_str!("../../deploy/alerts.yml");
 
 /// Returns every metric name that appears in `text`.
-fn named(text: &str) -> BTreeSet<&str> {
-    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+fn metric_names(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
     words.filter(|word| word.starts_with("quorate_") || word.starts_with("process_")).collect()
 }
 
 #[test]
-fn every_metric_of_dashboard_and_alerts_is_served() {
-    let machines = Machines::start(&["n1", "n2"]);
+fn every_dashboard_and_alert_metric_is_exported() {
+    let machines = ProcessCluster::start(&["n1", "n2"]);
     for line in [&["put", "k", "v"][..], &["get", "k"]] {
-        let (code, said) = quorate(machines.folder.path(), &[line, &["--addr", &machines.clients[0]]].concat());
-        assert_eq!(code, 0, "{said}");
+        let (code, output) = quorate(machines.folder.path(), &[line, &["--addr", &machines.clients[0]]].concat());
+        assert_eq!(code, 0, "{output}");
     }
     for (file, text) in [("grafana.json", DASHBOARD), ("alerts.yml", ALERTS)] {
-        let named = named(text);
-        assert!(named.len() > 8, "{file} must refer to more metrics");
+        let referenced = metric_names(text);
+        assert!(referenced.len() > 8, "{file} must refer to more metrics");
         // Per-peer metrics appear only after the first heartbeats.
-        let until = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let served = machines.ask(0, "/metrics");
+            let served = machines.http_get(0, "/metrics");
             let series: BTreeSet<&str> = served.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
-            let missing: Vec<_> = named.difference(&series).collect();
+            let missing: Vec<_> = referenced.difference(&series).collect();
             if missing.is_empty() {
                 break;
             }
-            assert!(Instant::now() < until, "{file} refers to {missing:?}, which the node does not export");
+            assert!(Instant::now() < deadline, "{file} refers to {missing:?}, which the node does not export");
             std::thread::sleep(Duration::from_millis(100));
         }
     }

@@ -10,9 +10,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Timeout for anything that must eventually happen.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) struct Machines {
+pub(crate) struct ProcessCluster {
     pub(crate) folder: tempfile::TempDir,
     processes: Vec<Option<Child>>,
     /// Start commands of the nodes that have no configuration file of their own, by node index.
@@ -23,7 +23,7 @@ pub(crate) struct Machines {
     pub(crate) clients: Vec<String>,
 }
 
-impl Machines {
+impl ProcessCluster {
     /// Bootstraps a cluster with the given member names and waits until all members are ready.
     pub(crate) fn start(names: &[&str]) -> Self {
         Self::start_with(names, |file| file)
@@ -38,8 +38,8 @@ impl Machines {
     pub(crate) fn start_with(names: &[&str], edit: impl Fn(String) -> String) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let members = names.iter().map(|name| format!("{name}=127.0.0.1")).collect::<Vec<_>>().join(",");
-        let (code, said) = quorate(folder.path(), &["config", "new", "--members", &members]);
-        assert_eq!(code, 0, "{said}");
+        let (code, output) = quorate(folder.path(), &["config", "new", "--members", &members]);
+        assert_eq!(code, 0, "{output}");
         // The default ports may be in use, so replace them with ports that are free now.
         let listeners: Vec<_> = (0..3 * names.len()).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let free: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
@@ -61,7 +61,7 @@ impl Machines {
         for (at, name) in names.iter().enumerate() {
             machines.serve(at, name);
         }
-        machines.wait_for_status("all members are up", |code, said| code == 0 && said.starts_with("OK"));
+        machines.wait_for_status("all members are up", |code, output| code == 0 && output.starts_with("OK"));
         machines
     }
 
@@ -88,11 +88,14 @@ impl Machines {
     pub(crate) fn join(&mut self, name: &str, seed: &str) -> usize {
         let folder = format!("{name}.{}", self.processes.len());
         let (id, data) = (format!("node.id={name}"), format!("node.data_dir={folder}"));
-        self.start_elsewhere(&folder, &["--join", seed, "--set", "cluster.name=quorate", "--set", &id, "--set", &data])
+        self.start_on_free_ports(
+            &folder,
+            &["--join", seed, "--set", "cluster.name=quorate", "--set", &id, "--set", &data],
+        )
     }
 
     /// Starts a node on newly allocated ports, logging to `<log>.log`. Returns its index.
-    pub(crate) fn start_elsewhere(&mut self, log: &str, arguments: &[&str]) -> usize {
+    pub(crate) fn start_on_free_ports(&mut self, log: &str, arguments: &[&str]) -> usize {
         let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let free: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
         drop(listeners);
@@ -112,7 +115,7 @@ impl Machines {
     }
 
     /// Restarts a node that `start_on_free_ports` started, with the same command.
-    pub(crate) fn start_again(&mut self, at: usize) {
+    pub(crate) fn restart(&mut self, at: usize) {
         self.processes[at] = Some(self.commands.get_mut(&at).unwrap().spawn().unwrap());
     }
 
@@ -124,7 +127,7 @@ impl Machines {
     }
 
     /// Sends a GET request to the node's admin port and returns the response body.
-    pub(crate) fn ask(&self, at: usize, path: &str) -> String {
+    pub(crate) fn http_get(&self, at: usize, path: &str) -> String {
         self.request(at, "GET", path).1
     }
 
@@ -141,20 +144,20 @@ impl Machines {
 
     /// Returns the peer address of one of the initial members.
     pub(crate) fn peer_address(&self, at: usize) -> String {
-        let report: serde_json::Value = serde_json::from_str(&self.ask(at, "/v1/members")).unwrap();
+        let report: serde_json::Value = serde_json::from_str(&self.http_get(at, "/v1/members")).unwrap();
         report["members"][at]["peer"].as_str().unwrap().to_owned()
     }
 
     /// Returns the value of one metric series of the node.
     pub(crate) fn metric(&self, at: usize, series: &str) -> f64 {
-        let page = self.ask(at, "/metrics");
+        let page = self.http_get(at, "/metrics");
         let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
         value.unwrap_or_else(|| panic!("{series} is not exported")).parse().unwrap()
     }
 
     /// Sends an inline RESP command to the node's client port. Returns the raw reply, with line ends replaced by
     /// spaces.
-    pub(crate) fn say(&self, at: usize, line: &str) -> String {
+    pub(crate) fn send_command(&self, at: usize, line: &str) -> String {
         let mut stream = TcpStream::connect(&self.clients[at]).unwrap();
         stream.write_all(format!("{line}\r\nQUIT\r\n").as_bytes()).unwrap();
         let mut answer = String::new();
@@ -168,20 +171,20 @@ impl Machines {
     }
 
     /// Polls the cluster status until `condition` holds for its exit code and output, and returns that output.
-    pub(crate) fn wait_for_status(&self, what: &str, is_so: impl Fn(i32, &str) -> bool) -> String {
-        let until = Instant::now() + PATIENCE;
+    pub(crate) fn wait_for_status(&self, description: &str, condition: impl Fn(i32, &str) -> bool) -> String {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let (code, said) = self.status();
-            if is_so(code, &said) {
-                return said;
+            let (code, output) = self.status();
+            if condition(code, &output) {
+                return output;
             }
-            assert!(Instant::now() < until, "timed out waiting until {what}\n{said}");
+            assert!(Instant::now() < deadline, "timed out waiting until {description}\n{output}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 }
 
-impl Drop for Machines {
+impl Drop for ProcessCluster {
     fn drop(&mut self) {
         for process in self.processes.iter_mut().flatten() {
             // The process may already have exited.
@@ -199,15 +202,15 @@ pub(crate) fn quorate(folder: &Path, arguments: &[&str]) -> (i32, String) {
 }
 
 /// Polls until `condition` holds. Panics on timeout.
-pub(crate) fn until(what: &str, is_so: impl Fn() -> bool) {
-    let until = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < until, "timed out waiting until {what}");
+pub(crate) fn wait_until(description: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting until {description}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 /// Copies a data directory to a path that does not exist yet.
-pub(crate) fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy_directory(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-R").arg(from).arg(to).status().unwrap().success());
 }

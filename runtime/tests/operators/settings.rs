@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use crate::harness::{Machines, until};
+use crate::harness::{ProcessCluster, wait_until};
 
 #[test]
 fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
-    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
     let folder = machines.folder.path().to_owned();
     let log = |name: &str| fs::read_to_string(folder.join(format!("{name}.log"))).unwrap();
     machines.kill(2);
@@ -16,7 +16,7 @@ fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
     });
     assert!(output.contains("250ms on n1, n2") && output.contains("2s on n3"), "{output}");
     assert!(output.contains("storage.max_value differs") && !output.contains("timeouts.election differs"), "{output}");
-    until("n1 logs the difference", || log("n1").contains("or on release 0.1.0: n3"));
+    wait_until("n1 logs the difference", || log("n1").contains("or on release 0.1.0: n3"));
 
     machines.kill(2);
     machines.serve_with(2, "n3", &[]);
@@ -27,6 +27,6 @@ fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
 
     machines.kill(2);
     machines.serve_with(2, "n3", &[]);
-    until("n3 serves requests", || log("n3").contains("serving"));
+    wait_until("n3 serves requests", || log("n3").contains("serving"));
     assert!(!log("n3").contains("lease.wait"), "unchanged settings must not delay the start");
 }

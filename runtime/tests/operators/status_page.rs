@@ -3,9 +3,9 @@
 
 use std::process::{Command, Stdio};
 
-use crate::harness::Machines;
+use crate::harness::ProcessCluster;
 
-const EVIL: &str = "<img src=x onerror=alert(1)>";
+const HOSTILE_NAME: &str = "<img src=x onerror=alert(1)>";
 
 /// Returns the page's DOM after a few seconds of virtual time, or `None` if there is no browser.
 fn browse(url: &str) -> Option<String> {
@@ -23,12 +23,13 @@ fn browse(url: &str) -> Option<String> {
 }
 
 #[test]
-fn the_page_says_who_is_down_with_script_and_without() {
-    let mut machines = Machines::start_with(&["n1", "n2", "n3"], |file| {
-        file.replace("name = \"quorate\"", &format!("name = {EVIL:?}")).replace("\"lin:\"", &format!("{EVIL:?}"))
+fn status_page_shows_down_member_with_and_without_script() {
+    let mut machines = ProcessCluster::start_with(&["n1", "n2", "n3"], |file| {
+        file.replace("name = \"quorate\"", &format!("name = {HOSTILE_NAME:?}"))
+            .replace("\"lin:\"", &format!("{HOSTILE_NAME:?}"))
     });
     machines.kill(2);
-    machines.wait_for_status("n3 is reported down", |_, said| said.contains("n3 down"));
+    machines.wait_for_status("n3 is reported down", |_, output| output.contains("n3 down"));
     let url = format!("http://{}/ui/", machines.admins[0]);
     let Some(page) = browse(&url) else {
         println!("skipped: Chromium not found");
@@ -45,8 +46,8 @@ fn the_page_says_who_is_down_with_script_and_without() {
         "every partition must be shown with a missing replica: {live}"
     );
     // Without the script, the browser shows the server-rendered page unchanged.
-    let came = machines.ask(0, "/ui/");
-    let (before, _) = came.split_once("<script").unwrap();
+    let served_html = machines.http_get(0, "/ui/");
+    let (before, _) = served_html.split_once("<script").unwrap();
     let file = machines.folder.path().join("plain.html");
     std::fs::write(&file, before).unwrap();
     let plain = browse(&format!("file://{}", file.display())).unwrap();

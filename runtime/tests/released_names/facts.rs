@@ -23,11 +23,11 @@ pub(crate) fn of_output(text: &str) -> Facts {
 }
 
 pub(crate) fn words(text: &str) -> Facts {
-    text.split(|letter| !is_in_word(letter)).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+    text.split(|character| !is_in_word(character)).filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
-pub(crate) fn is_in_word(letter: char) -> bool {
-    letter.is_ascii_alphanumeric() || "_-./".contains(letter)
+pub(crate) fn is_in_word(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "_-./".contains(character)
 }
 
 pub(crate) fn of_metrics(text: &str) -> Facts {

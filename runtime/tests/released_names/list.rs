@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 /// One probe and the names that it must find.
 pub(crate) struct Entry {
     /// File name and line number.
-    pub(crate) place: String,
+    pub(crate) location: String,
     pub(crate) stage: String,
     pub(crate) probe: String,
     pub(crate) expected: Vec<String>,
@@ -51,19 +51,24 @@ fn read(list: &str) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     let mut stage = "";
     for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#')) {
-        let place = format!("{list}:{number}");
+        let location = format!("{list}:{number}");
         if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
             stage = name;
         } else if let (true, Some(entry)) = (line.starts_with(' '), entries.last_mut()) {
             entry.expected.extend(names(line));
         } else {
-            let (probe, expected) = line.split_once(" =>").unwrap_or_else(|| panic!("{place}: expected `=>`"));
-            entries.push(Entry { place, stage: stage.to_owned(), probe: probe.to_owned(), expected: names(expected) });
+            let (probe, expected) = line.split_once(" =>").unwrap_or_else(|| panic!("{location}: expected `=>`"));
+            entries.push(Entry {
+                location,
+                stage: stage.to_owned(),
+                probe: probe.to_owned(),
+                expected: names(expected),
+            });
         }
     }
     assert!(!entries.is_empty(), "{list} has no entries");
     for entry in &entries {
-        assert!(!entry.expected.is_empty(), "{}: the entry expects nothing", entry.place);
+        assert!(!entry.expected.is_empty(), "{}: the entry expects nothing", entry.location);
     }
     entries
 }

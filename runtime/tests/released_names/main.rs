@@ -85,7 +85,7 @@ fn every_entry_belongs_to_a_stage_that_is_checked() {
     let with_nodes = SINGLE_NODE.iter().chain(&CLUSTER).map(|(name, _)| *name);
     let stages: Vec<&str> = with_nodes.chain(OFFLINE).chain([DEMO]).collect();
     for entry in list::entries() {
-        assert!(stages.contains(&entry.stage.as_str()), "{}: unknown stage [{}]", entry.place, entry.stage);
+        assert!(stages.contains(&entry.stage.as_str()), "{}: unknown stage [{}]", entry.location, entry.stage);
     }
 }
 
@@ -119,7 +119,7 @@ fn check_stages(stages: &[Stage]) {
 fn check(stage: &str, nodes: &mut Nodes, timeout: Duration) {
     let entries: Vec<_> = list::entries().into_iter().filter(|entry| entry.stage == stage).collect();
     assert!(!entries.is_empty(), "no list has an entry for the stage [{stage}]");
-    for list::Entry { place, probe, expected, .. } in entries {
+    for list::Entry { location, probe, expected, .. } in entries {
         let deadline = Instant::now() + timeout;
         loop {
             let problem = match probe::run(&probe, &expected, nodes) {
@@ -128,14 +128,14 @@ fn check(stage: &str, nodes: &mut Nodes, timeout: Duration) {
                     if missing.is_empty() {
                         let unlisted: Vec<_> =
                             found.facts.into_iter().filter(|fact| !expected.contains(fact)).collect();
-                        println!("{place}: not listed: {}", unlisted.join(" "));
+                        println!("{location}: not listed: {}", unlisted.join(" "));
                         break;
                     }
                     format!("released names are missing: {missing:?}\n{}", found.output)
                 }
                 Err(error) => error.to_string(),
             };
-            assert!(Instant::now() < deadline, "{place}: [{stage}] `{probe}`: {problem}");
+            assert!(Instant::now() < deadline, "{location}: [{stage}] `{probe}`: {problem}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }

@@ -29,7 +29,7 @@ fn add_literals(facts: &mut Facts, path: &Path) {
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         for line in code.lines().filter(|line| !line.trim_start().starts_with("//")) {
             for (at, _) in line.match_indices('"') {
-                let word = line[at + 1..].split(|letter| !is_in_word(letter)).next().unwrap_or_default();
+                let word = line[at + 1..].split(|character| !is_in_word(character)).next().unwrap_or_default();
                 facts.insert(word.to_owned());
                 if line[..at].ends_with("ev = ") {
                     facts.insert(format!("ev={word}"));

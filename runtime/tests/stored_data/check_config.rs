@@ -21,7 +21,7 @@ fn pending_migration_is_reported() {
 }
 
 #[test]
-fn sound_directories_give_no_warning() {
+fn intact_directories_give_no_warning() {
     let fixture = Fixture::unpack("c59d46f", "cluster");
     fs::write(fixture.path("n1.data/tree/tables/999"), "").unwrap();
     let before = fixture.checksums("n1.data");

@@ -37,10 +37,10 @@ impl Reply {
 }
 
 /// Sends one command on a new connection. An error reply is returned as `Err`.
-pub(crate) fn call(port: u16, words: &[&[u8]]) -> io::Result<Reply> {
-    let mut request = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        request.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+pub(crate) fn call(port: u16, args: &[&[u8]]) -> io::Result<Reply> {
+    let mut request = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args {
+        request.extend([format!("${}\r\n", arg.len()).as_bytes(), arg, b"\r\n"].concat());
     }
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(TIMEOUT))?;

@@ -52,13 +52,13 @@ pub(crate) struct Output {
 }
 
 /// Returns the directory of a release's fixtures.
-pub(crate) fn stored(commit: &str) -> PathBuf {
+pub(crate) fn fixtures_dir(commit: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(commit).join("stored")
 }
 
 impl Fixture {
     pub(crate) fn unpack(commit: &str, scenario: &str) -> Self {
-        let (source, folder) = (stored(commit).join(scenario), TempDir::new().unwrap());
+        let (source, folder) = (fixtures_dir(commit).join(scenario), TempDir::new().unwrap());
         tar::Archive::new(GzDecoder::new(File::open(source.join("data.tar.gz")).unwrap())).unpack(&folder).unwrap();
         let mut ports = BTreeMap::new();
         for file in entries(&source).iter().filter(|file| file.extension().unwrap() == "toml") {

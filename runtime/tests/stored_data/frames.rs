@@ -12,19 +12,19 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::client::poll;
 use crate::expected::from_hex;
-use crate::fixture::{Fixture, stored};
+use crate::fixture::{Fixture, fixtures_dir};
 
 const ADVICE: &str = "303aaef, which has no rolling upgrade";
 
 fn hello_of(commit: &str) -> Vec<u8> {
-    from_hex(&fs::read_to_string(stored(commit).join("hello.hex")).unwrap())
+    from_hex(&fs::read_to_string(fixtures_dir(commit).join("hello.hex")).unwrap())
 }
 
 /// `frames.txt` is `core/tests/wire/golden.txt` as c59d46f had it.
 #[test]
 fn every_message_of_c59d46f_is_decoded_and_encoded_to_the_same_bytes() {
     const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef);
-    let frames = fs::read_to_string(stored("c59d46f").join("frames.txt")).unwrap();
+    let frames = fs::read_to_string(fixtures_dir("c59d46f").join("frames.txt")).unwrap();
     assert_eq!(xxh3_64(frames.as_bytes()), 0x176f_3c3d_abd5_22f7, "released frames must never be regenerated");
     for (kind, hex) in frames.lines().map(|line| line.split_once(' ').unwrap()) {
         let frame = Bytes::from(from_hex(hex));
@@ -39,7 +39,7 @@ fn every_message_of_c59d46f_is_decoded_and_encoded_to_the_same_bytes() {
 #[test]
 fn golden_frames_still_include_those_of_c59d46f() {
     let golden = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../core/tests/wire/golden.txt")).unwrap();
-    for line in fs::read_to_string(stored("c59d46f").join("frames.txt")).unwrap().lines() {
+    for line in fs::read_to_string(fixtures_dir("c59d46f").join("frames.txt")).unwrap().lines() {
         assert!(golden.lines().any(|other| other == line), "add new examples, but keep this released one: {line}");
     }
 }
@@ -52,7 +52,7 @@ fn hello_of_c59d46f_is_decoded() {
 }
 
 #[test]
-fn call_from_303aaef_is_refused_with_the_advice_to_stop_all_nodes() {
+fn connection_from_303aaef_is_refused_with_advice_to_stop_all_nodes() {
     let fixture = Fixture::unpack("303aaef", "cluster");
     let mut node = fixture.start("n2");
     node.wait_for_log("\"serving\"");
@@ -63,7 +63,7 @@ fn call_from_303aaef_is_refused_with_the_advice_to_stop_all_nodes() {
 
 /// The node with the lowest ID initiates all of its connections, so it never receives an old frame.
 #[test]
-fn call_to_303aaef_fails_with_the_advice_to_stop_all_nodes() {
+fn connection_to_303aaef_fails_with_advice_to_stop_all_nodes() {
     let fixture = Fixture::unpack("303aaef", "cluster");
     let listeners = ["n2", "n3"].map(|name| TcpListener::bind(("127.0.0.1", fixture.port(name, "peer"))).unwrap());
     let mut node = fixture.start("n1");

@@ -47,7 +47,7 @@ fn data_in_the_working_directory_is_used() {
 }
 
 #[test]
-fn data_in_the_working_directory_is_used_after_a_blank_start_in_the_new_location() {
+fn data_in_the_working_directory_is_used_after_an_empty_start_in_the_new_location() {
     let fixture = unpack();
     fixture.spawn("n1", fixture.command(&command_of_c59d46f(""))).wait_for_log("\"serving\"");
     fixture.verify(&mut fixture.spawn("n1", fixture.command(SERVE)));

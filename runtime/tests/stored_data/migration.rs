@@ -36,7 +36,7 @@ fn directory_of_another_cluster_is_not_migrated() {
 }
 
 #[test]
-fn log_with_a_damaged_first_batch_is_not_taken_for_an_empty_one() {
+fn log_with_a_damaged_first_batch_is_not_treated_as_empty() {
     let fixture = Fixture::unpack("303aaef", "refused-by-c59d46f");
     corrupt(&fixture.segments("n1")[0], 0);
     expect_refusal(&fixture, "", 74, "acknowledged state is lost");

@@ -51,8 +51,8 @@ impl Node {
     }
 
     /// Repeats a command until the reply is not an error.
-    pub(crate) fn call(&mut self, words: &[&[u8]]) -> Reply {
-        self.while_running(|node| call(node.client_port.unwrap(), words).map_err(|error| error.to_string()))
+    pub(crate) fn call(&mut self, args: &[&[u8]]) -> Reply {
+        self.while_running(|node| call(node.client_port.unwrap(), args).map_err(|error| error.to_string()))
     }
 
     /// Returns the keys in this node's own replicas. Unlike a read, `SCAN` neither contacts nor repairs other replicas.

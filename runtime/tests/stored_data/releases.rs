@@ -3,10 +3,10 @@
 use std::fs;
 
 use crate::client::poll;
-use crate::fixture::{Fixture, stored};
+use crate::fixture::{Fixture, fixtures_dir};
 use crate::node::Node;
 
-const FOUR: [&str; 4] = ["n1", "n2", "n3", "n4"];
+const NODE_NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 
 /// Verifies the keys through every node, writes a key with each prefix, restarts, and verifies both again. The first
 /// node shuts down gracefully and the others are killed.
@@ -16,7 +16,7 @@ fn verify_across_restart(fixture: &Fixture, mut nodes: Vec<Node>, prefixes: &[&s
     for key in &new_keys {
         nodes[0].call(&[b"SET", key, b"written by this build"]);
     }
-    let names = &FOUR[..nodes.len()];
+    let names = &NODE_NAMES[..nodes.len()];
     nodes.remove(0).terminate();
     drop(nodes);
     let mut nodes: Vec<_> = names.iter().map(|name| fixture.start(name)).collect();
@@ -61,7 +61,7 @@ fn single_node_of_c59d46f_keeps_every_key() {
 #[test]
 fn cluster_of_303aaef_keeps_every_key() {
     let fixture = Fixture::unpack("303aaef", "cluster");
-    verify_across_restart(&fixture, FOUR.map(|name| fixture.start(name)).into(), &["", "lin:", "two:", "one:"]);
+    verify_across_restart(&fixture, NODE_NAMES.map(|name| fixture.start(name)).into(), &["", "lin:", "two:", "one:"]);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn example_configuration_of_each_release_is_accepted() {
     // The example of 303aaef lists no members, so it needs `rf = 1`, as it did in that release.
     for (commit, rf) in [("303aaef", 1), ("c59d46f", 3)] {
         let fixture = Fixture::unpack(commit, "single");
-        fs::copy(stored(commit).join("example.toml"), fixture.path("example.toml")).unwrap();
+        fs::copy(fixtures_dir(commit).join("example.toml"), fixture.path("example.toml")).unwrap();
         let settings = format!("--set node.id=n1 --set cluster.rf={rf}");
         fixture.run(&format!("serve --config example.toml {settings} --check-config")).expect(0, "fit to run");
     }

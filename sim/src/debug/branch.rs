@@ -26,7 +26,7 @@ pub enum Change {
 
 /// How a change took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Met {
+pub enum ChangeOutcome {
     /// The change was applied immediately.
     Now,
     /// The message was in flight, and has been dropped or delayed.
@@ -37,18 +37,20 @@ pub enum Met {
 
 impl Session {
     /// Applies `change` at the current point of the run.
-    pub fn change(&mut self, change: &Change) -> Met {
+    pub fn change(&mut self, change: &Change) -> ChangeOutcome {
         let now = self.now();
         match change {
-            Change::Drop(message) if self.take_flying(message, None) => return Met::OnItsWay,
-            Change::Delay(message, by) if self.take_flying(message, Some(*by)) => return Met::OnItsWay,
+            Change::Drop(message) if self.intercept_in_flight(message, None) => return ChangeOutcome::OnItsWay,
+            Change::Delay(message, by) if self.intercept_in_flight(message, Some(*by)) => {
+                return ChangeOutcome::OnItsWay;
+            }
             Change::Drop(message) => {
                 self.add_directive(Directive { message: message.clone(), act: Act::Drop, by: None });
-                return Met::Ahead;
+                return ChangeOutcome::Ahead;
             }
             Change::Delay(message, by) => {
                 self.add_directive(Directive { message: message.clone(), act: Act::Delay, by: Some(*by) });
-                return Met::Ahead;
+                return ChangeOutcome::Ahead;
             }
             Change::Crash(n, down) => {
                 let (point, disk) = (CrashPoint::Now, DiskFate::LoseUnsynced);
@@ -65,6 +67,6 @@ impl Session {
             }
             Change::Heal => self.heal(),
         }
-        Met::Now
+        ChangeOutcome::Now
     }
 }

@@ -10,10 +10,10 @@ mod snapshot;
 mod step_report;
 mod time_travel;
 
-pub use branch::{Change, Met};
-pub use moment::{Condition, Moment};
-pub(crate) use session::Reach;
+pub use branch::{Change, ChangeOutcome};
+pub use moment::{Condition, EventInfo};
+pub(crate) use session::Propagation;
 pub use session::Session;
 pub use snapshot::{Rerun, SnapshotError};
-pub use step_report::Told;
-pub use time_travel::{Halt, Journey};
+pub use step_report::StepReport;
+pub use time_travel::{Halt, TimeTravel};

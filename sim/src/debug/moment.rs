@@ -5,7 +5,7 @@
 //! event that satisfies all its terms. Examples: `event=deliver & node=n2 & kind=Store`, `op=7`, `fault=crash`,
 //! `mark=read repair`.
 
-use crate::action::{brief, request_of};
+use crate::action::{describe_fields, request_of};
 use crate::world::network::KINDS;
 use crate::world::{Event, World};
 use quorate_core::io::wire;
@@ -16,7 +16,7 @@ use std::str::FromStr;
 
 /// A description of one event of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub struct EventInfo {
     /// The event's sequence number, starting at 1.
     pub step: u64,
     /// The simulated time of the event, in microseconds.
@@ -39,24 +39,24 @@ pub struct Moment {
     pub words: String,
 }
 
-impl fmt::Display for Moment {
+impl fmt::Display for EventInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:>6}  {}.{:06}s  {}", self.step, self.at / 1_000_000, self.at % 1_000_000, self.words)
     }
 }
 
 /// The event kinds, as written in conditions.
-const EVENTS: [&str; 20] = [
+const EVENT_KINDS: [&str; 20] = [
     "deliver", "wake", "sync", "idle", "prepared", "flushed", "restart", "resume", "begin", "finish", "flap", "backup",
     "op", "ask", "answer", "serve", "tell", "look", "heal", "probe",
 ];
 
-impl Moment {
+impl EventInfo {
     pub(crate) fn of(world: &World, at: u64, event: &Event) -> Self {
         let fault_of = |fault: u32| world.cx.plan.faults[fault as usize].fault.kind();
         let node_of = |node: u32| Some(NodeId(node + 1));
         let step = world.events + 1;
-        let mut moment = Self {
+        let mut info = Self {
             step,
             at,
             event: "",
@@ -68,71 +68,82 @@ impl Moment {
             request: None,
             words: String::new(),
         };
-        let mut is = |event, node, words: String| (moment.event, moment.node, moment.words) = (event, node, words);
+        let mut set =
+            |event, node, description: String| (info.event, info.node, info.words) = (event, node, description);
         match event {
             Event::Deliver { name, bytes, flipped, repeated, .. } => {
-                let damaged = if *flipped { ", corrupted" } else { "" };
-                let again = if *repeated { ", duplicate" } else { "" };
-                let said = wire::decode_whole(world.hosts.founding.cluster(), bytes.clone()).ok();
-                let words = said.as_ref().map(|message| brief(&message.body)).unwrap_or_default();
-                let words = format!("{} arrives{damaged}{again}  {words}", name.public());
-                is("deliver", node_of(name.to), words.trim_end().to_owned());
-                moment.message = Some(name.public());
-                moment.request = said.and_then(|message| request_of(&message.body));
+                let corrupt_label = if *flipped { ", corrupted" } else { "" };
+                let repeat_label = if *repeated { ", duplicate" } else { "" };
+                let decoded = wire::decode_whole(world.hosts.bootstrap.cluster(), bytes.clone()).ok();
+                let description = decoded.as_ref().map(|message| describe_fields(&message.body)).unwrap_or_default();
+                let description =
+                    format!("{} arrives{corrupt_label}{repeat_label}  {description}", name.to_trace_name());
+                set("deliver", node_of(name.to), description.trim_end().to_owned());
+                info.message = Some(name.to_trace_name());
+                info.request = decoded.and_then(|message| request_of(&message.body));
             }
-            Event::Wake { node, .. } => is("wake", node_of(*node), format!("n{} wakes for a timer", node + 1)),
-            Event::Sync { node, .. } => is("sync", node_of(*node), format!("n{} syncs its log", node + 1)),
-            Event::Idle { node, .. } => is("idle", node_of(*node), format!("n{}'s log has been idle", node + 1)),
+            Event::Wake { node, .. } => set("wake", node_of(*node), format!("n{} wakes for a timer", node + 1)),
+            Event::Sync { node, .. } => set("sync", node_of(*node), format!("n{} syncs its log", node + 1)),
+            Event::Idle { node, .. } => set("idle", node_of(*node), format!("n{}'s log has been idle", node + 1)),
             Event::Prepared { node, .. } => {
-                is("prepared", node_of(*node), format!("n{} has prepared a log segment", node + 1));
+                set("prepared", node_of(*node), format!("n{} has prepared a log segment", node + 1));
             }
-            Event::Flushed { node, .. } => is("flushed", node_of(*node), format!("n{} has flushed its tree", node + 1)),
-            Event::Restart { node, .. } => is("restart", node_of(*node), format!("n{} starts", node + 1)),
-            Event::Resume { node } => is("resume", node_of(*node), format!("n{} resumes", node + 1)),
-            Event::Begin { fault } | Event::Finish { fault } | Event::Flap { fault, .. } | Event::BackUp { fault } => {
-                let (word, what) = match event {
-                    Event::Begin { .. } => ("begin", "begins"),
-                    Event::Finish { .. } => ("finish", "ends"),
+            Event::Flushed { node, .. } => {
+                set("flushed", node_of(*node), format!("n{} has flushed its tree", node + 1))
+            }
+            Event::Restart { node, .. } => set("restart", node_of(*node), format!("n{} starts", node + 1)),
+            Event::Resume { node } => set("resume", node_of(*node), format!("n{} resumes", node + 1)),
+            Event::FaultBegins { fault }
+            | Event::FaultEnds { fault }
+            | Event::Flap { fault, .. }
+            | Event::BackUp { fault } => {
+                let (kind, verb) = match event {
+                    Event::FaultBegins { .. } => ("begin", "begins"),
+                    Event::FaultEnds { .. } => ("finish", "ends"),
                     Event::Flap { cut: true, .. } => ("flap", "disconnects"),
                     Event::Flap { .. } => ("flap", "reconnects"),
                     _ => ("backup", "backs up the disk"),
                 };
                 let record = &world.cx.plan.faults[*fault as usize];
-                is(word, record.fault.nodes().first().copied(), format!("{what}: {}", record.fault));
-                moment.fault = Some(fault_of(*fault));
+                set(kind, record.fault.nodes().first().copied(), format!("{verb}: {}", record.fault));
+                info.fault = Some(fault_of(*fault));
             }
-            Event::Op { op } | Event::Again { op } => {
-                let (asked, key) = world.clients.op(op.index);
-                let again = if matches!(event, Event::Again { .. }) { " is retried" } else { " is invoked" };
+            Event::Op { op } | Event::Retry { op } => {
+                let (planned, key) = world.clients.op(op.index);
+                let repeat_label = if matches!(event, Event::Retry { .. }) { " is retried" } else { " is invoked" };
                 let key = &world.cx.keys[key as usize].name;
-                let what = asked.what.name();
-                let words = format!("op {} c{} {what} {key}{again}", asked.op, asked.client);
-                is("op", Some(asked.via), words);
-                (moment.op, moment.is_at_client) = (Some(asked.op), true);
+                let verb = planned.what.name();
+                let description = format!("op {} c{} {verb} {key}{repeat_label}", planned.op, planned.client);
+                set("op", Some(planned.via), description);
+                (info.op, info.is_at_client) = (Some(planned.op), true);
             }
-            Event::Ask { call } => {
-                is("ask", node_of(call.node), format!("op {} arrives at n{}", call.op, call.node + 1));
-                moment.op = Some(call.op);
+            Event::CallArrives { call } => {
+                set("ask", node_of(call.node), format!("op {} arrives at n{}", call.op, call.node + 1));
+                info.op = Some(call.op);
             }
-            Event::Answer { call, .. } | Event::GaveUp { call } | Event::Gone { call } => {
+            Event::CallReturns { call, .. } | Event::ClientTimeout { call } | Event::ClientGone { call } => {
                 let (op, node) = (call.op, call.node + 1);
-                let words = match event {
-                    Event::Answer { .. } => format!("the client of op {op} receives its response"),
-                    Event::GaveUp { .. } => format!("the client of op {op} times out"),
+                let description = match event {
+                    Event::CallReturns { .. } => format!("the client of op {op} receives its response"),
+                    Event::ClientTimeout { .. } => format!("the client of op {op} times out"),
                     _ => format!("n{node} learns that the client of op {op} has disconnected"),
                 };
-                is("answer", node_of(call.node), words);
-                (moment.op, moment.is_at_client) = (Some(op), !matches!(event, Event::Gone { .. }));
+                set("answer", node_of(call.node), description);
+                (info.op, info.is_at_client) = (Some(op), !matches!(event, Event::ClientGone { .. }));
             }
-            Event::Serve => is("serve", None, "the configuration service checks whether it can proceed".to_owned()),
-            Event::Tell { node } => {
-                is("tell", node_of(*node), format!("the configuration service notifies n{} of a change", node + 1));
+            Event::ServiceStep => {
+                set("serve", None, "the configuration service checks whether it can proceed".to_owned())
             }
-            Event::LookAround { .. } => is("look", None, "each transport checks which peers are reachable".to_owned()),
-            Event::Heal => is("heal", None, "all faults are healed".to_owned()),
-            Event::Probe => is("probe", None, "the simulator checks whether the run is complete".to_owned()),
+            Event::Notify { node } => {
+                set("tell", node_of(*node), format!("the configuration service notifies n{} of a change", node + 1));
+            }
+            Event::CheckReachability { .. } => {
+                set("look", None, "each transport checks which peers are reachable".to_owned())
+            }
+            Event::Heal => set("heal", None, "all faults are healed".to_owned()),
+            Event::CheckDone => set("probe", None, "the simulator checks whether the run is complete".to_owned()),
         }
-        moment
+        info
     }
 }
 
@@ -150,7 +161,7 @@ pub struct Condition {
 
 impl Condition {
     /// Returns whether `event` satisfies every term except [`Self::mark`], which the caller must check.
-    pub fn fits(&self, moment: &Moment) -> bool {
+    pub fn fits(&self, moment: &EventInfo) -> bool {
         let kind = moment.message.as_ref().map(|message| message.kind.as_str());
         self.event.is_none_or(|event| event == moment.event)
             && (self.node.is_none() || self.node == moment.node)
@@ -175,8 +186,8 @@ impl FromStr for Condition {
                 .split_once('=')
                 .ok_or_else(|| format!("invalid term '{term}': expected name=value, e.g. event=deliver or node=n2"))?;
             match name {
-                "event" => condition.event = Some(known(value, &EVENTS, "event")?),
-                "kind" => condition.kind = Some(known(value, &KINDS, "message kind")?),
+                "event" => condition.event = Some(parse_one_of(value, &EVENT_KINDS, "event")?),
+                "kind" => condition.kind = Some(parse_one_of(value, &KINDS, "message kind")?),
                 "node" => {
                     let number = value.strip_prefix('n').and_then(|digits| digits.parse().ok());
                     condition.node =
@@ -206,9 +217,9 @@ impl FromStr for Condition {
     }
 }
 
-fn known(value: &str, words: &[&'static str], what: &str) -> Result<&'static str, String> {
-    let word = words.iter().find(|word| **word == value);
-    word.copied().ok_or_else(|| format!("unknown {what} '{value}': expected one of {}", words.join(", ")))
+fn parse_one_of(value: &str, choices: &[&'static str], what: &str) -> Result<&'static str, String> {
+    let choice = choices.iter().find(|choice| **choice == value);
+    choice.copied().ok_or_else(|| format!("unknown {what} '{value}': expected one of {}", choices.join(", ")))
 }
 
 #[cfg(test)]
@@ -216,8 +227,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_condition_asks_for_all_of_its_terms() {
-        let moment = Moment {
+    fn condition_requires_all_of_its_terms() {
+        let info = EventInfo {
             step: 3,
             at: 1_000,
             event: "deliver",
@@ -229,7 +240,7 @@ mod tests {
             request: None,
             words: String::new(),
         };
-        let fits = |text: &str| text.parse::<Condition>().unwrap().fits(&moment);
+        let fits = |text: &str| text.parse::<Condition>().unwrap().fits(&info);
         for text in ["event=deliver", "node=n2 & kind=Store", "message=n1>n2/Store#4", "mark=anything"] {
             assert!(fits(text), "{text}");
         }

@@ -7,12 +7,12 @@
 //! A branch is a session that has been edited, either with a new random seed or with one specific change.
 
 use super::edit::{Edit, EditAt};
-use super::moment::Moment;
-use crate::action::{Deed, brief, names};
-use crate::keys::KeyFacts;
-use crate::oracle::{Seen, Violation};
+use super::moment::EventInfo;
+use crate::action::{Action, describe_fields, mentions_key};
+use crate::keys::KeyInfo;
+use crate::oracle::{Observation, Violation};
 use crate::report::Report;
-use crate::run::{caught, finish};
+use crate::run::{build_report, catch_panic};
 use crate::world::{Event, World};
 use quorate_core::storage::store::Tree;
 use quorate_core::types::id::NodeId;
@@ -23,11 +23,11 @@ use std::sync::Arc;
 
 /// How far a write has propagated to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum Propagation {
     /// The replica holds the write or a newer one.
     Held,
     /// A message that carries the write is in flight to the replica.
-    OnItsWay,
+    InFlight,
     Nowhere,
 }
 
@@ -46,13 +46,13 @@ impl Session {
     /// # Errors
     /// Returns a message if the plan is inconsistent.
     pub fn new(plan: &Plan) -> Result<Self, String> {
-        let world = caught(plan.shape.seed, || World::new(plan)).map_err(|violation| violation.words)??;
+        let world = catch_panic(plan.shape.seed, || World::new(plan)).map_err(|violation| violation.words)??;
         Ok(Self { world: Box::new(world), edits: Vec::new() })
     }
 
     /// Stops updating the digest. Used only to measure what the digest costs.
-    pub fn unfold(&mut self) {
-        self.world.unfolded = true;
+    pub fn disable_digest(&mut self) {
+        self.world.is_digest_disabled = true;
     }
 
     /// Returns the number of messages delivered so far.
@@ -63,14 +63,14 @@ impl Session {
     /// Processes the next event. Returns `false` if the run has ended. A panic counts as a violation and ends the run.
     pub fn step(&mut self) -> bool {
         let before = self.world.events;
-        self.walk_to(before + 1);
+        self.run_to_event(before + 1);
         self.world.events > before
     }
 
     /// Runs until `events` events have been processed in total, or the run ends.
-    pub fn walk_to(&mut self, events: u64) {
+    pub fn run_to_event(&mut self, events: u64) {
         let world = &mut *self.world;
-        if let Err(violation) = caught(world.cx.plan.shape.seed, || world.run(events)) {
+        if let Err(violation) = catch_panic(world.cx.plan.shape.seed, || world.run(events)) {
             world.cx.violations.push(Violation { at: world.cx.now, ..*violation });
         }
     }
@@ -91,21 +91,21 @@ impl Session {
     }
 
     /// Describes the next event, or returns `None` if the run has ended.
-    pub fn next_moment(&self) -> Option<Moment> {
-        let over = self.world.is_over();
-        let (at, event) = self.world.cx.queue.peek().filter(|_| !over)?;
-        Some(Moment::of(&self.world, at, event))
+    pub fn next_event(&self) -> Option<EventInfo> {
+        let is_over = self.world.is_over();
+        let (at, event) = self.world.cx.queue.peek().filter(|_| !is_over)?;
+        Some(EventInfo::of(&self.world, at, event))
     }
 
     /// Starts or stops recording the actions that events cause. Returns the actions recorded so far.
-    pub(super) fn read_along(&mut self, reads: bool) -> Vec<Deed> {
-        std::mem::replace(&mut self.world.cx.deeds, reads.then(Vec::new)).unwrap_or_default()
+    pub(super) fn record_actions(&mut self, is_enabled: bool) -> Vec<Action> {
+        std::mem::replace(&mut self.world.cx.actions, is_enabled.then(Vec::new)).unwrap_or_default()
     }
 
     /// Returns the time of the next event.
     pub fn next_at(&self) -> Option<u64> {
-        let over = self.world.is_over();
-        self.world.cx.queue.peek().filter(|_| !over).map(|(at, _)| at)
+        let is_over = self.world.is_over();
+        self.world.cx.queue.peek().filter(|_| !is_over).map(|(at, _)| at)
     }
 
     /// Returns the violations found so far.
@@ -114,8 +114,15 @@ impl Session {
     }
 
     /// Returns the total hits of the coverage points whose names contain `pattern`.
-    pub(crate) fn marks_like(&self, words: &str) -> u64 {
-        self.world.cx.audit.marks().iter().filter(|(mark, _)| mark.contains(words)).map(|(_, count)| count).sum()
+    pub(crate) fn coverage_hits_matching(&self, pattern: &str) -> u64 {
+        self.world
+            .cx
+            .audit
+            .coverage_points()
+            .iter()
+            .filter(|(point, _)| point.contains(pattern))
+            .map(|(_, count)| count)
+            .sum()
     }
 
     /// Returns the plan, including the faults and directives added during the session.
@@ -133,48 +140,48 @@ impl Session {
     /// Returns `None` if no operation of the plan uses the key.
     pub fn key(&self, name: &str) -> Option<Vec<String>> {
         let World { cx, hosts, .. } = &*self.world;
-        let row = self.facts(name)?.row();
+        let row = self.key_info(name)?.row();
         let mut lines = Vec::new();
         for (at, host) in hosts.all.iter().enumerate() {
             let state = if host.running().is_some() { "" } else { " (node is down)" };
             let held = match host.tree().get(&row) {
-                Ok(Some(value)) => brief(&value.record()),
+                Ok(Some(value)) => describe_fields(&value.record()),
                 Ok(None) => "nothing".to_owned(),
                 Err(_) => "an unreadable record".to_owned(),
             };
             lines.push(format!("n{} holds {held}{state}", at + 1));
         }
         for (at, event) in cx.queue.clone().extract(|event| matches!(event, Event::Deliver { .. })) {
-            let moment = Moment::of(&self.world, at, &event);
-            if names(&moment.words, name) {
-                lines.push(format!("in flight until {}: {}", span(at as i64), moment.words));
+            let info = EventInfo::of(&self.world, at, &event);
+            if mentions_key(&info.words, name) {
+                lines.push(format!("in flight until {}: {}", span(at as i64), info.words));
             }
         }
         Some(lines)
     }
 
     /// Returns how far a version of a key has propagated to each replica, in preference order.
-    pub(crate) fn spread(&self, name: &str, version: Version) -> Vec<(NodeId, Reach)> {
+    pub(crate) fn propagation_of(&self, name: &str, version: Version) -> Vec<(NodeId, Propagation)> {
         let World { cx, hosts, .. } = &*self.world;
-        let Some(key) = self.facts(name) else { return Vec::new() };
+        let Some(key) = self.key_info(name) else { return Vec::new() };
         let written = version.to_string();
-        let flying = cx.queue.clone().extract(|event| matches!(event, Event::Deliver { .. }));
-        let bringing = flying.iter().map(|(at, event)| Moment::of(&self.world, *at, event));
-        let awaiting: Vec<_> =
-            bringing.filter(|moment| names(&moment.words, &written)).filter_map(|moment| moment.node).collect();
-        let reach = |home: u32| {
-            let held = hosts.all[home as usize].tree().get(&key.row()).ok().flatten();
+        let in_flight = cx.queue.clone().extract(|event| matches!(event, Event::Deliver { .. }));
+        let deliveries = in_flight.iter().map(|(at, event)| EventInfo::of(&self.world, *at, event));
+        let recipients: Vec<_> =
+            deliveries.filter(|info| mentions_key(&info.words, &written)).filter_map(|info| info.node).collect();
+        let status_of = |replica: u32| {
+            let held = hosts.all[replica as usize].tree().get(&key.row()).ok().flatten();
             let held = held.as_ref().and_then(|value| value.record()).map(|record| record.summary().newest());
-            match NodeId(home + 1) {
-                node if held >= Some(version) => (node, Reach::Held),
-                node if awaiting.contains(&node) => (node, Reach::OnItsWay),
-                node => (node, Reach::Nowhere),
+            match NodeId(replica + 1) {
+                node if held >= Some(version) => (node, Propagation::Held),
+                node if recipients.contains(&node) => (node, Propagation::InFlight),
+                node => (node, Propagation::Nowhere),
             }
         };
-        key.homes.iter().copied().map(reach).collect()
+        key.replicas.iter().copied().map(status_of).collect()
     }
 
-    fn facts(&self, name: &str) -> Option<&KeyFacts> {
+    fn key_info(&self, name: &str) -> Option<&KeyInfo> {
         let keys = &self.world.cx.keys;
         (0..keys.len()).map(|key| &keys[key]).find(|key| key.name == name)
     }
@@ -187,7 +194,7 @@ impl Session {
     /// Returns the report of the run, checked as if it ended here.
     pub fn report(self) -> Report {
         let plan = self.world.cx.plan.clone();
-        finish(&plan, *self.world)
+        build_report(&plan, *self.world)
     }
 
     /// Branches the run: from here on, random choices come from another seed.
@@ -203,7 +210,7 @@ impl Session {
     pub fn add_fault(&mut self, record: FaultRecord) {
         self.log(Edit::AddFault(record.clone()));
         let World { cx, faults, .. } = &mut *self.world;
-        cx.see(Seen::Unplanned);
+        cx.observe(Observation::PlanAbandoned);
         let at = record.at.max(cx.now);
         Arc::make_mut(&mut cx.plan).faults.push(FaultRecord { at, ..record });
         faults.schedule(cx, cx.plan.faults.len() - 1);
@@ -212,8 +219,8 @@ impl Session {
     /// Branches the run by adding a directive for a message that has not been sent yet.
     pub fn add_directive(&mut self, directive: Directive) {
         self.log(Edit::AddDirective(directive.clone()));
-        self.world.cx.see(Seen::Unplanned);
-        self.world.hosts.network.direct(&directive);
+        self.world.cx.observe(Observation::PlanAbandoned);
+        self.world.hosts.network.add_directive(&directive);
         Arc::make_mut(&mut self.world.cx.plan).directives.push(directive);
     }
 
@@ -224,20 +231,21 @@ impl Session {
 
     /// Branches the run by delaying an in-flight message and all its duplicates, or dropping them if `delay` is `None`.
     /// Returns `false` if the message is not in flight.
-    pub(crate) fn take_flying(&mut self, message: &MessageName, later: Option<u64>) -> bool {
-        self.log(Edit::Intercept { message: message.clone(), delay_micros: later });
+    pub(crate) fn intercept_in_flight(&mut self, message: &MessageName, delay: Option<u64>) -> bool {
+        self.log(Edit::Intercept { message: message.clone(), delay_micros: delay });
         let World { cx, hosts, .. } = &mut *self.world;
-        cx.see(Seen::Unplanned);
-        let is_named = |event: &Event| matches!(event, Event::Deliver { name, .. } if name.public() == *message);
-        let taken = cx.queue.extract(is_named);
-        for (at, event) in &taken {
-            match (later, event) {
-                (Some(by), _) => cx.at(at.saturating_add(by), message.to.0 as usize - 1, event.clone()),
-                (None, Event::Deliver { background, .. }) => *hosts.flying.of(*background) -= 1,
+        cx.observe(Observation::PlanAbandoned);
+        let is_target =
+            |event: &Event| matches!(event, Event::Deliver { name, .. } if name.to_trace_name() == *message);
+        let extracted = cx.queue.extract(is_target);
+        for (at, event) in &extracted {
+            match (delay, event) {
+                (Some(by), _) => cx.schedule_at(at.saturating_add(by), message.to.0 as usize - 1, event.clone()),
+                (None, Event::Deliver { background, .. }) => *hosts.in_flight.counter_mut(*background) -= 1,
                 (None, _) => unreachable!("only deliveries were extracted"),
             }
         }
-        !taken.is_empty()
+        !extracted.is_empty()
     }
 
     /// Branches the run by healing all faults now.
@@ -245,7 +253,7 @@ impl Session {
         self.log(Edit::Heal);
         let World { cx, faults, hosts, phase, .. } = &mut *self.world;
         if !phase.is_healed() {
-            cx.see(Seen::Unplanned);
+            cx.observe(Observation::PlanAbandoned);
             phase.heal(cx, faults, hosts);
         }
     }
@@ -258,7 +266,7 @@ impl Session {
             Edit::AddDirective(directive) => self.add_directive(directive),
             Edit::Intercept { message, delay_micros } => {
                 // In another build the message may not be in flight. The digest then shows the difference.
-                self.take_flying(&message, delay_micros);
+                self.intercept_in_flight(&message, delay_micros);
             }
             Edit::Heal => self.heal(),
         }

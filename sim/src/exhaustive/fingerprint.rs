@@ -12,18 +12,29 @@ use std::fmt::Display;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Names of the fields that hold clock readings, random state or counts of past events.
-const BLIND_TO: &[&str] =
-    &["clock", "leases", "liveness", "now", "number", "rng", "rounds", "stamps", "stores_issued", "timers", "walls"];
-const BLIND_TO_TYPES: &[&str] = &["Instant", "StoreToken"];
+const IGNORED_FIELDS: &[&str] = &[
+    "clock",
+    "leases",
+    "reachability",
+    "now",
+    "number",
+    "rng",
+    "rounds",
+    "timestamps",
+    "stores_issued",
+    "timers",
+    "clock_skew",
+];
+const IGNORED_TYPES: &[&str] = &["Instant", "StoreToken"];
 
 /// Returns the fingerprint of `value`.
-pub(super) fn look(value: &impl Serialize) -> u64 {
-    let mut look = Look(Xxh3::new());
-    value.serialize(&mut look).expect("fingerprinting cannot fail");
-    look.0.digest()
+pub(super) fn fingerprint(value: &impl Serialize) -> u64 {
+    let mut hasher = Fingerprinter(Xxh3::new());
+    value.serialize(&mut hasher).expect("fingerprinting cannot fail");
+    hasher.0.digest()
 }
 
-struct Look(Xxh3);
+struct Fingerprinter(Xxh3);
 
 /// The error type that `Serializer` requires. It never occurs, because hashing accepts any input.
 #[derive(Debug)]
@@ -41,33 +52,33 @@ impl Error for Never {
     }
 }
 
-impl Look {
-    fn takes(&mut self, bytes: &[u8]) -> Result<(), Never> {
+impl Fingerprinter {
+    fn write_bytes(&mut self, bytes: &[u8]) -> Result<(), Never> {
         self.0.update(bytes);
         Ok(())
     }
 
     /// Hashes a length or variant index before the contents, so that different values never produce the same byte
     /// sequence.
-    fn opens(&mut self, mark: usize) -> Result<&mut Self, Never> {
-        self.takes(&(mark as u64).to_le_bytes())?;
+    fn write_prefix(&mut self, prefix: usize) -> Result<&mut Self, Never> {
+        self.write_bytes(&(prefix as u64).to_le_bytes())?;
         Ok(self)
     }
 
     fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<(), Never> {
-        if BLIND_TO.contains(&name) { Ok(()) } else { value.serialize(self) }
+        if IGNORED_FIELDS.contains(&name) { Ok(()) } else { value.serialize(self) }
     }
 }
 
 macro_rules! numbers {
     ($($name:ident $number:ty)*) => { $(
         fn $name(self, value: $number) -> Result<(), Never> {
-            self.takes(&value.to_le_bytes())
+            self.write_bytes(&value.to_le_bytes())
         }
     )* };
 }
 
-impl Serializer for &mut Look {
+impl Serializer for &mut Fingerprinter {
     type Ok = ();
     type Error = Never;
     type SerializeSeq = Self;
@@ -84,7 +95,7 @@ impl Serializer for &mut Look {
         serialize_f32 f32 serialize_f64 f64
     }
     fn serialize_bool(self, value: bool) -> Result<(), Never> {
-        self.takes(&[u8::from(value)])
+        self.write_bytes(&[u8::from(value)])
     }
     fn serialize_char(self, value: char) -> Result<(), Never> {
         self.serialize_u32(value.into())
@@ -93,13 +104,13 @@ impl Serializer for &mut Look {
         self.serialize_bytes(value.as_bytes())
     }
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Never> {
-        self.opens(value.len())?.takes(value)
+        self.write_prefix(value.len())?.write_bytes(value)
     }
     fn serialize_none(self) -> Result<(), Never> {
-        self.takes(&[0])
+        self.write_bytes(&[0])
     }
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Never> {
-        self.takes(&[1])?;
+        self.write_bytes(&[1])?;
         value.serialize(self)
     }
     fn serialize_unit(self) -> Result<(), Never> {
@@ -112,7 +123,7 @@ impl Serializer for &mut Look {
         self.serialize_u32(variant)
     }
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Result<(), Never> {
-        if BLIND_TO_TYPES.contains(&name) { Ok(()) } else { value.serialize(self) }
+        if IGNORED_TYPES.contains(&name) { Ok(()) } else { value.serialize(self) }
     }
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
@@ -121,13 +132,13 @@ impl Serializer for &mut Look {
         _: &'static str,
         value: &T,
     ) -> Result<(), Never> {
-        value.serialize(self.opens(variant as usize)?)
+        value.serialize(self.write_prefix(variant as usize)?)
     }
     fn serialize_seq(self, len: Option<usize>) -> Result<Self, Never> {
-        self.opens(len.expect("serialized collections have a known length"))
+        self.write_prefix(len.expect("serialized collections have a known length"))
     }
     fn serialize_map(self, len: Option<usize>) -> Result<Self, Never> {
-        self.opens(len.expect("serialized collections have a known length"))
+        self.write_prefix(len.expect("serialized collections have a known length"))
     }
     fn serialize_tuple(self, _: usize) -> Result<Self, Never> {
         Ok(self)
@@ -139,16 +150,16 @@ impl Serializer for &mut Look {
         Ok(self)
     }
     fn serialize_tuple_variant(self, _: &'static str, at: u32, _: &'static str, _: usize) -> Result<Self, Never> {
-        self.opens(at as usize)
+        self.write_prefix(at as usize)
     }
     fn serialize_struct_variant(self, _: &'static str, at: u32, _: &'static str, _: usize) -> Result<Self, Never> {
-        self.opens(at as usize)
+        self.write_prefix(at as usize)
     }
 }
 
 macro_rules! parts {
     ($($of:ident $name:ident)*) => { $(
-        impl $of for &mut Look {
+        impl $of for &mut Fingerprinter {
             type Ok = ();
             type Error = Never;
             fn $name<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Never> {
@@ -169,7 +180,7 @@ parts! {
 
 macro_rules! fields {
     ($($of:ident)*) => { $(
-        impl $of for &mut Look {
+        impl $of for &mut Fingerprinter {
             type Ok = ();
             type Error = Never;
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Never> {
@@ -183,7 +194,7 @@ macro_rules! fields {
 }
 fields! { SerializeStruct SerializeStructVariant }
 
-impl SerializeMap for &mut Look {
+impl SerializeMap for &mut Fingerprinter {
     type Ok = ();
     type Error = Never;
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Never> {

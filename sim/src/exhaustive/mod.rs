@@ -44,76 +44,76 @@ pub struct Limits {
 }
 
 /// A state space: states and the transitions between them.
-trait Space {
+trait StateSpace {
     type State: Clone;
     type Step: Copy;
 
-    fn first(&mut self) -> Self::State;
+    fn initial_state(&mut self) -> Self::State;
     /// Returns every step that is enabled in `state`.
-    fn steps(&self, state: &Self::State) -> Vec<Self::Step>;
+    fn enabled_steps(&self, state: &Self::State) -> Vec<Self::Step>;
     /// Returns the state that `step` leads to, or `None` if the step changes nothing.
-    fn after(&mut self, state: &Self::State, step: Self::Step) -> Option<Self::State>;
+    fn successor(&mut self, state: &Self::State, step: Self::Step) -> Option<Self::State>;
     /// Hashes the parts of `state` that can affect future behaviour.
-    fn look(&self, state: &Self::State) -> u64;
+    fn fingerprint(&self, state: &Self::State) -> u64;
     /// Returns the property that `state` violates, if any, with a description.
-    fn judge(&self, state: &Self::State) -> Option<(Property, String)>;
-    fn words(&self, state: &Self::State, step: Self::Step) -> String;
+    fn check(&self, state: &Self::State) -> Option<(Property, String)>;
+    fn describe_step(&self, state: &Self::State, step: Self::Step) -> String;
 }
 
 /// Explores every schedule, breadth first.
-fn follow<S: Space>(space: &mut S, limits: Limits) -> Explored {
-    let first = space.first();
-    let mut seen = BTreeSet::from([space.look(&first)]);
+fn search_breadth_first<S: StateSpace>(space: &mut S, limits: Limits) -> Explored {
+    let initial = space.initial_state();
+    let mut seen = BTreeSet::from([space.fingerprint(&initial)]);
     // For each state, its predecessor and the step that led to it.
     let mut paths: Vec<(u32, Option<S::Step>)> = vec![(0, None)];
-    let mut found = Explored { states: 1, steps: 0, depth: 0, complete: true, broken: None };
-    let mut frontier = vec![(first, 0)];
+    let mut result = Explored { states: 1, steps: 0, depth: 0, complete: true, broken: None };
+    let mut frontier = vec![(initial, 0)];
     for depth in 1..=limits.depth {
         let mut next = Vec::new();
         for (state, path) in frontier {
-            for step in space.steps(&state) {
-                found.steps += 1;
-                let Some(after) = space.after(&state, step) else { continue };
-                if !seen.insert(space.look(&after)) {
+            for step in space.enabled_steps(&state) {
+                result.steps += 1;
+                let Some(successor) = space.successor(&state, step) else { continue };
+                if !seen.insert(space.fingerprint(&successor)) {
                     continue;
                 }
                 paths.push((path, Some(step)));
                 let path = paths.len() as u32 - 1;
-                if let Some((property, words)) = space.judge(&after) {
-                    found.broken = Some((property, schedule(space, &paths, path), words));
-                    (found.states, found.depth, found.complete) = (seen.len(), depth, false);
-                    return found;
+                if let Some((property, message)) = space.check(&successor) {
+                    result.broken = Some((property, describe_schedule(space, &paths, path), message));
+                    (result.states, result.depth, result.complete) = (seen.len(), depth, false);
+                    return result;
                 }
-                next.push((after, path));
+                next.push((successor, path));
             }
             if seen.len() >= limits.states {
-                (found.states, found.complete) = (seen.len(), false);
-                return found;
+                (result.states, result.complete) = (seen.len(), false);
+                return result;
             }
         }
-        found.depth = depth;
+        result.depth = depth;
         frontier = next;
         if frontier.is_empty() {
-            found.states = seen.len();
-            return found;
+            result.states = seen.len();
+            return result;
         }
     }
-    (found.states, found.complete) = (seen.len(), false);
-    found
+    (result.states, result.complete) = (seen.len(), false);
+    result
 }
 
 /// Describes the steps that lead to the state with index `at`.
-fn schedule<S: Space>(space: &mut S, paths: &[(u32, Option<S::Step>)], mut at: u32) -> Vec<String> {
+fn describe_schedule<S: StateSpace>(space: &mut S, paths: &[(u32, Option<S::Step>)], mut at: u32) -> Vec<String> {
     let mut steps = Vec::new();
-    while let (before, Some(step)) = paths[at as usize] {
+    while let (predecessor, Some(step)) = paths[at as usize] {
         steps.push(step);
-        at = before;
+        at = predecessor;
     }
-    let mut state = space.first();
-    let mut words = Vec::new();
+    let mut state = space.initial_state();
+    let mut descriptions = Vec::new();
     for &step in steps.iter().rev() {
-        words.push(space.words(&state, step));
-        state = space.after(&state, step).expect("this step changed the state during the search");
+        descriptions.push(space.describe_step(&state, step));
+        state = space.successor(&state, step).expect("this step changed the state during the search");
     }
-    words
+    descriptions
 }

@@ -6,6 +6,8 @@
 //! latest point at which some branch still passes.
 
 use crate::Stopwatch;
+#[doc(hidden)]
+pub use crate::compat::causality_aliases::*;
 use crate::debug::Session;
 use crate::oracle::Property;
 use crate::run::{EVENTS_MAX, run};
@@ -19,7 +21,7 @@ const MESSAGES_MAX: usize = 1_000;
 
 /// The result of a causal analysis.
 #[derive(Clone, Debug)]
-pub struct Why {
+pub struct CausalAnalysis {
     /// The violated property.
     pub property: Property,
     /// The faults that are necessary for the violation.
@@ -40,64 +42,74 @@ pub struct Why {
 }
 
 /// Analyses why `plan` fails, for at most `budget_ms` milliseconds. Returns `None` if it passes.
-pub fn why(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<Why> {
+pub fn analyze_causes(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<CausalAnalysis> {
     let report = run(plan);
     let property = report.first()?.property;
     let deadline = stopwatch.elapsed_ms() + budget_ms;
     let in_time = || stopwatch.elapsed_ms() < deadline;
     let fails = |plan: &Plan| run(plan).first().is_some_and(|violation| violation.property == property);
-    let without = |cut: &dyn Fn(&mut Plan)| {
+    let passes_after = |edit: &dyn Fn(&mut Plan)| {
         let mut other = plan.clone();
-        cut(&mut other);
+        edit(&mut other);
         !fails(&other)
     };
-    let faults = (0..plan.faults.len()).filter(|&at| in_time() && without(&|plan| drop(plan.faults.remove(at))));
+    let faults = (0..plan.faults.len()).filter(|&at| in_time() && passes_after(&|plan| drop(plan.faults.remove(at))));
     let faults = faults.map(|at| plan.faults[at].clone()).collect();
-    let ops = (0..plan.ops.len()).filter(|&at| in_time() && without(&|plan| drop(plan.ops.remove(at))));
+    let ops = (0..plan.ops.len()).filter(|&at| in_time() && passes_after(&|plan| drop(plan.ops.remove(at))));
     let ops = ops.map(|at| plan.ops[at].clone()).collect();
-    let lines = (0..plan.directives.len()).filter(|&at| in_time() && without(&|plan| drop(plan.directives.remove(at))));
-    let directives = lines.map(|at| plan.directives[at].clone()).collect();
+    let necessary_directives =
+        (0..plan.directives.len()).filter(|&at| in_time() && passes_after(&|plan| drop(plan.directives.remove(at))));
+    let directives = necessary_directives.map(|at| plan.directives[at].clone()).collect();
     let inevitable_from = inevitable_from(plan, property, report.events, &in_time);
-    let lost = |message: &MessageName| {
+    let is_necessary = |message: &MessageName| {
         let message = message.clone();
-        without(&|plan| plan.directives.push(Directive { message: message.clone(), act: Act::Drop, by: None }))
+        passes_after(&|plan| plan.directives.push(Directive { message: message.clone(), act: Act::Drop, by: None }))
     };
-    let arrivals = arrivals(plan);
-    let last = arrivals.into_iter().rev().take(MESSAGES_MAX);
-    let mut messages: Vec<_> = last.filter(|(_, _, message)| in_time() && lost(message)).collect();
+    let first_deliveries = first_deliveries(plan);
+    let last = first_deliveries.into_iter().rev().take(MESSAGES_MAX);
+    let mut messages: Vec<_> = last.filter(|(_, _, message)| in_time() && is_necessary(message)).collect();
     messages.reverse();
     let out_of_time = !in_time();
-    Some(Why { property, faults, ops, directives, messages, inevitable_from, events: report.events, out_of_time })
+    Some(CausalAnalysis {
+        property,
+        faults,
+        ops,
+        directives,
+        messages,
+        inevitable_from,
+        events: report.events,
+        out_of_time,
+    })
 }
 
 /// Returns the first delivery of every message.
-fn arrivals(plan: &Plan) -> Vec<(u64, u64, MessageName)> {
+fn first_deliveries(plan: &Plan) -> Vec<(u64, u64, MessageName)> {
     let Ok(mut session) = Session::new(plan) else { return Vec::new() };
-    let (mut arrivals, mut seen) = (Vec::new(), BTreeSet::new());
-    while let Some(moment) = session.next_moment() {
-        if let Some(message) = moment.message
+    let (mut first_deliveries, mut seen) = (Vec::new(), BTreeSet::new());
+    while let Some(event) = session.next_event() {
+        if let Some(message) = event.message
             && seen.insert(message.clone())
         {
-            arrivals.push((moment.step, moment.at, message));
+            first_deliveries.push((event.step, event.at, message));
         }
         session.step();
     }
-    arrivals
+    first_deliveries
 }
 
 /// Returns the earliest point found from which every branch fails.
 fn inevitable_from(plan: &Plan, property: Property, events: u64, in_time: &dyn Fn() -> bool) -> Option<(u64, u64)> {
     let at = |step: u64| {
         let mut session = Session::new(plan).ok()?;
-        session.walk_to(step);
+        session.run_to_event(step);
         Some(session)
     };
-    let doomed = |step: u64| {
+    let always_fails_from = |step: u64| {
         let Some(session) = at(step) else { return false };
         let fails = |change: &dyn Fn(&mut Session)| {
             let mut branch = session.clone();
             change(&mut branch);
-            branch.walk_to(EVENTS_MAX);
+            branch.run_to_event(EVENTS_MAX);
             branch.report().first().is_some_and(|violation| violation.property == property)
         };
         let reseed = |seed: u64| seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ step;
@@ -105,20 +117,20 @@ fn inevitable_from(plan: &Plan, property: Property, events: u64, in_time: &dyn F
     };
     // The last event causes the violation. Step back by doubling distances while every branch fails.
     let (mut earliest, mut back) = (None, 1);
-    let mut escape = 0;
+    let mut last_passing = 0;
     while in_time() && back <= events {
         let step = events - back;
-        if !doomed(step) {
-            escape = step;
+        if !always_fails_from(step) {
+            last_passing = step;
             break;
         }
         earliest = Some(step);
         back *= 2;
     }
     let mut latest = earliest?;
-    while latest > escape + 1 && in_time() {
-        let middle = escape + (latest - escape) / 2;
-        if doomed(middle) { latest = middle } else { escape = middle }
+    while latest > last_passing + 1 && in_time() {
+        let middle = last_passing + (latest - last_passing) / 2;
+        if always_fails_from(middle) { latest = middle } else { last_passing = middle }
     }
     Some((latest, at(latest)?.now()))
 }

@@ -22,8 +22,8 @@ pub fn differences(left: &str, right: &str, max: usize) -> Vec<Difference> {
     let mut found = Vec::new();
     let paths = left.keys().chain(right.keys().filter(|path| !left.contains_key(*path)));
     for path in paths {
-        let of = |leaves: &BTreeMap<String, String>| leaves.get(path).cloned().unwrap_or_default();
-        let (left, right) = (of(&left), of(&right));
+        let value_in = |leaves: &BTreeMap<String, String>| leaves.get(path).cloned().unwrap_or_default();
+        let (left, right) = (value_in(&left), value_in(&right));
         if left != right && found.len() < max {
             found.push(Difference { path: path.clone(), left, right });
         }
@@ -44,18 +44,18 @@ fn leaves(text: &str) -> BTreeMap<String, String> {
         let (name, value) = match bare.split_once(": ") {
             Some((name, value)) => (name.to_owned(), value),
             None => {
-                let place = path.last().map_or(0, |(_, place)| *place);
-                (format!("[{place}]"), bare)
+                let index = path.last().map_or(0, |(_, index)| *index);
+                (format!("[{index}]"), bare)
             }
         };
-        if let Some((_, place)) = path.last_mut() {
-            *place += 1;
+        if let Some((_, index)) = path.last_mut() {
+            *index += 1;
         }
         if opens {
             path.push((name, 0));
         } else if !bare.starts_with(['}', ']', ')']) {
-            let above = path.iter().map(|(name, _)| name.as_str()).filter(|name| !name.is_empty());
-            leaves.insert(above.chain([name.as_str()]).collect::<Vec<_>>().join("."), value.to_owned());
+            let ancestors = path.iter().map(|(name, _)| name.as_str()).filter(|name| !name.is_empty());
+            leaves.insert(ancestors.chain([name.as_str()]).collect::<Vec<_>>().join("."), value.to_owned());
         }
     }
     leaves
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_that_differ_are_named_by_their_paths() {
+    fn differing_fields_are_reported_by_path() {
         let left = State { term: 1, rows: Map::from([("a", vec![1, 2]), ("b", vec![3])]), peer: None };
         let right = State { term: 1, rows: Map::from([("a", vec![1, 5]), ("b", vec![3])]), peer: Some("n2") };
         let show = |state: &State| format!("{state:#?}");

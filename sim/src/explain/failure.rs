@@ -1,6 +1,8 @@
 //! The report of a failing run: the violation, the seed, the cause, and how to reproduce it.
 
-use super::fact::missed_write;
+use super::fact::explain_stale_read;
+#[doc(hidden)]
+pub use crate::compat::failure_aliases::*;
 use crate::oracle::Violation;
 use crate::report::Report;
 use quorate_traces::names::Blob;
@@ -12,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 /// Context for a failure report that is not part of the run itself.
 #[derive(Clone, Debug, Default)]
-pub struct Circumstances {
+pub struct FailureContext {
     /// The commit and the state of the working tree, e.g. `3f2c1ab (clean)`.
     pub commit: String,
     /// The path of the saved trace.
@@ -24,21 +26,21 @@ pub struct Circumstances {
 }
 
 /// Formats the report of a failure. Returns an empty string if the run passed.
-pub fn block(plan: &Plan, report: &Report, about: &Circumstances) -> String {
+pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) -> String {
     let mut text = String::new();
     let Some(first) = report.first() else { return text };
     let key = first.key.as_ref().map(|key| format!("  key {key}")).unwrap_or_default();
     let property = first.property.name();
-    let Circumstances { commit, trace_file, seed_command, shrunk_from_events } = about;
+    let FailureContext { commit, trace_file, seed_command, shrunk_from_events } = context;
     let seed = report.seed;
-    let mut line = |words: std::fmt::Arguments<'_>| writeln!(text, "{words}").expect("writing to a String cannot fail");
+    let mut line = |args: std::fmt::Arguments<'_>| writeln!(text, "{args}").expect("writing to a String cannot fail");
     line(format_args!("FAIL  seed {seed:#x}  scenario={}  commit {commit}  property {property}{key}", report.scenario));
     line(format_args!("  {}", first.words));
-    for op in ops_of(report, first) {
+    for op in describe_involved_ops(report, first) {
         line(format_args!("    {op}"));
     }
-    if let Some(fact) = missed_write(plan, report) {
-        line(format_args!("  because  {fact}"));
+    if let Some(explanation) = explain_stale_read(plan, report) {
+        line(format_args!("  because  {explanation}"));
     }
     let (ops, faults) = (plan.ops.len(), plan.faults.len());
     let clients = plan.ops.iter().map(|op| op.client).collect::<std::collections::BTreeSet<_>>().len();
@@ -65,8 +67,8 @@ pub fn block(plan: &Plan, report: &Report, about: &Circumstances) -> String {
         line(format_args!("  raw seed {seed_command}      (this commit only)"));
     }
     line(format_args!("  digest   q:{:016x}", report.digest));
-    let is_kept = Path::new(trace_file).parent().is_some_and(|folder| folder.ends_with("traces/corpus"));
-    if !trace_file.is_empty() && !is_kept {
+    let is_in_corpus = Path::new(trace_file).parent().is_some_and(|folder| folder.ends_with("traces/corpus"));
+    if !trace_file.is_empty() && !is_in_corpus {
         let name = format!("{property}-{seed:x}");
         line(format_args!("  to keep it: cp {trace_file} traces/corpus/{name}.trace.jsonl"));
     }
@@ -74,13 +76,13 @@ pub fn block(plan: &Plan, report: &Report, about: &Circumstances) -> String {
 }
 
 /// Formats the operations involved in a violation, one per line.
-fn ops_of(report: &Report, violation: &Violation) -> Vec<String> {
-    let named = report.history.iter().filter(|record| violation.ops.contains(&record.op));
+fn describe_involved_ops(report: &Report, violation: &Violation) -> Vec<String> {
+    let involved = report.history.iter().filter(|record| violation.ops.contains(&record.op));
     let show = |record: &crate::OpRecord| {
         let key = report.keys.get(record.key as usize).map_or("?", String::as_str);
         let value = record.value.as_ref().map(|value| Blob(value.clone()).to_string());
         let value = value.unwrap_or_else(|| "nothing".to_owned());
-        let (what, arrow) = (record.what.name(), if record.what == quorate_traces::Do::Get { "→" } else { "=" });
+        let (what, arrow) = (record.what.name(), if record.what == quorate_traces::OpKind::Get { "→" } else { "=" });
         let ret = record.ret.map_or("never".to_owned(), |ret| format!("{}s", seconds(ret)));
         let version = record.version.map(|version| format!(" {version}")).unwrap_or_default();
         format!(
@@ -92,7 +94,7 @@ fn ops_of(report: &Report, violation: &Violation) -> Vec<String> {
             record.via
         )
     };
-    named.map(show).collect()
+    involved.map(show).collect()
 }
 
 fn seconds(micros: u64) -> String {

@@ -13,17 +13,17 @@
 use crate::Stopwatch;
 use crate::oracle::Property;
 use crate::report::Report;
-use crate::run::{decisions, run};
+use crate::run::{record_directives, run};
 use quorate_traces::names::Blob;
 use quorate_traces::{ClockPlan, FaultKind, Latency, Level, Plan, Scheduler};
 
 /// Values of up to this many bytes are not shortened.
-const SHORT: usize = 12;
+const SHORT_BYTES_MAX: usize = 12;
 
 /// A plan with at most this many records is small enough, and is not shrunk further by reseeding.
-const FEW: usize = 6;
+const SMALL_PLAN_RECORDS: usize = 6;
 /// The number of alternative seeds tried for each removed record.
-const LUCKS: u64 = 4;
+const RESEED_ATTEMPTS: u64 = 4;
 
 /// The result of shrinking a failing plan.
 #[derive(Clone, Debug)]
@@ -45,24 +45,24 @@ pub fn shrink(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<
     let report = run(plan);
     let property = report.first()?.property;
     let deadline = stopwatch.elapsed_ms() + budget_ms;
-    let mut search = Search { best: plan.clone(), report, property, runs: 1, stopwatch, deadline };
+    let mut shrinker = Shrinker { best: plan.clone(), report, property, runs: 1, stopwatch, deadline };
     loop {
-        let before = search.size();
-        search.lists();
-        search.direct();
-        search.simplify();
-        if search.size() == before {
-            search.try_luck();
+        let before = shrinker.size();
+        shrinker.remove_records();
+        shrinker.replace_rates_with_directives();
+        shrinker.simplify();
+        if shrinker.size() == before {
+            shrinker.remove_with_reseeding();
         }
-        if search.size() == before || search.is_out_of_time() {
+        if shrinker.size() == before || shrinker.is_out_of_time() {
             break;
         }
     }
-    let out_of_time = search.is_out_of_time();
-    Some(Shrunk { plan: search.best, report: search.report, runs: search.runs, out_of_time })
+    let out_of_time = shrinker.is_out_of_time();
+    Some(Shrunk { plan: shrinker.best, report: shrinker.report, runs: shrinker.runs, out_of_time })
 }
 
-struct Search<'a> {
+struct Shrinker<'a> {
     best: Plan,
     report: Report,
     property: Property,
@@ -71,7 +71,7 @@ struct Search<'a> {
     deadline: u64,
 }
 
-impl Search<'_> {
+impl Shrinker<'_> {
     fn size(&self) -> (usize, usize, usize) {
         (
             self.best.faults.len() + self.best.ops.len(),
@@ -97,21 +97,21 @@ impl Search<'_> {
         }
         self.runs += 1;
         let report = run(&plan);
-        let same = report.first().is_some_and(|violation| violation.property == self.property);
-        if same {
+        let fails_same_way = report.first().is_some_and(|violation| violation.property == self.property);
+        if fails_same_way {
             (self.best, self.report) = (plan, report);
         }
-        same
+        fails_same_way
     }
 
-    fn lists(&mut self) {
-        self.list(|plan| plan.faults.len(), |plan, at| drop(plan.faults.drain(at)));
-        self.list(|plan| plan.ops.len(), |plan, at| drop(plan.ops.drain(at)));
-        self.list(|plan| plan.directives.len(), |plan, at| drop(plan.directives.drain(at)));
+    fn remove_records(&mut self) {
+        self.remove_chunks(|plan| plan.faults.len(), |plan, at| drop(plan.faults.drain(at)));
+        self.remove_chunks(|plan| plan.ops.len(), |plan, at| drop(plan.ops.drain(at)));
+        self.remove_chunks(|plan| plan.directives.len(), |plan, at| drop(plan.directives.drain(at)));
     }
 
     /// Replaces random fault rates with directives for the few messages that matter, if that makes the plan smaller.
-    fn direct(&mut self) {
+    fn replace_rates_with_directives(&mut self) {
         let is_rate = |kind| {
             use FaultKind as K;
             matches!(kind, K::Loss | K::Filter | K::Corrupt | K::Duplicate | K::Replay | K::LargeLost)
@@ -123,35 +123,35 @@ impl Search<'_> {
             return;
         }
         let (before, report) = (self.best.clone(), self.report.clone());
-        let directed = self.attempt(|plan| {
-            plan.directives.extend(decisions(&before));
+        let is_replaced = self.attempt(|plan| {
+            plan.directives.extend(record_directives(&before));
             plan.faults.retain(|record| !is_rate(record.fault.kind()));
         });
-        if directed {
-            self.lists();
-            if records(&self.best) > records(&before) {
+        if is_replaced {
+            self.remove_records();
+            if record_count(&self.best) > record_count(&before) {
                 (self.best, self.report) = (before, report);
             }
         }
     }
 
     /// Removes single records, if the plan then fails in the same way with another seed.
-    fn try_luck(&mut self) {
-        if records(&self.best) <= FEW {
+    fn remove_with_reseeding(&mut self) {
+        if record_count(&self.best) <= SMALL_PLAN_RECORDS {
             return;
         }
-        self.list_by_luck(|plan| plan.faults.len(), |plan, at| drop(plan.faults.remove(at)));
-        self.list_by_luck(|plan| plan.ops.len(), |plan, at| drop(plan.ops.remove(at)));
+        self.remove_each_with_reseeding(|plan| plan.faults.len(), |plan, at| drop(plan.faults.remove(at)));
+        self.remove_each_with_reseeding(|plan| plan.ops.len(), |plan, at| drop(plan.ops.remove(at)));
     }
 
-    fn list_by_luck(&mut self, length: impl Fn(&Plan) -> usize, cut: impl Fn(&mut Plan, usize)) {
+    fn remove_each_with_reseeding(&mut self, length: impl Fn(&Plan) -> usize, remove: impl Fn(&mut Plan, usize)) {
         for at in (0..length(&self.best)).rev() {
-            for turn in 1..=LUCKS {
-                let is_cut = self.attempt(|plan| {
-                    cut(plan, at);
-                    plan.shape.seed = plan.shape.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ turn;
+            for attempt in 1..=RESEED_ATTEMPTS {
+                let is_removed = self.attempt(|plan| {
+                    remove(plan, at);
+                    plan.shape.seed = plan.shape.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ attempt;
                 });
-                if is_cut || self.is_out_of_time() {
+                if is_removed || self.is_out_of_time() {
                     break;
                 }
             }
@@ -159,13 +159,13 @@ impl Search<'_> {
     }
 
     /// Removes as many records of one list as possible, halving the chunk size on each pass.
-    fn list(&mut self, length: impl Fn(&Plan) -> usize, cut: impl Fn(&mut Plan, std::ops::Range<usize>)) {
+    fn remove_chunks(&mut self, length: impl Fn(&Plan) -> usize, remove: impl Fn(&mut Plan, std::ops::Range<usize>)) {
         let mut chunk = length(&self.best);
         while chunk > 0 {
             let mut at = 0;
             while at < length(&self.best) {
                 let end = (at + chunk).min(length(&self.best));
-                if !self.attempt(|plan| cut(plan, at..end)) {
+                if !self.attempt(|plan| remove(plan, at..end)) {
                     at = end;
                 }
                 if self.is_out_of_time() {
@@ -193,7 +193,7 @@ impl Search<'_> {
             &|plan| plan.shape.disk.write = Latency::Uniform { min: 10, max: 10 },
             &|plan| plan.shape.disk.sync = Latency::Uniform { min: 100, max: 100 },
             &|plan| plan.shape.disk.flush_after_batches = 1_000,
-            &|plan| plan.shape.phases.heal_at = latest(plan) + 1_000,
+            &|plan| plan.shape.phases.heal_at = last_scheduled_time(plan) + 1_000,
         ];
         for change in changes {
             self.attempt(change);
@@ -205,30 +205,30 @@ impl Search<'_> {
                 op.forged = None;
             });
         }
-        self.shorten();
-        self.fewer_names();
+        self.shorten_faults();
+        self.simplify_keys_and_clients();
         self.drop_nodes();
     }
 
     /// Reduces the number of keys and clients, and shortens keys and values.
-    fn fewer_names(&mut self) {
+    fn simplify_keys_and_clients(&mut self) {
         for at in 0..self.best.ops.len() {
             self.attempt(|plan| plan.ops[at].key = plan.ops[0].key.clone());
-            if let Some(short) = short_name(&self.best, at) {
+            if let Some(short) = short_key(&self.best, at) {
                 self.attempt(|plan| {
                     let long = std::mem::replace(&mut plan.ops[at].key, short.clone());
                     plan.ops.iter_mut().filter(|op| op.key == long).for_each(|op| op.key = short.clone());
                 });
             }
             self.attempt(|plan| plan.ops[at].client = plan.ops[0].client);
-            if self.best.ops[at].value.as_ref().is_some_and(|value| value.0.len() > SHORT) {
+            if self.best.ops[at].value.as_ref().is_some_and(|value| value.0.len() > SHORT_BYTES_MAX) {
                 self.attempt(|plan| plan.ops[at].value = Some(Blob::text(&format!("v{at}"))));
             }
         }
     }
 
     /// Repeatedly halves the duration of each fault and the downtime of each node.
-    fn shorten(&mut self) {
+    fn shorten_faults(&mut self) {
         for at in 0..self.best.faults.len() {
             while let Some(until) = self.best.faults[at].fault.until() {
                 let begin = self.best.faults[at].at;
@@ -249,11 +249,11 @@ impl Search<'_> {
         loop {
             let best = &self.best;
             let last = best.shape.cluster.nodes;
-            let named = best.ops.iter().any(|op| op.via.0 == last)
+            let is_referenced = best.ops.iter().any(|op| op.via.0 == last)
                 || best.faults.iter().any(|record| record.fault.nodes().iter().any(|node| node.0 == last));
             // Nodes that join later are numbered after the last bootstrap node, so they prevent its removal.
-            let joined = !best.shape.cluster.joins.is_empty();
-            if named || joined || last <= u32::from(best.shape.cluster.rf) {
+            let has_joins = !best.shape.cluster.joins.is_empty();
+            if is_referenced || has_joins || last <= u32::from(best.shape.cluster.rf) {
                 return;
             }
             let smaller = self.attempt(|plan| {
@@ -268,19 +268,19 @@ impl Search<'_> {
 }
 
 /// Returns a short key in the same keyspace, if the key of operation `at` is long.
-fn short_name(plan: &Plan, at: usize) -> Option<Blob> {
+fn short_key(plan: &Plan, at: usize) -> Option<Blob> {
     let key = &plan.ops[at].key.0;
     let keyspaces = plan.shape.cluster.keyspaces.iter().filter(|keyspace| key.starts_with(keyspace.prefix.as_bytes()));
     let prefix = &keyspaces.max_by_key(|keyspace| keyspace.prefix.len())?.prefix;
-    (key.len() > prefix.len() + SHORT).then(|| Blob::text(&format!("{prefix}s{at}")))
+    (key.len() > prefix.len() + SHORT_BYTES_MAX).then(|| Blob::text(&format!("{prefix}s{at}")))
 }
 
-fn records(plan: &Plan) -> usize {
+fn record_count(plan: &Plan) -> usize {
     plan.ops.len() + plan.faults.len() + plan.directives.len()
 }
 
 /// Returns the time at which the last operation starts or the last fault starts or ends.
-fn latest(plan: &Plan) -> u64 {
+fn last_scheduled_time(plan: &Plan) -> u64 {
     let ops = plan.ops.iter().map(|op| op.at);
     let faults = plan.faults.iter().map(|record| record.fault.until().unwrap_or(record.at));
     ops.chain(faults).max().unwrap_or(0)

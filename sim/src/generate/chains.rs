@@ -5,85 +5,89 @@
 //! only if no disk is permanently damaged, or if damage to one disk is the only fault. Members serve local reads only
 //! if the clocks are accurate enough for leases.
 
-use super::{DrawOptions, Scenario, put_in_order};
+use super::{GenerateOptions, Scenario, sort_and_renumber_ops};
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
-use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Do, Fault, FaultKind, FaultRecord, Level, Op, Patience, Plan};
+use quorate_traces::{
+    ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Level, Op, OpKind, Plan, Timeouts,
+};
 
 /// Returns whether a fault permanently damages a disk or makes it lie.
-pub(super) fn is_harm(kind: FaultKind) -> bool {
-    kind.harms_disk() || kind == FaultKind::Lying
+pub(super) fn is_permanent_damage(kind: FaultKind) -> bool {
+    kind.can_lose_durable_data() || kind == FaultKind::Lying
 }
 
 /// The maximum clock drift. Leases assume that no two clocks differ in rate by more than 1%.
 const DRIFT_MAX_PPM: u64 = 5_000;
 
 /// Uses its own random stream, so seeds without chains are unaffected.
-pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
-    let wanted = match options.scenario {
+pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
+    let is_enabled = match options.scenario {
         Scenario::Chains | Scenario::SlowClock => true,
-        Scenario::Default => stream.one_in(2),
+        Scenario::Default => rng.one_in(2),
         _ => false,
     };
-    let is_harmed = plan.faults.iter().any(|record| is_harm(record.fault.kind()));
-    if !wanted || is_harmed || plan.shape.patience.election == 0 {
+    let has_disk_damage = plan.faults.iter().any(|record| is_permanent_damage(record.fault.kind()));
+    if !is_enabled || has_disk_damage || plan.shape.patience.election == 0 {
         return;
     }
-    let space = plan.shape.cluster.keyspaces.iter_mut().find(|space| space.mode == Mode::Register);
-    let Some(space) = space else { return };
-    let before = std::mem::replace(&mut space.prefix, "cas/".to_owned());
-    space.mode = Mode::Chain;
+    let keyspace = plan.shape.cluster.keyspaces.iter_mut().find(|keyspace| keyspace.mode == Mode::Register);
+    let Some(keyspace) = keyspace else { return };
+    let before = std::mem::replace(&mut keyspace.prefix, "cas/".to_owned());
+    keyspace.mode = Mode::Chain;
     // A chain may use only half of a node's write budget, and must be able to accept any write.
     plan.shape.patience.waiting_bytes_max = 256 << 20;
-    let bends = |kind: FaultKind| matches!(kind, FaultKind::ClockDrift | FaultKind::ClockFreeze);
-    let is_true = !plan.faults.iter().any(|record| bends(record.fault.kind()))
+    let changes_clock_rate = |kind: FaultKind| matches!(kind, FaultKind::ClockDrift | FaultKind::ClockFreeze);
+    let has_accurate_clocks = !plan.faults.iter().any(|record| changes_clock_rate(record.fault.kind()))
         && plan.shape.clocks.iter().all(|clock| clock.drift_ppm.unsigned_abs() <= DRIFT_MAX_PPM);
-    if is_true && stream.below(4) > 0 {
-        plan.shape.patience.lease = plan.shape.patience.election * stream.pick(&[1, 5, 20]) / 6;
+    if has_accurate_clocks && rng.below(4) > 0 {
+        plan.shape.patience.lease = plan.shape.patience.election * rng.pick(&[1, 5, 20]) / 6;
     }
-    let swaps = stream.pick(&[30, 60, 90]);
+    let swap_percent = rng.pick(&[30, 60, 90]);
     for op in &mut plan.ops {
-        let every = options.scenario != Scenario::Default;
+        let converts_all_keys = options.scenario != Scenario::Default;
         let other = op.key.0.iter().position(|byte| *byte == b'/').map_or(&b""[..], |at| &op.key.0[..=at]);
-        let old = if every { other } else { before.as_bytes() };
+        let old = if converts_all_keys { other } else { before.as_bytes() };
         let Some(name) = op.key.0.strip_prefix(old) else { continue };
         let mut key = [b"cas/", name].concat();
         key.truncate(quorate_core::types::id::Key::BYTES_MAX);
         op.key = Blob(key.into());
         // A retry carries the write's request ID, whichever node it goes to.
         (op.context, op.forged, op.id, op.lasts) = (false, None, op.retry.is_some(), None);
-        if every {
+        if converts_all_keys {
             op.level = Level::Keyspace;
         }
         match op.what {
-            Do::Put if stream.below(100) < swaps => op.what = Do::Swap,
-            Do::Expire => op.what = Do::Get,
-            Do::Get | Do::Put | Do::Delete | Do::Swap => {}
+            OpKind::Put if rng.below(100) < swap_percent => op.what = OpKind::Swap,
+            OpKind::Expire => op.what = OpKind::Get,
+            OpKind::Get | OpKind::Put | OpKind::Delete | OpKind::Swap => {}
         }
     }
     let may_lose = [FaultKind::TreeRot, FaultKind::Crash].iter().all(|kind| options.faults.contains(kind))
-        && plan.shape.cluster.keyspaces.iter().all(|space| space.n > 2);
-    match (options.scenario, stream.below(8)) {
+        && plan.shape.cluster.keyspaces.iter().all(|keyspace| keyspace.n > 2);
+    match (options.scenario, rng.below(8)) {
         (Scenario::SlowClock, _) => {
-            slow_down(plan, stream);
-            ask_while_cut(plan, stream, true);
+            slow_one_clock(plan, rng);
+            read_during_partition(plan, rng, true);
         }
-        (_, 0) if is_true => ask_while_cut(plan, stream, false),
-        (_, 1) => crowd(plan, stream),
-        (_, 2) if may_lose => lose_rows(plan, stream),
-        (_, 3) if options.allows(FaultKind::SlowDisk) => hold_up(plan, stream),
-        (_, 4) if plan.shape.cluster.nodes >= 5 && options.allows(FaultKind::Partition) => cut_off_two(plan, stream),
+        (_, 0) if has_accurate_clocks => read_during_partition(plan, rng, false),
+        (_, 1) => pack_one_partition(plan, rng),
+        (_, 2) if may_lose => lose_rows(plan, rng),
+        (_, 3) if options.allows(FaultKind::SlowDisk) => stall_disk(plan, rng),
+        (_, 4) if plan.shape.cluster.nodes >= 5 && options.allows(FaultKind::Partition) => {
+            partition_two_nodes(plan, rng)
+        }
         _ => {}
     }
     // A member removed for being slow is readmitted after 100 election timeouts.
-    let slows = |record: &FaultRecord| matches!(record.fault.kind(), FaultKind::SlowDisk | FaultKind::SlowNode);
-    if let Some(within) = plan.shape.phases.live_within.as_mut().filter(|_| plan.faults.iter().any(slows)) {
+    let is_slowdown = |record: &FaultRecord| matches!(record.fault.kind(), FaultKind::SlowDisk | FaultKind::SlowNode);
+    if let Some(within) = plan.shape.phases.live_within.as_mut().filter(|_| plan.faults.iter().any(is_slowdown)) {
         *within += 110 * plan.shape.patience.election;
     }
-    if plan.shape.patience.lease > 0 && options.scenario != Scenario::SlowClock && stream.one_in(2) {
-        plan.shape.patience.lease = Patience::LEASE_PER_NODE;
+    if plan.shape.patience.lease > 0 && options.scenario != Scenario::SlowClock && rng.one_in(2) {
+        plan.shape.patience.lease = Timeouts::LEASE_PER_NODE;
     }
     if !options.leases {
         plan.shape.patience.lease = 0;
@@ -95,111 +99,112 @@ fn is_chained(op: &Op) -> bool {
 }
 
 /// Puts many keys in one partition and streams them one at a time, so that a joining member takes long to catch up.
-fn crowd(plan: &mut Plan, stream: &mut Stream) {
+fn pack_one_partition(plan: &mut Plan, rng: &mut Stream) {
     plan.shape.patience.hint_window_bytes = 1;
-    let keys = stream.between(8, 24);
+    let keys = rng.between(8, 24);
     for op in plan.ops.iter_mut().filter(|op| is_chained(op)) {
-        op.key = Blob(format!("cas/{{all}}{}", stream.below(keys)).into_bytes().into());
+        op.key = Blob(format!("cas/{{all}}{}", rng.below(keys)).into_bytes().into());
     }
 }
 
 /// Makes one disk lose rows twice, the second time after its node has restarted and been rebuilt.
-fn lose_rows(plan: &mut Plan, stream: &mut Stream) {
+fn lose_rows(plan: &mut Plan, rng: &mut Stream) {
     // Use a long timeout, so that no member is removed for slow messages. Otherwise the damaged disk could hold the
     // last copy.
     let election = plan.shape.patience.election.max(2_000_000);
-    let patience = &mut plan.shape.patience;
+    let timeout = &mut plan.shape.patience;
     // Such a run lasts minutes. With the intervals of a short run it would consist of a million probes and little else.
-    let slower = election / patience.election;
-    (patience.election, patience.probe) = (election, (patience.probe * slower).min(election / 2));
-    patience.repair = (patience.repair * slower).min(election / 2);
+    let slower = election / timeout.election;
+    (timeout.election, timeout.probe) = (election, (timeout.probe * slower).min(election / 2));
+    timeout.repair = (timeout.repair * slower).min(election / 2);
     plan.faults.clear();
-    let n = NodeId(stream.below(u64::from(plan.shape.cluster.nodes)) as u32 + 1);
+    let n = NodeId(rng.below(u64::from(plan.shape.cluster.nodes)) as u32 + 1);
     let mut at = plan.ops.iter().map(|op| op.at).min().unwrap_or(0);
     for _ in 0..2 {
-        at += stream.between(election, 10 * election);
-        let (first, more) = (stream.below(1_000_000) as u32, stream.decades(1, 100) as u32 - 1);
+        at += rng.between(election, 10 * election);
+        let (first, more) = (rng.below(1_000_000) as u32, rng.log_uniform(1, 100) as u32 - 1);
         plan.faults.push(FaultRecord { at, fault: Fault::TreeRot { n, first, more } });
-        at += stream.between(1, election);
+        at += rng.between(1, election);
         let fault = Fault::Crash { n, point: CrashPoint::Now, disk: DiskFate::KeepUnsynced, down: 1_000 };
         plan.faults.push(FaultRecord { at, fault });
         at += 30 * election;
     }
     // Move some operations into that period.
     for op in &mut plan.ops {
-        if stream.one_in(2) {
-            op.at = stream.between(op.at, at.max(op.at));
+        if rng.one_in(2) {
+            op.at = rng.between(op.at, at.max(op.at));
         }
     }
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(at);
-    put_in_order(plan);
+    sort_and_renumber_ops(plan);
 }
 
 /// Makes one disk so slow that its node is removed from the chain, although it still answers messages.
-fn hold_up(plan: &mut Plan, stream: &mut Stream) {
+fn stall_disk(plan: &mut Plan, rng: &mut Stream) {
     let election = plan.shape.patience.election;
-    let n = NodeId(stream.below(u64::from(plan.shape.cluster.nodes)) as u32 + 1);
-    let writes: Vec<u64> = plan.ops.iter().filter(|op| is_chained(op) && op.what != Do::Get).map(|op| op.at).collect();
-    let Some(&at) = writes.get(stream.below(writes.len().max(1) as u64) as usize) else { return };
+    let n = NodeId(rng.below(u64::from(plan.shape.cluster.nodes)) as u32 + 1);
+    let writes: Vec<u64> =
+        plan.ops.iter().filter(|op| is_chained(op) && op.what != OpKind::Get).map(|op| op.at).collect();
+    let Some(&at) = writes.get(rng.below(writes.len().max(1) as u64) as usize) else { return };
     let until = at + 10 * election;
-    plan.faults.push(FaultRecord { at, fault: Fault::SlowDisk { n, by: election * stream.between(2, 6), until } });
+    plan.faults.push(FaultRecord { at, fault: Fault::SlowDisk { n, by: election * rng.between(2, 6), until } });
     plan.faults.sort_by_key(|record| record.at);
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(until);
 }
 
 /// Makes one node's clock run at half speed.
-fn slow_down(plan: &mut Plan, stream: &mut Stream) {
+fn slow_one_clock(plan: &mut Plan, rng: &mut Stream) {
     plan.shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
-    let slow = stream.below(u64::from(plan.shape.cluster.nodes)) as usize;
+    let slow = rng.below(u64::from(plan.shape.cluster.nodes)) as usize;
     plan.shape.clocks[slow].drift_ppm = -500_000;
 }
 
 /// Disables leases and partitions two nodes together, so that the isolated node still reaches one peer that is equally
 /// out of date.
-fn cut_off_two(plan: &mut Plan, stream: &mut Stream) {
+fn partition_two_nodes(plan: &mut Plan, rng: &mut Stream) {
     plan.faults.clear();
-    ask_while_cut(plan, stream, true);
+    read_during_partition(plan, rng, true);
     plan.shape.patience.lease = 0;
     for record in &mut plan.faults {
         if let Fault::Partition { a, b, .. } = &mut record.fault {
-            a.push(b.remove(stream.below(b.len() as u64) as usize));
+            a.push(b.remove(rng.below(b.len() as u64) as usize));
         }
     }
     // Removing two members takes longer.
     let election = plan.shape.patience.election;
     for op in plan.ops.iter_mut().filter(|op| is_chained(op)) {
-        op.at += stream.below(2 * election);
+        op.at += rng.below(2 * election);
     }
-    put_in_order(plan);
+    sort_and_renumber_ops(plan);
 }
 
 /// Repeatedly partitions one node from all others, or from just one, and sends it reads when the others may have moved
 /// on without it. If one node has a slow clock, that node is chosen.
-fn ask_while_cut(plan: &mut Plan, stream: &mut Stream, from_all: bool) {
+fn read_during_partition(plan: &mut Plan, rng: &mut Stream, from_all: bool) {
     let (nodes, election) = (plan.shape.cluster.nodes, plan.shape.patience.election);
     plan.shape.patience.lease = election * 5 / 6;
     let slow = plan.shape.clocks.iter().position(|clock| clock.drift_ppm < 0).filter(|_| from_all);
-    let asked = slow.map_or_else(|| stream.below(u64::from(nodes)) as u32, |slow| slow as u32);
-    let others: Vec<NodeId> = (0..nodes).filter(|node| *node != asked).map(|node| NodeId(node + 1)).collect();
-    let (asked, mut at) = (NodeId(asked + 1), plan.ops.iter().map(|op| op.at).min().unwrap_or(0) + 10 * election);
+    let isolated = slow.map_or_else(|| rng.below(u64::from(nodes)) as u32, |slow| slow as u32);
+    let others: Vec<NodeId> = (0..nodes).filter(|node| *node != isolated).map(|node| NodeId(node + 1)).collect();
+    let (isolated, mut at) = (NodeId(isolated + 1), plan.ops.iter().map(|op| op.at).min().unwrap_or(0) + 10 * election);
     for (number, op) in plan.ops.iter_mut().filter(|op| is_chained(op)).enumerate() {
         if number % 12 == 0 {
             at += 10 * election;
-            let b = if from_all { others.clone() } else { vec![others[stream.below(others.len() as u64) as usize]] };
-            let fault = Fault::Partition { a: vec![asked], b, until: at + 4 * election };
+            let b = if from_all { others.clone() } else { vec![others[rng.below(others.len() as u64) as usize]] };
+            let fault = Fault::Partition { a: vec![isolated], b, until: at + 4 * election };
             plan.faults.push(FaultRecord { at, fault });
         }
         // A read before the partition makes the node acquire a lease.
         let (what, via, from, to) = match number % 4 {
-            0 => (Do::Get, asked, at - election / 2, at),
-            1 => (Do::Put, others[number % others.len()], at + election / 2, at + election),
-            _ => (Do::Get, asked, at + election, at + 2 * election),
+            0 => (OpKind::Get, isolated, at - election / 2, at),
+            1 => (OpKind::Put, others[number % others.len()], at + election / 2, at + election),
+            _ => (OpKind::Get, isolated, at + election, at + 2 * election),
         };
-        (op.what, op.via, op.at, op.gone) = (what, via, stream.between(from, to), None);
-        if what == Do::Put {
+        (op.what, op.via, op.at, op.gone) = (what, via, rng.between(from, to), None);
+        if what == OpKind::Put {
             op.value = Some(Blob(format!("v{number}").into_bytes().into()));
         }
     }
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(at + 5 * election);
-    put_in_order(plan);
+    sort_and_renumber_ops(plan);
 }

@@ -3,7 +3,7 @@
 //! Writes from that period hide later writes unless the coordinator detects them. Swarm testing rarely moves enough
 //! clocks together, for long enough, that they become trusted.
 
-use super::{DrawOptions, Scenario};
+use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
 use quorate_traces::{ClockPlan, Fault, FaultKind, FaultRecord, Plan};
@@ -11,10 +11,13 @@ use quorate_traces::{ClockPlan, Fault, FaultKind, FaultRecord, Plan};
 const SECOND: u64 = 1_000_000;
 
 /// Uses its own random stream, so other seeds are unaffected.
-pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
+pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
     let shape = &mut plan.shape;
-    let is_plain = shape.service.is_none() && shape.patience.election == 0 && shape.patience.probe == 0;
-    if options.scenario != Scenario::Default || !is_plain || !options.allows(FaultKind::ClockStep) || !stream.one_in(30)
+    let has_static_membership = shape.service.is_none() && shape.patience.election == 0 && shape.patience.probe == 0;
+    if options.scenario != Scenario::Default
+        || !has_static_membership
+        || !options.allows(FaultKind::ClockStep)
+        || !rng.one_in(30)
     {
         return;
     }
@@ -22,9 +25,9 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     let (ahead, back, end) = (SECOND / 2, 3 * SECOND, 8 * SECOND);
     let before = std::mem::replace(&mut shape.phases.heal_at, end).max(1);
     plan.ops.iter_mut().for_each(|op| op.at = op.at.min(before) * end / before);
-    let by = stream.decades(10 * SECOND, 3_600 * SECOND) as i64;
-    let all = |at, by| {
+    let by = rng.log_uniform(10 * SECOND, 3_600 * SECOND) as i64;
+    let step_all_clocks = |at, by| {
         (1..=shape.cluster.nodes).map(move |n| FaultRecord { at, fault: Fault::ClockStep { n: NodeId(n), by } })
     };
-    plan.faults = all(ahead, by).chain(all(back, -by)).collect();
+    plan.faults = step_all_clocks(ahead, by).chain(step_all_clocks(back, -by)).collect();
 }

@@ -1,22 +1,22 @@
 //! Generates combinations that rarely occur by chance: records longer than a sector, a series of faults on one disk
 //! under load, and bit rot at the end of the WAL.
 
-use super::DrawOptions;
+use super::GenerateOptions;
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
 use quorate_traces::names::Blob;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan};
 
 /// Pads values to random lengths up to the maximum, so that a torn write can split one.
-pub(super) fn draw_lengths(plan: &mut Plan, stream: &mut Stream) {
-    if !stream.one_in(4) {
+pub(super) fn generate_value_lengths(plan: &mut Plan, rng: &mut Stream) {
+    if !rng.one_in(4) {
         return;
     }
     // The value must fit in one WAL record together with a long key and its hints.
-    let room = u64::from(plan.shape.disk.batch_bytes_max) / 16;
-    let most = u64::from(plan.shape.patience.value_bytes_max).min(room);
+    let record_budget = u64::from(plan.shape.disk.batch_bytes_max) / 16;
+    let maximum = u64::from(plan.shape.patience.value_bytes_max).min(record_budget);
     for value in plan.ops.iter_mut().filter_map(|op| op.value.as_mut()) {
-        let length = stream.decades(1, most) as usize;
+        let length = rng.log_uniform(1, maximum) as usize;
         if (1..length).contains(&value.0.len()) {
             let mut longer = value.0.to_vec();
             longer.resize(length, b'.');
@@ -27,22 +27,22 @@ pub(super) fn draw_lengths(plan: &mut Plan, stream: &mut Stream) {
 
 /// Adds a series of faults on one node: its disk slows down, a failed write or sync kills the process, and soon after
 /// the restart it crashes again.
-pub(super) fn draw_chain(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
+pub(super) fn generate_disk_fault_series(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
     let kinds = [FaultKind::SlowDisk, FaultKind::SyncFails, FaultKind::WriteFails, FaultKind::Crash];
-    if !stream.one_in(6) || !kinds.iter().all(|kind| options.allows(*kind)) || plan.ops.is_empty() {
+    if !rng.one_in(6) || !kinds.iter().all(|kind| options.allows(*kind)) || plan.ops.is_empty() {
         return;
     }
-    let n = NodeId(stream.below(u64::from(plan.shape.cluster.nodes)) as u32 + 1);
-    let begin = plan.ops[stream.below(plan.ops.len() as u64) as usize].at;
+    let n = NodeId(rng.below(u64::from(plan.shape.cluster.nodes)) as u32 + 1);
+    let begin = plan.ops[rng.below(plan.ops.len() as u64) as usize].at;
     let end = plan.shape.phases.heal_at;
     let mut at = begin;
-    let mut faults = vec![Fault::SlowDisk { n, by: stream.decades(100, 50_000), until: (at + 500_000).min(end) }];
-    for _ in 0..stream.between(2, 4) {
-        let down = stream.decades(100, 5_000);
-        let fate = stream.pick(&[DiskFate::LoseUnsynced, DiskFate::AnySubset, DiskFate::AnySubset]);
-        faults.push(match stream.below(3) {
-            0 => Fault::SyncFails { n, persisted: stream.word(), visible: stream.one_in(2), down },
-            1 => Fault::WriteFails { n, sectors: stream.below(16) as u32, down },
+    let mut faults = vec![Fault::SlowDisk { n, by: rng.log_uniform(100, 50_000), until: (at + 500_000).min(end) }];
+    for _ in 0..rng.between(2, 4) {
+        let down = rng.log_uniform(100, 5_000);
+        let fate = rng.pick(&[DiskFate::LoseUnsynced, DiskFate::AnySubset, DiskFate::AnySubset]);
+        faults.push(match rng.below(3) {
+            0 => Fault::SyncFails { n, persisted: rng.next_u64(), visible: rng.one_in(2), down },
+            1 => Fault::WriteFails { n, sectors: rng.below(16) as u32, down },
             _ => Fault::Crash { n, point: CrashPoint::BeforeSync, disk: fate, down },
         });
     }
@@ -50,9 +50,9 @@ pub(super) fn draw_chain(options: &DrawOptions, plan: &mut Plan, stream: &mut St
         if at < end {
             plan.faults.push(FaultRecord { at, fault });
         }
-        at += stream.decades(100, 100_000);
+        at += rng.log_uniform(100, 100_000);
     }
-    plan.ops.iter_mut().filter(|op| op.at >= begin && stream.one_in(2)).for_each(|op| op.via = n);
+    plan.ops.iter_mut().filter(|op| op.at >= begin && rng.one_in(2)).for_each(|op| op.via = n);
     plan.faults.sort_by_key(|record| record.at);
 }
 
@@ -61,22 +61,22 @@ pub(super) fn draw_chain(options: &DrawOptions, plan: &mut Plan, stream: &mut St
 /// The next start detects rot only if the WAL still needs the damaged part, so the process may be crashed immediately.
 /// The rot may also hit the newest batch, which then looks like a torn tail. Only the commit marker after it
 /// distinguishes the two; if that is corrupted too, only peers can detect the loss.
-pub(super) fn draw_rotten_end(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
+pub(super) fn generate_wal_tail_rot(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
     // Use a node that is damaged anyway, to stay within the plan's fault budget.
     let planned = plan.faults.iter_mut().find_map(|record| match &mut record.fault {
         Fault::Rot { n, down, .. } => Some((record.at, *n, down)),
         _ => None,
     });
     let Some((at, n, planned_down)) = planned.filter(|_| options.allows(FaultKind::Crash)) else { return };
-    let down = Some(stream.decades(100, 100_000));
-    let way = stream.below(6);
+    let down = Some(rng.log_uniform(100, 100_000));
+    let variant = rng.below(6);
     // Sectors are counted back from the commit marker. The first 384 bits are a header, and a short record lies within
     // the next 640.
     let mut rot = |back: u64, bits: u64, down: Option<u64>| {
-        let fault = Fault::Rot { n, sector: Fault::FROM_THE_NEWEST + back, bit: stream.below(bits) as u32, down };
+        let fault = Fault::Rot { n, sector: Fault::FROM_THE_NEWEST + back, bit: rng.below(bits) as u32, down };
         FaultRecord { at: (at + back).min(plan.shape.phases.heal_at), fault }
     };
-    match way {
+    match variant {
         0 | 1 => {}
         2 | 3 => *planned_down = down,
         4 => plan.faults.push(rot(1, 1_024, down)),

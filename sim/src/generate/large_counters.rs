@@ -1,39 +1,39 @@
 //! Generates conditions that a short run would otherwise never reach: very large counters, and a final phase with few
 //! or no reads.
 
-use super::{DrawOptions, Scenario};
+use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
 use quorate_traces::{LastReads, Latency, Plan, Scheduler, Shape};
 
 /// Uses its own random stream, so seeds without these features are unaffected.
-pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
-    if stream.one_in(6) {
-        plan.shape.counters_from = near_a_limit(stream, 100);
+pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
+    if rng.one_in(6) {
+        plan.shape.counters_from = just_below_power_of_two(rng, 100);
     }
-    let last_reads = stream.pick(&[LastReads::OneNode, LastReads::Nobody]);
+    let last_reads = rng.pick(&[LastReads::OneNode, LastReads::Nobody]);
     // Keep the default final reads if the scenario must fail in a specific way, or if new replicas are filled by reads.
-    let is_usual = options.scenario == Scenario::UnsafeQuorum || plan.shape.service.is_some();
-    if stream.one_in(4) && !is_usual {
+    let needs_default_reads = options.scenario == Scenario::UnsafeQuorum || plan.shape.service.is_some();
+    if rng.one_in(4) && !needs_default_reads {
         plan.shape.phases.last_reads = last_reads;
-        if last_reads == LastReads::OneNode && stream.one_in(2) {
-            leave_it_to_reads(&mut plan.shape);
+        if last_reads == LastReads::OneNode && rng.one_in(2) {
+            rely_on_read_repair(&mut plan.shape);
         }
     }
-    if stream.one_in(6) && plan.shape.service.as_ref().is_none_or(|service| service.proposes) {
+    if rng.one_in(6) && plan.shape.service.as_ref().is_none_or(|service| service.proposes) {
         // Start close to the limit, because a run has few elections.
-        plan.shape.epochs_from = near_a_limit(stream, 10);
+        plan.shape.epochs_from = just_below_power_of_two(rng, 10);
     }
 }
 
 /// Returns a number just below a power of two at which an encoding needs another byte, or a narrow integer type
 /// overflows.
-fn near_a_limit(stream: &mut Stream, within: u64) -> u64 {
-    let bits = stream.pick(&[8, 16, 16, 32, 32, 48, 63]);
-    (1 << bits) - stream.decades(1, within)
+fn just_below_power_of_two(rng: &mut Stream, within: u64) -> u64 {
+    let bits = rng.pick(&[8, 16, 16, 32, 32, 48, 63]);
+    (1 << bits) - rng.log_uniform(1, within)
 }
 
 /// Leaves repair to reads: disables anti-entropy and makes every replica answer in time.
-fn leave_it_to_reads(shape: &mut Shape) {
+fn rely_on_read_repair(shape: &mut Shape) {
     let net = &mut shape.net;
     net.latency = Latency::Uniform { min: 1, max: (shape.patience.resend / 8).clamp(2, 500) };
     (net.rack_penalty, net.region_penalty, net.bandwidth) = (0, 0, 0);

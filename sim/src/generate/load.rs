@@ -5,19 +5,19 @@ use quorate_core::types::keyspace::Mode;
 use quorate_traces::{Op, Plan};
 
 /// The maximum size of the value that the final phase writes to each key.
-const CLOSING_BYTES: u64 = 64;
+const FINAL_VALUE_BYTES: u64 = 64;
 
 /// Uses its own random stream, so seeds without a tight limit are unaffected.
-pub(super) fn draw(plan: &mut Plan, stream: &mut Stream) {
-    let patience = &mut plan.shape.patience;
+pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
+    let timeout = &mut plan.shape.patience;
     // A record with siblings is larger than any single write and would have to fit too, so skip those plans.
-    let are_single = plan.shape.cluster.keyspaces.iter().all(|space| space.mode != Mode::Siblings);
-    if !stream.one_in(6) || !are_single {
+    let has_no_siblings = plan.shape.cluster.keyspaces.iter().all(|keyspace| keyspace.mode != Mode::Siblings);
+    if !rng.one_in(6) || !has_no_siblings {
         return;
     }
     // An oversized value is rejected and takes no space, but its key is still written in the final phase.
-    let is_taken = |bytes: &u64| *bytes <= u64::from(patience.value_bytes_max);
-    let value = |op: &Op| op.value.as_ref().map(|value| value.0.len() as u64).filter(is_taken).unwrap_or(0);
-    let largest = plan.ops.iter().map(|op| op.key.0.len() as u64 + value(op).max(CLOSING_BYTES)).max();
-    patience.waiting_bytes_max = largest.unwrap_or(1) * stream.pick(&[1, 2, 4]);
+    let is_accepted = |bytes: &u64| *bytes <= u64::from(timeout.value_bytes_max);
+    let value = |op: &Op| op.value.as_ref().map(|value| value.0.len() as u64).filter(is_accepted).unwrap_or(0);
+    let largest = plan.ops.iter().map(|op| op.key.0.len() as u64 + value(op).max(FINAL_VALUE_BYTES)).max();
+    timeout.waiting_bytes_max = largest.unwrap_or(1) * rng.pick(&[1, 2, 4]);
 }

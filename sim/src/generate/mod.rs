@@ -197,14 +197,14 @@ impl Scenario {
             Self::ReplaceHome | Self::Elections => !matches!(kind, K::Lying | K::Misdirect),
             Self::OneClock => (network || disk) && !matches!(kind, K::Lying | K::Misdirect),
             Self::Disk => disk || matches!(kind, K::ClientRetry),
-            Self::Chains => !chains::is_harm(kind) && kind != K::ClientForged,
+            Self::Chains => !chains::is_permanent_damage(kind) && kind != K::ClientForged,
         }
     }
 }
 
 /// Constraints on plan generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DrawOptions {
+pub struct GenerateOptions {
     /// The kind of run.
     pub scenario: Scenario,
     /// The fault kinds that may occur.
@@ -217,13 +217,13 @@ pub struct DrawOptions {
     pub leases: bool,
 }
 
-impl Default for DrawOptions {
+impl Default for GenerateOptions {
     fn default() -> Self {
         Self { scenario: Scenario::Default, faults: FaultKind::ALL.to_vec(), nodes: None, ops: None, leases: true }
     }
 }
 
-impl DrawOptions {
+impl GenerateOptions {
     /// Returns the default options for `scenario`, with all its faults enabled.
     pub fn of(scenario: Scenario) -> Self {
         Self { scenario, ..Self::default() }
@@ -237,7 +237,7 @@ impl DrawOptions {
 /// The percentage of default seeds that are generated as another scenario. Swarm testing alone rarely leaves a run calm
 /// enough for the hint and availability oracles, and rarely stresses Raft or chains: a mutant that stored no hints at
 /// all survived 1,000 seeds.
-const MIXED_IN: [(Scenario, u64); 5] = [
+const MIXED_SCENARIO_PERCENT: [(Scenario, u64); 5] = [
     (Scenario::Hints, 4),
     (Scenario::CutOff, 5),
     (Scenario::Elections, 2),
@@ -246,68 +246,69 @@ const MIXED_IN: [(Scenario, u64); 5] = [
 ];
 
 /// Generates the plan for `seed`.
-pub fn draw(seed: u64, options: &DrawOptions) -> Plan {
-    let scenario = if options.scenario == Scenario::Default { mixed(seed, options) } else { options.scenario };
-    let plan = draw_of(seed, &DrawOptions { scenario, ..options.clone() });
+pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
+    let scenario =
+        if options.scenario == Scenario::Default { choose_mixed_scenario(seed, options) } else { options.scenario };
+    let plan = generate_scenario(seed, &GenerateOptions { scenario, ..options.clone() });
     Plan { scenario: options.scenario.name().to_owned(), ..plan }
 }
 
 /// Chooses the scenario that a default seed is generated as. One seed in 20 gives all nodes one exact clock, so that
 /// timestamp ordering across nodes is checked too.
-fn mixed(seed: u64, options: &DrawOptions) -> Scenario {
-    let mut stream = Stream::new(seed, Purpose::Mix, 0);
-    if stream.one_in(20) {
+fn choose_mixed_scenario(seed: u64, options: &GenerateOptions) -> Scenario {
+    let mut rng = Stream::new(seed, Purpose::ScenarioMix, 0);
+    if rng.one_in(20) {
         return Scenario::OneClock;
     }
     // The other scenarios need their own faults and cluster sizes, so they require unrestricted options.
-    let is_free =
+    let is_unrestricted =
         options.nodes.is_none() && options.ops.is_none() && FaultKind::ALL.iter().all(|kind| options.allows(*kind));
-    let mut shares = MIXED_IN.into_iter().flat_map(|(scenario, share)| (0..share).map(move |_| scenario));
-    shares.nth(stream.below(100) as usize).filter(|_| is_free).unwrap_or(Scenario::Default)
+    let mut shares = MIXED_SCENARIO_PERCENT.into_iter().flat_map(|(scenario, share)| (0..share).map(move |_| scenario));
+    shares.nth(rng.below(100) as usize).filter(|_| is_unrestricted).unwrap_or(Scenario::Default)
 }
 
-fn draw_of(seed: u64, options: &DrawOptions) -> Plan {
-    let mut stream = Stream::new(seed, Purpose::Shape, 0);
-    let mut drawn = topology::draw(seed, options, &mut stream);
-    service::draw(options, &mut drawn, &mut Stream::new(seed, Purpose::Service, 0));
-    let ops = workload::draw(options, &drawn, &mut Stream::new(seed, Purpose::Ops, 0));
+fn generate_scenario(seed: u64, options: &GenerateOptions) -> Plan {
+    let mut rng = Stream::new(seed, Purpose::Shape, 0);
+    let mut generated = topology::generate(seed, options, &mut rng);
+    service::generate(options, &mut generated, &mut Stream::new(seed, Purpose::Service, 0));
+    let ops = workload::generate(options, &generated, &mut Stream::new(seed, Purpose::Ops, 0));
     let mut plan = Plan {
         scenario: options.scenario.name().to_owned(),
-        shape: drawn.shape.clone(),
+        shape: generated.shape.clone(),
         ops,
         faults: Vec::new(),
         directives: Vec::new(),
     };
-    let cuts = match options.scenario {
-        Scenario::Hints => hints::gather(&mut plan, &mut Stream::new(seed, Purpose::Hints, 1)),
+    let partitions = match options.scenario {
+        Scenario::Hints => hints::choose_outages(&mut plan, &mut Stream::new(seed, Purpose::Hints, 1)),
         _ => Vec::new(),
     };
-    let together = &mut Stream::new(seed, Purpose::Together, 0);
-    compound_faults::draw_lengths(&mut plan, together);
-    siblings::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Siblings, 0));
-    hints::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Hints, 0));
-    ttl::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Ends, 0));
-    regions::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Regions, 0));
-    sessions::draw(&mut plan, &mut Stream::new(seed, Purpose::Sessions, 0));
-    contention::draw(options, &drawn, &mut plan, together);
-    faults::draw(options, &drawn, &mut plan, &mut Stream::new(seed, Purpose::Faults, 0));
-    compound_faults::draw_chain(options, &mut plan, together);
-    compound_faults::draw_rotten_end(options, &mut plan, together);
-    hints::cut(&mut plan, cuts);
+    let compound_rng = &mut Stream::new(seed, Purpose::CompoundFaults, 0);
+    compound_faults::generate_value_lengths(&mut plan, compound_rng);
+    siblings::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Siblings, 0));
+    hints::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Hints, 0));
+    ttl::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Ttl, 0));
+    regions::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Regions, 0));
+    sessions::generate(&mut plan, &mut Stream::new(seed, Purpose::Sessions, 0));
+    contention::generate(options, &generated, &mut plan, compound_rng);
+    faults::generate(options, &generated, &mut plan, &mut Stream::new(seed, Purpose::Faults, 0));
+    compound_faults::generate_disk_fault_series(options, &mut plan, compound_rng);
+    compound_faults::generate_wal_tail_rot(options, &mut plan, compound_rng);
+    hints::partition_replicas(&mut plan, partitions);
     hints::fill_disks(options, &mut plan, &mut Stream::new(seed, Purpose::Hints, 2));
-    load::draw(&mut plan, &mut Stream::new(seed, Purpose::Load, 0));
-    split::draw(options, &mut plan, &mut Stream::new(seed, Purpose::CutOff, 0));
-    gossip::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Gossip, 0));
-    divergent_logs::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Rivals, 0));
-    chains::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Chains, 0));
-    large_counters::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Aged, 0));
-    clock_ahead::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Aged, 1));
-    service::attend(options, &drawn, &mut plan, &mut Stream::new(seed, Purpose::Service, 1));
+    load::generate(&mut plan, &mut Stream::new(seed, Purpose::Load, 0));
+    split::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Split, 0));
+    gossip::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Gossip, 0));
+    divergent_logs::generate(options, &mut plan, &mut Stream::new(seed, Purpose::DivergentLogs, 0));
+    chains::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Chains, 0));
+    large_counters::generate(options, &mut plan, &mut Stream::new(seed, Purpose::LargeCounters, 0));
+    clock_ahead::generate(options, &mut plan, &mut Stream::new(seed, Purpose::LargeCounters, 1));
+    service::add_operator(options, &generated, &mut plan, &mut Stream::new(seed, Purpose::Service, 1));
     plan
 }
 
 /// Sorts and renumbers the operations after their times have changed.
-fn put_in_order(plan: &mut Plan) {
+fn sort_and_renumber_ops(plan: &mut Plan) {
     plan.ops.sort_by_key(|op| (op.at, op.op));
     plan.ops.iter_mut().enumerate().for_each(|(number, op)| op.op = number as u32 + 1);
 }
@@ -318,12 +319,12 @@ mod tests {
     use quorate_traces::{Expect, Origin, PlanTrace, VerdictWord};
 
     #[test]
-    fn a_seed_always_draws_the_same_plan_and_files_keep_it() {
+    fn plan_is_deterministic_and_round_trips_through_a_trace() {
         for scenario in Scenario::ALL {
             for seed in 0..40 {
-                let options = DrawOptions::of(scenario);
-                let plan = draw(seed, &options);
-                assert_eq!(plan, draw(seed, &options));
+                let options = GenerateOptions::of(scenario);
+                let plan = generate(seed, &options);
+                assert_eq!(plan, generate(seed, &options));
                 let expect = Expect { verdict: VerdictWord::Ok, property: None, key: None };
                 let trace = PlanTrace {
                     name: "t".into(),
@@ -340,77 +341,78 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_fault_is_drawn_often() {
+    fn every_fault_kind_is_generated_often() {
         let mut audit = crate::Audit::default();
         let mut seeds_with = [0; FaultKind::ALL.len()];
         for seed in 0..1_000 {
-            let plan = draw(seed, &DrawOptions::default());
+            let plan = generate(seed, &GenerateOptions::default());
             let own = crate::Audit::of(&plan);
             own.kinds().for_each(|(kind, count)| seeds_with[kind as usize] += usize::from(count.planned > 0));
             audit.add(&own);
         }
         for (kind, _) in audit.kinds() {
             let is_rare = matches!(kind, FaultKind::Lying | FaultKind::Misdirect);
-            let least = if is_rare { 5 } else { 40 };
-            assert!(seeds_with[kind as usize] >= least, "{}: {}", kind.name(), seeds_with[kind as usize]);
+            let minimum = if is_rare { 5 } else { 40 };
+            assert!(seeds_with[kind as usize] >= minimum, "{}: {}", kind.name(), seeds_with[kind as usize]);
         }
     }
 
     #[test]
-    fn every_peculiarity_of_load_is_drawn_in_one_seed_of_twenty() {
+    fn every_workload_feature_is_generated_often() {
         use quorate_core::cluster::placement::{SLOTS, slot};
-        use quorate_traces::{Do, Op};
+        use quorate_traces::{Op, OpKind};
         use std::collections::BTreeMap;
         let mut seeds_with: BTreeMap<&str, u32> = BTreeMap::new();
         for seed in 0..1_000 {
-            let plan = draw(seed, &DrawOptions::default());
+            let plan = generate(seed, &GenerateOptions::default());
             let width = SLOTS / plan.shape.cluster.partitions;
             let values: Vec<&[u8]> = plan.ops.iter().filter_map(|op| Some(&op.value.as_ref()?.0[..])).collect();
-            let of_key = |op: &Op| plan.ops.iter().filter(|other| other.key == op.key).count();
-            let border = |op: &Op| [0, width - 1].contains(&(slot(&op.key.0) % width)) && of_key(op) > 1;
+            let ops_on_key = |op: &Op| plan.ops.iter().filter(|other| other.key == op.key).count();
+            let is_at_boundary = |op: &Op| [0, width - 1].contains(&(slot(&op.key.0) % width)) && ops_on_key(op) > 1;
             let repeated = values.iter().enumerate().any(|(at, value)| values[..at].contains(value));
-            let writes_with = |op: &Op, other: &Op| other.what != Do::Get && (other.at, &other.key) == (op.at, &op.key);
-            let writers_beside = |op: &Op| plan.ops.iter().filter(|other| writes_with(op, other)).count();
+            let is_concurrent_write =
+                |op: &Op, other: &Op| other.what != OpKind::Get && (other.at, &other.key) == (op.at, &op.key);
+            let concurrent_writers = |op: &Op| plan.ops.iter().filter(|other| is_concurrent_write(op, other)).count();
             for (what, holds) in [
-                ("one hot key", plan.ops.iter().any(|op| 2 * of_key(op) > plan.ops.len())),
+                ("one hot key", plan.ops.iter().any(|op| 2 * ops_on_key(op) > plan.ops.len())),
                 ("repeated values", repeated),
                 ("empty value", values.contains(&&b""[..])),
                 ("1 MiB", values.iter().any(|value| value.len() == 1 << 20)),
                 ("too large", values.iter().any(|value| value.len() > plan.shape.patience.value_bytes_max as usize)),
                 ("longest key", plan.ops.iter().any(|op| op.key.0.len() == quorate_core::types::id::Key::BYTES_MAX)),
                 ("shortest key", plan.ops.iter().any(|op| op.key.0.len() == 1)),
-                ("key at a partition boundary", plan.ops.iter().any(border)),
-                ("deletes", plan.ops.iter().any(|op| op.what == Do::Delete)),
+                ("key at a partition boundary", plan.ops.iter().any(is_at_boundary)),
+                ("deletes", plan.ops.iter().any(|op| op.what == OpKind::Delete)),
                 ("contexts", plan.ops.iter().any(|op| op.context)),
                 ("forged versions", plan.ops.iter().any(|op| op.forged.is_some())),
                 ("abandoned", plan.ops.iter().any(|op| op.gone.is_some())),
                 ("retries", plan.ops.iter().any(|op| op.retry.is_some())),
-                ("values with a TTL", plan.ops.iter().any(|op| op.what == Do::Put && op.lasts.is_some())),
-                ("concurrent writers", plan.ops.iter().any(|op| writers_beside(op) >= 3)),
-                ("TTL changes", plan.ops.iter().any(|op| op.what == Do::Expire)),
+                ("values with a TTL", plan.ops.iter().any(|op| op.what == OpKind::Put && op.lasts.is_some())),
+                ("concurrent writers", plan.ops.iter().any(|op| concurrent_writers(op) >= 3)),
+                ("TTL changes", plan.ops.iter().any(|op| op.what == OpKind::Expire)),
             ] {
                 *seeds_with.entry(what).or_default() += u32::from(holds);
             }
         }
         for (what, seeds) in seeds_with {
             // A one-byte key needs a keyspace with an empty prefix, which leaves no prefix for other keyspaces.
-            let least = match what {
+            let minimum = match what {
                 "shortest key" => 1,
                 "1 MiB" => 30,
                 _ => 50,
             };
-            assert!(seeds >= least, "{what}: only {seeds} of 1,000 seeds");
+            assert!(seeds >= minimum, "{what}: only {seeds} of 1,000 seeds");
         }
     }
 
     #[test]
-    fn a_kind_that_is_switched_off_is_never_drawn() {
+    fn disabled_fault_kind_is_never_generated() {
         let faults = FaultKind::ALL.iter().copied().filter(|kind| *kind != FaultKind::Crash).collect();
-        let options = DrawOptions { faults, ..DrawOptions::default() };
+        let options = GenerateOptions { faults, ..GenerateOptions::default() };
         for seed in 0..300 {
-            let plan = draw(seed, &options);
+            let plan = generate(seed, &options);
             assert!(plan.faults.iter().all(|record| record.fault.kind() != FaultKind::Crash));
-            assert!(draw(seed, &DrawOptions::of(Scenario::Quiet)).faults.is_empty());
+            assert!(generate(seed, &GenerateOptions::of(Scenario::Quiet)).faults.is_empty());
         }
     }
 }

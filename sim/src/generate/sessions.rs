@@ -1,15 +1,15 @@
 //! Generates session reads: reads that carry the client's context and must never return less than it.
 
 use crate::rng::Stream;
-use quorate_traces::{Do, Plan};
+use quorate_traces::{OpKind, Plan};
 
 /// Uses its own random stream, so seeds without session reads are unaffected.
-pub(super) fn draw(plan: &mut Plan, stream: &mut Stream) {
-    if !stream.one_in(3) {
+pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
+    if !rng.one_in(3) {
         return;
     }
-    let share = stream.pick(&[20, 100]);
-    for op in plan.ops.iter_mut().filter(|op| op.what == Do::Get) {
-        op.context = stream.below(100) < share;
+    let percent = rng.pick(&[20, 100]);
+    for op in plan.ops.iter_mut().filter(|op| op.what == OpKind::Get) {
+        op.context = rng.below(100) < percent;
     }
 }

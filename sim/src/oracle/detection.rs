@@ -6,9 +6,9 @@
 //! dead, or none. A short pause or one broken link does not end a span, because refutation and indirect probes should
 //! mask those.
 
-use super::property::{Judgement, Property, broken, node_name};
+use super::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::types::id::NodeId;
-use quorate_core::types::member_state::{Presence as Word, Rank, Rumour};
+use quorate_core::types::member_state::{MemberState as Word, Rank, Rumour};
 use quorate_traces::{CrashPoint, Fault, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,27 +16,27 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The number of probe periods after a start or a partition until all members see each other and probe at the normal
 /// rate. The local health score drops from 8 by one per acknowledgement, which takes 9 + 8 + … + 2 = 44 periods, and
 /// rises again with each refutation.
-pub(crate) const RECOVERED: u64 = 80;
+pub(crate) const RECOVERY_PERIODS: u64 = 80;
 /// The recovery time, in probe periods, after a short pause, which costs one or two points of local health.
-pub(crate) const SHAKEN: u64 = 12;
+pub(crate) const PAUSE_RECOVERY_PERIODS: u64 = 12;
 /// The longest pause, in probe periods, that counts as short. A suspect has four periods to refute the suspicion.
-pub(crate) const PAUSE_MAX: u64 = 2;
+pub(crate) const SHORT_PAUSE_PERIODS_MAX: u64 = 2;
 
 /// Returns the number of probe periods until all members have declared a crashed member dead: up to two rounds until it
 /// is probed (it may be first in one round and last in the next), one period without a reply, four of suspicion, and
 /// the rest for confirmation by others.
-pub(crate) fn missed_within(members: u32) -> u64 {
+pub(crate) fn detection_bound_periods(members: u32) -> u64 {
     2 * u64::from(members) + 6
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Presence {
+pub(crate) struct DetectionOracle {
     members: usize,
     spans: Vec<Span>,
     /// Pairs of an observer and a member that it considers dead.
-    missed: BTreeSet<(usize, usize)>,
+    considered_dead: BTreeSet<(usize, usize)>,
     /// The last state that each process has gossiped about each member.
-    said: BTreeMap<(usize, NodeId), (Rank, Word)>,
+    last_gossiped: BTreeMap<(usize, NodeId), (Rank, Word)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -47,53 +47,53 @@ struct Span {
     dead: Option<(usize, u64)>,
 }
 
-impl Presence {
-    pub(crate) fn of(plan: &Plan) -> Self {
-        let spans = if is_prompt(plan) { spans(plan) } else { Vec::new() };
+impl DetectionOracle {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        let spans = if has_low_latency(plan) { spans(plan) } else { Vec::new() };
         Self { members: plan.shape.cluster.nodes as usize, spans, ..Self::default() }
     }
 
     /// Disables the timing checks, because the run has deviated from its plan.
-    pub(crate) fn unplanned(&mut self) {
+    pub(crate) fn on_plan_abandoned(&mut self) {
         self.spans.clear();
     }
 
-    pub(crate) fn booted(&mut self, node: usize) {
-        self.missed.retain(|(by, _)| *by != node);
-        self.said.retain(|(by, _), _| *by != node);
+    pub(crate) fn on_node_started(&mut self, node: usize) {
+        self.considered_dead.retain(|(by, _)| *by != node);
+        self.last_gossiped.retain(|(by, _), _| *by != node);
     }
 
     /// Records that `by` declares `node` dead or alive, and checks that this is neither late nor wrong.
-    pub(crate) fn finds(&mut self, at: u64, by: usize, node: usize, is_gone: bool) -> Judgement {
-        self.at(at)?;
-        match is_gone {
-            true => self.missed.insert((by, node)),
-            false => self.missed.remove(&(by, node)),
+    pub(crate) fn on_state_changed(&mut self, at: u64, by: usize, node: usize, is_dead: bool) -> CheckResult {
+        self.check_views(at)?;
+        match is_dead {
+            true => self.considered_dead.insert((by, node)),
+            false => self.considered_dead.remove(&(by, node)),
         };
-        self.at(at)
+        self.check_views(at)
     }
 
     /// Returns a member that considers another dead, and that other member.
-    pub(crate) fn missed(&self) -> Option<(usize, usize)> {
-        self.missed.first().copied()
+    pub(crate) fn considered_dead(&self) -> Option<(usize, usize)> {
+        self.considered_dead.first().copied()
     }
 
     /// Checks that the members' views at time `at` are correct.
-    pub(crate) fn at(&self, at: u64) -> Judgement {
+    pub(crate) fn check_views(&self, at: u64) -> CheckResult {
         let Some(&Span { from, dead, .. }) = self.spans.iter().find(|span| (span.from..span.until).contains(&at))
         else {
             return Ok(());
         };
-        let lives = |node: usize| dead.is_none_or(|(dead, _)| dead != node);
-        if let Some(&(by, node)) = self.missed.iter().find(|(by, node)| lives(*by) && lives(*node)) {
-            return Self::wrongly_missed(by, node);
+        let is_alive = |node: usize| dead.is_none_or(|(dead, _)| dead != node);
+        if let Some(&(by, node)) = self.considered_dead.iter().find(|(by, node)| is_alive(*by) && is_alive(*node)) {
+            return Self::report_false_positive(by, node);
         }
-        let Some((dead, _)) = dead.filter(|(_, known)| at >= *known) else { return Ok(()) };
-        match (0..self.members).find(|&by| lives(by) && !self.missed.contains(&(by, dead))) {
+        let Some((dead, _)) = dead.filter(|(_, deadline)| at >= *deadline) else { return Ok(()) };
+        match (0..self.members).find(|&by| is_alive(by) && !self.considered_dead.contains(&(by, dead))) {
             None => Ok(()),
             Some(by) => {
-                let (by, dead) = (node_name(by), node_name(dead));
-                broken(
+                let (by, dead) = (node_id_at(by), node_id_at(dead));
+                fail_check(
                     Property::DetectionBound,
                     format!("{dead} crashed {} µs ago, but {by} has not declared it dead", at - from),
                 )
@@ -101,19 +101,19 @@ impl Presence {
         }
     }
 
-    pub(crate) fn wrongly_missed(by: usize, node: usize) -> Judgement {
-        let (by, node) = (node_name(by), node_name(node));
-        broken(Property::NoFlapping, format!("{node} has long been reachable, but {by} considers it dead"))
+    pub(crate) fn report_false_positive(by: usize, node: usize) -> CheckResult {
+        let (by, node) = (node_id_at(by), node_id_at(node));
+        fail_check(Property::NoFlapping, format!("{node} has long been reachable, but {by} considers it dead"))
     }
 
     /// Checks that the membership updates that `by` gossips never go back to an older state.
-    pub(crate) fn says(&mut self, by: usize, rumours: &[Rumour]) -> Judgement {
-        for &Rumour { of, rank, presence, .. } in rumours {
-            let word = (rank, presence);
-            if let Some(before) = self.said.insert((by, of), word).filter(|before| *before > word) {
-                return broken(
+    pub(crate) fn check_gossip(&mut self, by: usize, updates: &[Rumour]) -> CheckResult {
+        for &Rumour { of, rank, presence: state, .. } in updates {
+            let update = (rank, state);
+            if let Some(before) = self.last_gossiped.insert((by, of), update).filter(|before| *before > update) {
+                return fail_check(
                     Property::NoFlapping,
-                    format!("{} gossips {word:?} about {of} after the newer {before:?}", node_name(by)),
+                    format!("{} gossips {update:?} about {of} after the newer {before:?}", node_id_at(by)),
                 );
             }
         }
@@ -123,7 +123,7 @@ impl Presence {
 
 /// Returns whether clocks do not drift, membership is fixed, and an indirect probe is answered well within its third of
 /// a period.
-fn is_prompt(plan: &Plan) -> bool {
+fn has_low_latency(plan: &Plan) -> bool {
     let (shape, net) = (&plan.shape, &plan.shape.net);
     let Latency::Uniform { max, .. } = net.latency else { return false };
     let trip = max.saturating_add(net.rack_penalty).saturating_add(net.region_penalty);
@@ -144,33 +144,33 @@ fn spans(plan: &Plan) -> Vec<Span> {
     let mut faults: Vec<&FaultRecord> = plan.faults.iter().filter(|record| record.at < heal_at).collect();
     faults.sort_by_key(|record| record.at);
     // The time from which all members see each other, and the time from which they probe at the normal rate.
-    let (mut from, mut steady) = (after(0, RECOVERED), after(0, RECOVERED));
+    let (mut from, mut steady) = (after(0, RECOVERY_PERIODS), after(0, RECOVERY_PERIODS));
     let mut spans = Vec::new();
     for (number, &&FaultRecord { at, ref fault }) in faults.iter().enumerate() {
-        let slight_until = match fault {
-            Fault::Pause { until, .. } if *until <= after(at, PAUSE_MAX) => Some(*until),
+        let minor_fault_end = match fault {
+            Fault::Pause { until, .. } if *until <= after(at, SHORT_PAUSE_PERIODS_MAX) => Some(*until),
             Fault::Partition { a, b, until } if a.len() + b.len() == 2 => Some(*until),
             _ => None,
         };
-        if let Some(until) = slight_until.filter(|_| at >= steady) {
-            steady = after(until, SHAKEN);
+        if let Some(until) = minor_fault_end.filter(|_| at >= steady) {
+            steady = after(until, PAUSE_RECOVERY_PERIODS);
             continue;
         }
         spans.push(Span { from, until: at, dead: None });
-        let over = match *fault {
+        let fault_end = match *fault {
             Fault::Crash { n, point: CrashPoint::Now, down, .. } => {
-                let back = at.saturating_add(down);
-                let until = back.min(faults.get(number + 1).map_or(heal_at, |next| next.at));
-                let dead = Some((n.0 as usize - 1, after(at, missed_within(members))));
+                let restart_at = at.saturating_add(down);
+                let until = restart_at.min(faults.get(number + 1).map_or(heal_at, |next| next.at));
+                let dead = Some((n.0 as usize - 1, after(at, detection_bound_periods(members))));
                 spans.extend((at >= steady).then_some(Span { from: at, until, dead }));
-                back
+                restart_at
             }
             // Machines restart one after another.
             Fault::PowerLoss { down, .. } => at.saturating_add(down.saturating_mul(members.into())),
             Fault::Partition { until, .. } | Fault::Pause { until, .. } => until,
             _ => return spans,
         };
-        steady = after(over, RECOVERED).max(after(steady, RECOVERED * u64::from(steady > from)));
+        steady = after(fault_end, RECOVERY_PERIODS).max(after(steady, RECOVERY_PERIODS * u64::from(steady > from)));
         from = steady;
     }
     spans.push(Span { from, until: heal_at, dead: None });
@@ -180,25 +180,28 @@ fn spans(plan: &Plan) -> Vec<Span> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generate::{DrawOptions, Scenario, draw};
+    use crate::generate::{GenerateOptions, Scenario, generate};
 
     #[test]
-    fn every_plan_that_is_drawn_for_it_demands_a_death_and_a_return() {
+    fn every_gossip_plan_checks_a_crash_and_a_recovery() {
         for seed in 0..200 {
-            let spans = Presence::of(&draw(seed, &DrawOptions::of(Scenario::Gossip))).spans;
-            assert!(spans.iter().any(|span| span.dead.is_some_and(|(_, known)| known < span.until)), "{seed}");
+            let spans = DetectionOracle::new(&generate(seed, &GenerateOptions::of(Scenario::Gossip))).spans;
+            assert!(spans.iter().any(|span| span.dead.is_some_and(|(_, deadline)| deadline < span.until)), "{seed}");
             assert!(spans.iter().any(|span| span.dead.is_none() && span.from < span.until), "{seed}");
         }
     }
 
     #[test]
-    fn a_death_that_is_noticed_late_is_seen_and_one_that_never_was() {
+    fn late_detection_and_false_positive_are_detected() {
         let spans = vec![Span { from: 100, until: 300, dead: Some((2, 200)) }];
-        let mut presence = Presence { members: 3, spans, ..Presence::default() };
-        assert!(presence.finds(150, 0, 2, true).is_ok());
-        assert!(presence.clone().finds(200, 1, 2, true).is_err(), "detected too late");
-        assert!(presence.clone().finds(160, 0, 1, true).is_err(), "the member is alive");
-        assert!(presence.finds(199, 1, 2, true).is_ok() && presence.at(299).is_ok());
-        assert!(presence.finds(250, 1, 2, false).is_err(), "a crashed member must not be considered alive again");
+        let mut oracle = DetectionOracle { members: 3, spans, ..DetectionOracle::default() };
+        assert!(oracle.on_state_changed(150, 0, 2, true).is_ok());
+        assert!(oracle.clone().on_state_changed(200, 1, 2, true).is_err(), "detected too late");
+        assert!(oracle.clone().on_state_changed(160, 0, 1, true).is_err(), "the member is alive");
+        assert!(oracle.on_state_changed(199, 1, 2, true).is_ok() && oracle.check_views(299).is_ok());
+        assert!(
+            oracle.on_state_changed(250, 1, 2, false).is_err(),
+            "a crashed member must not be considered alive again"
+        );
     }
 }

@@ -7,27 +7,27 @@
 //!
 //! After a restart, everything that was durable must be recovered, unless damage was injected into that disk.
 
-use super::observation::Written;
-use super::property::{Judgement, Property, broken, node_name, show};
+use super::observation::KeyWrite;
+use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
 use quorate_core::types::version::{Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Durable {
+pub(crate) struct DurabilityOracle {
     nodes: usize,
     /// The contents of the disks, for each key and node.
-    disks: Table<Held>,
+    disks: Table<DiskContents>,
     /// The versions that nodes hold as fallback replicas, by node and key.
     hints: BTreeMap<(usize, usize), Summary>,
     /// The versions that fallback replicas held when their disks were lost.
     lost_hints: BTreeMap<(usize, usize), Summary>,
-    logs: Vec<LogTruth>,
+    logs: Vec<WalState>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Held {
+struct DiskContents {
     /// The versions on disk now.
     now: Summary,
     /// All versions that were ever on disk. Injected damage does not invalidate earlier acknowledgements.
@@ -35,24 +35,24 @@ struct Held {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct LogTruth {
+struct WalState {
     /// The writes of each operation that is not yet durable, oldest first. The operations of the batch in flight come
     /// first.
-    waiting: VecDeque<Vec<(u32, Written)>>,
+    waiting: VecDeque<Vec<(u32, KeyWrite)>>,
     in_flight: usize,
     /// Durable writes whose dot assignment the node's storage may now report.
-    minted: BTreeSet<(u32, Version)>,
+    assigned: BTreeSet<(u32, Version)>,
 }
 
-impl Durable {
+impl DurabilityOracle {
     pub(crate) fn new(nodes: usize, keys: usize) -> Self {
-        let nothing = Held { now: Summary::ABSENT, ever: Summary::ABSENT };
+        let nothing = DiskContents { now: Summary::ABSENT, ever: Summary::ABSENT };
         Self {
             nodes,
-            disks: Table::of(nothing, nodes * keys),
+            disks: Table::filled(nothing, nodes * keys),
             hints: BTreeMap::new(),
             lost_hints: BTreeMap::new(),
-            logs: vec![LogTruth::default(); nodes],
+            logs: vec![WalState::default(); nodes],
         }
     }
 
@@ -67,39 +67,39 @@ impl Durable {
     }
 
     /// Records that `node` submitted an operation with these key writes to its WAL.
-    pub(crate) fn submitted(&mut self, node: usize, writes: Vec<(u32, Written)>) {
+    pub(crate) fn on_submitted(&mut self, node: usize, writes: Vec<(u32, KeyWrite)>) {
         self.logs[node].waiting.push_back(writes);
     }
 
     /// Records that a batch of the oldest `records` operations is being written to disk.
-    pub(crate) fn sealed(&mut self, node: usize, records: u32) {
+    pub(crate) fn on_sealed(&mut self, node: usize, records: u32) {
         let log = &mut self.logs[node];
         log.in_flight = records as usize;
         assert!(log.in_flight <= log.waiting.len(), "a batch can contain only submitted operations");
     }
 
     /// Records that the disk has synced the batch in flight. Returns the keys that the batch dropped from the node.
-    pub(crate) fn synced(&mut self, node: usize) -> Vec<usize> {
-        let mut vacated = Vec::new();
+    pub(crate) fn on_synced(&mut self, node: usize) -> Vec<usize> {
+        let mut dropped = Vec::new();
         let count = std::mem::take(&mut self.logs[node].in_flight);
         for _ in 0..count {
             for (key, written) in self.logs[node].waiting.pop_front().into_iter().flatten() {
                 match written {
-                    Written::Joined(summary) => self.holds(node, key as usize, &summary),
-                    Written::Minted(version) => drop(self.logs[node].minted.insert((key, version))),
-                    Written::Kept(summary) => self.hints.entry((node, key as usize)).or_default().join(&summary),
-                    Written::Dropped => drop(self.hints.remove(&(node, key as usize))),
-                    Written::Vacated => {
+                    KeyWrite::Merged(summary) => self.record_held(node, key as usize, &summary),
+                    KeyWrite::DotAssigned(version) => drop(self.logs[node].assigned.insert((key, version))),
+                    KeyWrite::HintStored(summary) => self.hints.entry((node, key as usize)).or_default().join(&summary),
+                    KeyWrite::HintDeleted => drop(self.hints.remove(&(node, key as usize))),
+                    KeyWrite::ReplicaDropped => {
                         self.disks[key as usize * self.nodes + node].now = Summary::ABSENT;
-                        vacated.push(key as usize);
+                        dropped.push(key as usize);
                     }
                 }
             }
         }
-        vacated
+        dropped
     }
 
-    fn holds(&mut self, node: usize, key: usize, summary: &Summary) {
+    fn record_held(&mut self, node: usize, key: usize, summary: &Summary) {
         let held = &mut self.disks[key * self.nodes + node];
         held.now.join(summary);
         held.ever.join(summary);
@@ -107,40 +107,50 @@ impl Durable {
 
     /// Checks that a write is durable when the node's storage reports that it assigned its dot, and records that the
     /// disk now holds `held`.
-    pub(crate) fn minted(&mut self, node: usize, key: usize, version: Version, held: &Summary) -> Judgement {
-        if self.logs[node].minted.remove(&(key as u32, version)) {
-            self.holds(node, key, held);
+    pub(crate) fn check_dot_assigned(
+        &mut self,
+        node: usize,
+        key: usize,
+        version: Version,
+        held: &Summary,
+    ) -> CheckResult {
+        if self.logs[node].assigned.remove(&(key as u32, version)) {
+            self.record_held(node, key, held);
             return Ok(());
         }
-        let words = format!(
+        let message = format!(
             "{} reports that it assigned and stored {}, which is not on its disk",
-            node_name(node),
-            show(version)
+            node_id_at(node),
+            describe_versions(version)
         );
-        broken(Property::DurableAck, words)
+        fail_check(Property::DurableAck, message)
     }
 
     /// Discards all operations that were not durable, after a crash or a full disk. Returns the keys that the node was
     /// about to drop, since they may be gone anyway.
-    pub(crate) fn forgotten(&mut self, node: usize) -> Vec<usize> {
+    pub(crate) fn discard_unsynced(&mut self, node: usize) -> Vec<usize> {
         let log = std::mem::take(&mut self.logs[node]);
-        let is_cleared = |(key, written): (u32, Written)| matches!(written, Written::Vacated).then_some(key as usize);
+        let is_cleared =
+            |(key, written): (u32, KeyWrite)| matches!(written, KeyWrite::ReplicaDropped).then_some(key as usize);
         let cleared: Vec<usize> = log.waiting.into_iter().flatten().filter_map(is_cleared).collect();
         cleared.iter().for_each(|key| self.disks[key * self.nodes + node].now = Summary::ABSENT);
         cleared
     }
 
     /// Checks that a version that `node` reports as stored or read is on its disk.
-    pub(crate) fn reported(&self, node: usize, key: usize, summary: &Summary) -> Judgement {
+    pub(crate) fn check_reported(&self, node: usize, key: usize, summary: &Summary) -> CheckResult {
         if self.held(node, key).covers(summary) {
             return Ok(());
         }
-        let (name, held) = (node_name(node), self.held(node, key));
-        broken(Property::DurableAck, format!("{name} reports {}, but its disk holds {}", show(summary), show(held)))
+        let (name, held) = (node_id_at(node), self.held(node, key));
+        fail_check(
+            Property::DurableAck,
+            format!("{name} reports {}, but its disk holds {}", describe_versions(summary), describe_versions(held)),
+        )
     }
 
     /// Returns the nodes that hold `write` as fallback replicas.
-    pub(crate) fn keepers(&self, key: usize, write: &Summary) -> impl Iterator<Item = usize> + '_ {
+    pub(crate) fn hint_holders(&self, key: usize, write: &Summary) -> impl Iterator<Item = usize> + '_ {
         let write = write.clone();
         let of_key = self.hints.iter().filter(move |((_, of), held)| *of == key && held.covers(&write));
         of_key.map(|((node, _), _)| *node)
@@ -149,15 +159,15 @@ impl Durable {
     /// Checks that an acknowledged write is durable on `needed` of the key's replicas and, during a move, on as many of
     /// its new replicas. The replica set depends on the coordinator's epoch, so any of `sets`, the replica sets so far,
     /// may satisfy the check.
-    pub(crate) fn acknowledged<'a>(
+    pub(crate) fn check_acknowledged<'a>(
         &self,
         key: usize,
         sets: impl Iterator<Item = (&'a [u32], &'a [u32])>,
         write: &Summary,
         (needed, hints): (u8, u8),
-    ) -> Judgement {
-        let holds = |home: &&u32| self.disks[key * self.nodes + **home as usize].ever.covers(write);
-        let have = |homes: &[u32]| homes.iter().filter(holds).count();
+    ) -> CheckResult {
+        let holds = |replica: &&u32| self.disks[key * self.nodes + **replica as usize].ever.covers(write);
+        let have = |replicas: &[u32]| replicas.iter().filter(holds).count();
         let both = |(old, new): (&[u32], &[u32])| match new {
             [] => have(old),
             new => have(old).min(have(new)),
@@ -166,40 +176,43 @@ impl Durable {
         // Fallback replicas count only as far as the response says. Injected damage does not invalidate their earlier
         // acknowledgements.
         let lost = self.lost_hints.iter().filter(|((_, of), held)| *of == key && held.covers(write)).count();
-        let others = (self.keepers(key, write).count() + lost).min(usize::from(hints));
-        if have + others >= usize::from(needed) {
+        let fallbacks = (self.hint_holders(key, write).count() + lost).min(usize::from(hints));
+        if have + fallbacks >= usize::from(needed) {
             return Ok(());
         }
-        let words = format!(
+        let message = format!(
             "{} was acknowledged as durable on {needed} replicas, {hints} of them fallbacks, but only {have} \
-             replicas and {others} fallbacks have it on disk",
-            show(write)
+             replicas and {fallbacks} fallbacks have it on disk",
+            describe_versions(write)
         );
-        broken(Property::DurableAck, words)
+        fail_check(Property::DurableAck, message)
     }
 
     /// Checks that the versions `found` after recovery include everything that was durable. `damaged` is true if damage
     /// was injected into the disk.
-    pub(crate) fn recovered(&mut self, node: usize, key: usize, found: &Summary, damaged: bool) -> Judgement {
+    pub(crate) fn check_recovered(&mut self, node: usize, key: usize, found: &Summary, damaged: bool) -> CheckResult {
         let held = &mut self.disks[key * self.nodes + node];
         let before = std::mem::replace(&mut held.now, found.clone());
         held.ever.join(found);
         if damaged || found.covers(&before) {
             return Ok(());
         }
-        let (name, before) = (node_name(node), show(&before));
-        broken(Property::NothingVanishes, format!("{name} had {before} on disk but recovered {}", show(found)))
+        let (name, before) = (node_id_at(node), describe_versions(&before));
+        fail_check(
+            Property::NothingVanishes,
+            format!("{name} had {before} on disk but recovered {}", describe_versions(found)),
+        )
     }
 
     /// Records that the disk of `node` is lost, or is treated as lost.
-    pub(crate) fn lost(&mut self, node: usize) {
+    pub(crate) fn on_disk_lost(&mut self, node: usize) {
         (node..self.disks.len()).step_by(self.nodes).for_each(|at| self.disks[at].now = Summary::ABSENT);
-        let lost: Vec<_> = self.hints.keys().copied().filter(|&(keeper, _)| keeper == node).collect();
+        let lost: Vec<_> = self.hints.keys().copied().filter(|&(holder, _)| holder == node).collect();
         for at in lost {
             let held = self.hints.remove(&at).expect("the key was just listed");
             self.lost_hints.entry(at).or_default().join(&held);
         }
-        self.forgotten(node);
+        self.discard_unsynced(node);
     }
 }
 
@@ -212,68 +225,70 @@ mod tests {
         Summary::of(Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT })
     }
 
-    fn joined(ticks: u64) -> Written {
-        Written::Joined(write(ticks))
+    fn joined(ticks: u64) -> KeyWrite {
+        KeyWrite::Merged(write(ticks))
     }
 
-    fn settled(homes: &[u32]) -> impl Iterator<Item = (&[u32], &[u32])> {
-        std::iter::once((homes, &[][..]))
+    fn stable_set(replicas: &[u32]) -> impl Iterator<Item = (&[u32], &[u32])> {
+        std::iter::once((replicas, &[][..]))
     }
 
     #[test]
-    fn while_a_key_moves_both_sets_of_homes_must_have_it() {
-        let mut durable = Durable::new(4, 1);
+    fn ack_during_move_needs_both_replica_sets() {
+        let mut durable = DurabilityOracle::new(4, 1);
         for node in [0, 1] {
-            durable.submitted(node, vec![(0, joined(5))]);
-            durable.sealed(node, 1);
-            durable.synced(node);
+            durable.on_submitted(node, vec![(0, joined(5))]);
+            durable.on_sealed(node, 1);
+            durable.on_synced(node);
         }
         let moving = || std::iter::once((&[0, 1, 2][..], &[1, 2, 3][..]));
         assert!(
-            durable.acknowledged(0, moving(), &write(5), (2, 0)).is_err(),
+            durable.check_acknowledged(0, moving(), &write(5), (2, 0)).is_err(),
             "only one of the new replicas has the write"
         );
         assert!(
-            durable.acknowledged(0, settled(&[0, 1, 2]).chain(moving()), &write(5), (2, 0)).is_ok(),
+            durable.check_acknowledged(0, stable_set(&[0, 1, 2]).chain(moving()), &write(5), (2, 0)).is_ok(),
             "the write may have started before the move"
         );
-        durable.submitted(3, vec![(0, joined(5))]);
-        durable.sealed(3, 1);
-        durable.synced(3);
-        assert!(durable.acknowledged(0, moving(), &write(5), (2, 0)).is_ok());
+        durable.on_submitted(3, vec![(0, joined(5))]);
+        durable.on_sealed(3, 1);
+        durable.on_synced(3);
+        assert!(durable.check_acknowledged(0, moving(), &write(5), (2, 0)).is_ok());
     }
 
     #[test]
-    fn an_acknowledgement_before_the_sync_is_seen() {
-        let mut durable = Durable::new(3, 1);
+    fn ack_before_sync_is_detected() {
+        let mut durable = DurabilityOracle::new(3, 1);
         for node in [0, 1] {
-            durable.submitted(node, Vec::new());
-            durable.submitted(node, vec![(0, joined(5))]);
-            durable.submitted(node, vec![(0, joined(9))]);
-            durable.sealed(node, 2);
+            durable.on_submitted(node, Vec::new());
+            durable.on_submitted(node, vec![(0, joined(5))]);
+            durable.on_submitted(node, vec![(0, joined(9))]);
+            durable.on_sealed(node, 2);
         }
-        durable.synced(0);
-        assert!(durable.reported(0, 0, &write(5)).is_ok());
-        assert!(durable.reported(0, 0, &write(9)).is_err(), "the write was not in the batch");
+        durable.on_synced(0);
+        assert!(durable.check_reported(0, 0, &write(5)).is_ok());
+        assert!(durable.check_reported(0, 0, &write(9)).is_err(), "the write was not in the batch");
         assert!(
-            durable.acknowledged(0, settled(&[0, 1, 2]), &write(5), (2, 0)).is_err(),
+            durable.check_acknowledged(0, stable_set(&[0, 1, 2]), &write(5), (2, 0)).is_err(),
             "only one disk has the write"
         );
-        durable.synced(1);
-        assert!(durable.acknowledged(0, settled(&[0, 1, 2]), &write(5), (2, 0)).is_ok());
+        durable.on_synced(1);
+        assert!(durable.check_acknowledged(0, stable_set(&[0, 1, 2]), &write(5), (2, 0)).is_ok());
     }
 
     #[test]
-    fn what_was_durable_must_be_recovered() {
-        let mut durable = Durable::new(1, 1);
-        durable.submitted(0, vec![(0, joined(5))]);
-        durable.sealed(0, 1);
-        durable.synced(0);
-        durable.submitted(0, vec![(0, joined(7))]);
-        durable.forgotten(0);
-        assert!(durable.recovered(0, 0, &write(5), false).is_ok());
-        assert!(durable.recovered(0, 0, &write(4), false).is_err());
-        durable.recovered(0, 0, &write(7), false).unwrap_or_else(|_| panic!("recovering a newer version is allowed"));
-        assert!(durable.recovered(0, 0, &write(1), true).is_ok(), "the disk was damaged");
+    fn durable_writes_must_be_recovered() {
+        let mut durable = DurabilityOracle::new(1, 1);
+        durable.on_submitted(0, vec![(0, joined(5))]);
+        durable.on_sealed(0, 1);
+        durable.on_synced(0);
+        durable.on_submitted(0, vec![(0, joined(7))]);
+        durable.discard_unsynced(0);
+        assert!(durable.check_recovered(0, 0, &write(5), false).is_ok());
+        assert!(durable.check_recovered(0, 0, &write(4), false).is_err());
+        durable
+            .check_recovered(0, 0, &write(7), false)
+            .unwrap_or_else(|_| panic!("recovering a newer version is allowed"));
+        assert!(durable.check_recovered(0, 0, &write(1), true).is_ok(), "the disk was damaged");
     }
 }

@@ -4,42 +4,43 @@
 //! A bound exists only if messages and disks are fast. The property is therefore checked only for plans whose last
 //! fault crashes one of three or more nodes, and whose earlier faults affect only the network.
 
-use super::property::{Judgement, Property, broken};
+use super::property::{CheckResult, Property, fail_check};
 use quorate_core::io::message::ConfigLogMessage;
 use quorate_traces::{CrashPoint, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 
 /// The bound, in election timeouts: two to notice that the leader is gone, then twenty elections, few of which have
 /// split votes.
-pub(crate) const ELECTED_WITHIN: u64 = 24;
+pub(crate) const ELECTION_BOUND_TIMEOUTS: u64 = 24;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Elects {
+pub(super) struct ElectionOracle {
     /// The interval in which some voter must acknowledge a leader. `None` once one has.
-    span: Option<(u64, u64)>,
+    window: Option<(u64, u64)>,
 }
 
-impl Elects {
-    pub(super) fn of(plan: &Plan) -> Self {
-        Self { span: span(plan).filter(|_| is_prompt(plan)) }
+impl ElectionOracle {
+    pub(super) fn new(plan: &Plan) -> Self {
+        Self { window: election_window(plan).filter(|_| has_low_latency(plan)) }
     }
 
     /// Records a Raft message that a voter sends at real time `at`, and checks the deadline.
-    pub(super) fn says(&mut self, at: u64, said: &ConfigLogMessage) -> Judgement {
-        self.at(at)?;
-        self.span.take_if(|(from, _)| at >= *from && matches!(said, ConfigLogMessage::Heard { .. }));
+    pub(super) fn on_raft_message(&mut self, at: u64, message: &ConfigLogMessage) -> CheckResult {
+        self.check_deadline(at)?;
+        self.window.take_if(|(from, _)| at >= *from && matches!(message, ConfigLogMessage::Heard { .. }));
         Ok(())
     }
 
     /// Checks the deadline. Also called as time passes, because the voters may send nothing at all.
-    pub(super) fn at(&self, at: u64) -> Judgement {
-        let Some((from, until)) = self.span.filter(|(_, until)| at > *until) else { return Ok(()) };
-        let words = format!("all voters but one have been connected for {} µs without electing a leader", until - from);
-        broken(Property::Liveness, words)
+    pub(super) fn check_deadline(&self, at: u64) -> CheckResult {
+        let Some((from, until)) = self.window.filter(|(_, until)| at > *until) else { return Ok(()) };
+        let description =
+            format!("all voters but one have been connected for {} µs without electing a leader", until - from);
+        fail_check(Property::Liveness, description)
     }
 }
 
-fn span(plan: &Plan) -> Option<(u64, u64)> {
+fn election_window(plan: &Plan) -> Option<(u64, u64)> {
     let (&FaultRecord { at, fault: Fault::Crash { down, point: CrashPoint::Now, .. } }, before) =
         plan.faults.split_last()?
     else {
@@ -48,20 +49,23 @@ fn span(plan: &Plan) -> Option<(u64, u64)> {
     let is_over = |record: &FaultRecord| {
         let kinds = [FaultKind::Filter, FaultKind::LeaderCut, FaultKind::Partition];
         // Bootstrap needs every node, so faults must start after it has finished.
-        kinds.contains(&record.fault.kind()) && record.at >= founded(plan) && record.fault.until() <= Some(at)
+        kinds.contains(&record.fault.kind())
+            && record.at >= bootstrap_deadline(plan)
+            && record.fault.until() <= Some(at)
     };
     let after = |times: u64| at.saturating_add(plan.shape.patience.election.saturating_mul(times));
-    let stays_down = after(ELECTED_WITHIN) <= at.saturating_add(down).min(plan.shape.phases.heal_at);
+    let stays_down = after(ELECTION_BOUND_TIMEOUTS) <= at.saturating_add(down).min(plan.shape.phases.heal_at);
     // At first, voters may still acknowledge messages from the old leader.
-    (at >= founded(plan) && stays_down && before.iter().all(is_over)).then(|| (after(3), after(ELECTED_WITHIN)))
+    (at >= bootstrap_deadline(plan) && stays_down && before.iter().all(is_over))
+        .then(|| (after(3), after(ELECTION_BOUND_TIMEOUTS)))
 }
 
-fn founded(plan: &Plan) -> u64 {
+fn bootstrap_deadline(plan: &Plan) -> u64 {
     plan.shape.patience.introduce.saturating_mul(4)
 }
 
 /// Returns whether clocks do not drift, membership is fixed, and a vote takes a small fraction of the election timeout.
-fn is_prompt(plan: &Plan) -> bool {
+fn has_low_latency(plan: &Plan) -> bool {
     let (shape, net) = (&plan.shape, &plan.shape.net);
     let is_short = |time: &Latency| matches!(time, Latency::Uniform { max, .. } if *max < shape.patience.election / 50);
     [&net.latency, &shape.disk.write, &shape.disk.sync].into_iter().all(is_short)

@@ -9,22 +9,22 @@
 //!
 //! This oracle keeps no state.
 
-use super::property::{Judgement, Property, broken, node_name};
+use super::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::Input;
 use quorate_core::io::effect::Outcome;
 use quorate_core::io::message::{Body, ReplicaRefusal, ReplicaReply};
 
 /// Returns whether `input` is a replica's reply that its epoch differs from the request's.
-pub(crate) fn tells_of_epochs(input: &Input) -> bool {
+pub(crate) fn is_epoch_mismatch(input: &Input) -> bool {
     let Input::Message { message, .. } = input else { return false };
     let Body::ReplicaReply(ReplicaReply::Refused { refusal, .. }) = &message.body else { return false };
     matches!(refusal, ReplicaRefusal::StaleEpoch { .. } | ReplicaRefusal::Behind { .. })
 }
 
 /// Reports that a node answered a client while handling an epoch mismatch.
-pub(super) fn answered_for_them(node: usize, outcome: &Outcome) -> Judgement {
-    let name = node_name(node);
-    broken(
+pub(super) fn report_reply_on_mismatch(node: usize, outcome: &Outcome) -> CheckResult {
+    let name = node_id_at(node);
+    fail_check(
         Property::NoStaleEpoch,
         format!("{name} answered {outcome:?} to a client because a replica is in another epoch"),
     )

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use quorate_checker as checker;
 use quorate_checker::{ClientId, KeyId, Kind, Operation, Verdict};
 use quorate_core::types::version::Version;
-use quorate_traces::Do;
+use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 
 /// The number of states that a search may visit per key before it returns "unknown".
@@ -25,97 +25,101 @@ const STATES_MAX: u64 = 2_000_000;
 /// Its state follows from the order of its input events, so a snapshot saves only that order. After loading, the events
 /// are replayed into a new checker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Linear {
-    told: Table<Told, 256>,
+pub(crate) struct LinearizabilityOracle {
+    events: Table<OpEvent, 256>,
     /// Keys whose responses the online checker can no longer verify.
     #[serde(skip)]
-    in_doubt: Vec<u32>,
+    unverified_keys: Vec<u32>,
     /// One checker per key, so that clones share those that receive no new events.
     #[serde(skip)]
-    judges: Table<checker::Online, 4>,
+    checkers: Table<checker::Online, 4>,
 }
 
 /// An event in the lifetime of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Told {
+pub(crate) enum OpEvent {
     /// The client invoked the operation.
-    Began { op: u32 },
+    Invoked { op: u32 },
     /// A version was assigned. If there are several, only the first is used.
-    Chose { op: u32 },
+    VersionAssigned { op: u32 },
     /// The client learned the outcome.
-    Ended { op: u32 },
+    Completed { op: u32 },
 }
 
-impl Told {
+impl OpEvent {
     /// Returns the operation that the event belongs to.
     pub(crate) fn op(self) -> u32 {
-        let (Self::Began { op } | Self::Chose { op } | Self::Ended { op }) = self;
+        let (Self::Invoked { op } | Self::VersionAssigned { op } | Self::Completed { op }) = self;
         op
     }
 }
 
-fn listener() -> checker::Online {
+fn new_online_checker() -> checker::Online {
     let options = checker::Options::deterministic(STATES_MAX);
-    checker::Online::new(&options).with_versions_told(version_of(Version::ABSENT))
+    checker::Online::new(&options).with_announced_versions(version_of(Version::ABSENT))
 }
 
-impl Linear {
+impl LinearizabilityOracle {
     pub(crate) fn new(keys: usize) -> Self {
-        Self { told: Table::default(), in_doubt: Vec::new(), judges: Table::of(listener(), keys) }
+        Self {
+            events: Table::default(),
+            unverified_keys: Vec::new(),
+            checkers: Table::filled(new_online_checker(), keys),
+        }
     }
 
     /// Resets the checker and returns all events so far, for the caller to replay.
-    pub(crate) fn forget(&mut self, keys: usize) -> Vec<Told> {
-        std::mem::replace(self, Self::new(keys)).told.iter().copied().collect()
+    pub(crate) fn take_events(&mut self, keys: usize) -> Vec<OpEvent> {
+        std::mem::replace(self, Self::new(keys)).events.iter().copied().collect()
     }
 
     /// Records the invocation of an operation.
-    pub(crate) fn began(&mut self, op: u32, record: &OpRecord) {
-        self.told.push(Told::Began { op });
-        if !self.is_in_doubt(record.key) {
+    pub(crate) fn on_invoked(&mut self, op: u32, record: &OpRecord) {
+        self.events.push(OpEvent::Invoked { op });
+        if !self.needs_full_check(record.key) {
             let operation = operation_of(record, ClientId(record.client), KeyId(record.key));
-            self.judges[record.key as usize].on_invoke(u64::from(op), &operation);
+            self.checkers[record.key as usize].on_invoke(u64::from(op), &operation);
         }
     }
 
     /// Records the version assigned to an operation. If there are several, the caller passes the first.
-    pub(crate) fn chose(&mut self, op: u32, key: u32, version: Option<Version>) {
-        self.told.push(Told::Chose { op });
-        if let (Some(version), false) = (version, self.is_in_doubt(key)) {
-            self.judges[key as usize].on_version(u64::from(op), KeyId(key), version_of(version));
+    pub(crate) fn on_version_assigned(&mut self, op: u32, key: u32, version: Option<Version>) {
+        self.events.push(OpEvent::VersionAssigned { op });
+        if let (Some(version), false) = (version, self.needs_full_check(key)) {
+            self.checkers[key as usize].on_version(u64::from(op), KeyId(key), version_of(version));
         }
     }
 
     /// Records and verifies the outcome of an operation.
-    pub(crate) fn ended(&mut self, op: u32, record: &OpRecord) {
-        self.told.push(Told::Ended { op });
-        if self.is_in_doubt(record.key) {
+    pub(crate) fn on_completed(&mut self, op: u32, record: &OpRecord) {
+        self.events.push(OpEvent::Completed { op });
+        if self.needs_full_check(record.key) {
             return;
         }
         let key = KeyId(record.key);
         let mut operation = operation_of(record, ClientId(record.client), key);
-        if (record.what, record.ending) == (Do::Get, Ending::Ok) {
+        if (record.what, record.ending) == (OpKind::Get, Ending::Ok) {
             // A read of the initial state gets the absent version explicitly.
             operation = operation.with_version(version_of(record.version.unwrap_or(Version::ABSENT)));
         }
-        let judge = &mut self.judges[record.key as usize];
-        if judge.on_return(u64::from(op), &operation).is_err() || judge.is_undecided(key) {
-            self.in_doubt.push(record.key);
+        let online = &mut self.checkers[record.key as usize];
+        if online.on_return(u64::from(op), &operation).is_err() || online.is_undecided(key) {
+            self.unverified_keys.push(record.key);
         }
     }
 
     /// Replays one event, using the operation's current record.
-    pub(crate) fn hear(&mut self, told: Told, record: &OpRecord, chosen: Option<Version>) {
-        match told {
-            Told::Began { op } => self.began(op, record),
-            Told::Chose { op } => self.chose(op, record.key, chosen),
-            Told::Ended { op } => self.ended(op, record),
+    pub(crate) fn replay(&mut self, event: OpEvent, record: &OpRecord, chosen: Option<Version>) {
+        match event {
+            OpEvent::Invoked { op } => self.on_invoked(op, record),
+            OpEvent::VersionAssigned { op } => self.on_version_assigned(op, record.key, chosen),
+            OpEvent::Completed { op } => self.on_completed(op, record),
         }
     }
 
     /// Returns whether the history of `key` needs a full check.
-    pub(crate) fn is_in_doubt(&self, key: u32) -> bool {
-        self.in_doubt.contains(&key)
+    pub(crate) fn needs_full_check(&self, key: u32) -> bool {
+        self.unverified_keys.contains(&key)
     }
 }
 
@@ -125,16 +129,16 @@ fn history_of(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool) -> (c
     let mut history = checker::History::new();
     let mut numbers = Vec::with_capacity(ops.len());
     // A read without a response carries no information.
-    let says = |record: &&OpRecord| {
-        let is_told = match record.what {
-            Do::Get => record.ending == Ending::Ok,
+    let is_relevant = |record: &&OpRecord| {
+        let is_informative = match record.what {
+            OpKind::Get => record.ending == Ending::Ok,
             // A compare-and-set that failed for any reason other than a mismatch never took place.
-            Do::Swap => record.ending != Ending::Failed || record.found.is_some(),
-            Do::Put | Do::Delete | Do::Expire => true,
+            OpKind::Swap => record.ending != Ending::Failed || record.found.is_some(),
+            OpKind::Put | OpKind::Delete | OpKind::Expire => true,
         };
-        wanted(record.key) && is_told
+        wanted(record.key) && is_informative
     };
-    for record in ops.iter().filter(says) {
+    for record in ops.iter().filter(is_relevant) {
         let client = history.client(&format!("c{}", record.client));
         let key = history.key(&keys[record.key as usize].name);
         history.push(operation_of(record, client, key));
@@ -145,9 +149,9 @@ fn history_of(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool) -> (c
 
 fn operation_of(record: &OpRecord, client: ClientId, key: KeyId) -> Operation {
     let kind = match record.what {
-        Do::Get => Kind::Read,
-        Do::Put | Do::Delete | Do::Expire => Kind::Write,
-        Do::Swap => Kind::Cas,
+        OpKind::Get => Kind::Read,
+        OpKind::Put | OpKind::Delete | OpKind::Expire => Kind::Write,
+        OpKind::Swap => Kind::Cas,
     };
     let value_of = |value: &Option<Bytes>| value.as_ref().map_or(checker::Value::Absent, |bytes| value_of(bytes));
     let value = value_of(&record.value);
@@ -190,7 +194,7 @@ fn version_of(version: Version) -> checker::Value {
 }
 
 /// Checks the full history of the keys that `wanted` selects. Returns `Err(())` if the search budget ran out.
-pub(crate) fn judge(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool) -> Result<Option<Violation>, ()> {
+pub(crate) fn check_keys(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool) -> Result<Option<Violation>, ()> {
     let (history, numbers) = history_of(ops, keys, wanted);
     let report = checker::check_history(&history, &checker::Options::deterministic(STATES_MAX));
     match report.verdict {
@@ -214,12 +218,12 @@ pub(crate) fn judge(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keys::KeyFacts;
+    use crate::keys::KeyInfo;
     use quorate_core::types::id::{Key, NodeId};
     use quorate_core::types::keyspace::{Keyspace, Mode, Versions};
     use quorate_core::types::version::Hlc;
 
-    fn op(op: u32, what: Do, value: Option<&'static str>, times: (u64, u64), ticks: u64) -> OpRecord {
+    fn op(op: u32, what: OpKind, value: Option<&'static str>, times: (u64, u64), ticks: u64) -> OpRecord {
         OpRecord {
             op,
             client: op,
@@ -239,94 +243,103 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_read_is_seen() {
-        let keys = Keys::from(vec![KeyFacts {
+    fn stale_read_is_detected() {
+        let keys = Keys::from(vec![KeyInfo {
             key: Key::new(Bytes::from_static(b"k")).unwrap(),
-            place: Default::default(),
+            partition: Default::default(),
             name: "k".into(),
-            homes: vec![0, 1, 2],
-            stand_ins: Vec::new(),
-            register: true,
+            replicas: vec![0, 1, 2],
+            fallbacks: Vec::new(),
+            is_register: true,
             versions: Versions::Quorum,
             linearizable: true,
-            space: Keyspace::new(Bytes::new(), Mode::Register, [3, 2, 2]),
+            keyspace: Keyspace::new(Bytes::new(), Mode::Register, [3, 2, 2]),
         }]);
         let mut ops = vec![
-            op(1, Do::Put, Some("v"), (0, 10), 1),
-            op(2, Do::Put, Some("v"), (20, 30), 2),
-            op(3, Do::Get, Some("v"), (40, 50), 2),
+            op(1, OpKind::Put, Some("v"), (0, 10), 1),
+            op(2, OpKind::Put, Some("v"), (20, 30), 2),
+            op(3, OpKind::Get, Some("v"), (40, 50), 2),
         ];
-        assert_eq!(judge(&ops, &keys, |_| true), Ok(None));
+        assert_eq!(check_keys(&ops, &keys, |_| true), Ok(None));
         ops[2].version = ops[0].version;
-        let violation = judge(&ops, &keys, |_| true).unwrap().expect("the read is stale");
+        let violation = check_keys(&ops, &keys, |_| true).unwrap().expect("the read is stale");
         assert_eq!((violation.property, violation.key.as_deref()), (Property::Linearizable, Some("k")));
         assert!(violation.ops.contains(&3));
     }
 
     /// Feeds four operations in sequence. Returns the index of the first one after which the key needs a full check.
-    fn tell(linear: &mut Linear, ops: &[OpRecord]) -> Option<usize> {
+    fn feed(oracle: &mut LinearizabilityOracle, ops: &[OpRecord]) -> Option<usize> {
         (0..4).position(|op| {
             let record = &ops[op as usize];
-            for told in [Told::Began { op }, Told::Chose { op }, Told::Ended { op }] {
-                linear.hear(told, record, record.version);
+            for event in [OpEvent::Invoked { op }, OpEvent::VersionAssigned { op }, OpEvent::Completed { op }] {
+                oracle.replay(event, record, record.version);
             }
-            linear.is_in_doubt(0)
+            oracle.needs_full_check(0)
         })
     }
 
     #[test]
-    fn the_judge_that_listens_vouches_for_no_old_answer_and_after_loading_hears_the_same() {
+    fn online_checker_flags_stale_read_also_after_reload() {
         for second in ["w", "v"] {
             let mut ops = vec![
-                op(0, Do::Put, Some("v"), (0, 10), 1),
-                op(1, Do::Put, Some(second), (20, 30), 2),
-                op(2, Do::Get, Some(second), (40, 50), 2),
-                op(3, Do::Get, Some(second), (60, 70), 2),
+                op(0, OpKind::Put, Some("v"), (0, 10), 1),
+                op(1, OpKind::Put, Some(second), (20, 30), 2),
+                op(2, OpKind::Get, Some(second), (40, 50), 2),
+                op(3, OpKind::Get, Some(second), (60, 70), 2),
             ];
-            assert_eq!(tell(&mut Linear::new(1), &ops), None);
+            assert_eq!(feed(&mut LinearizabilityOracle::new(1), &ops), None);
             ops[3].value = ops[0].value.clone();
             ops[3].version = ops[0].version;
-            let mut linear = Linear::new(1);
-            assert_eq!(tell(&mut linear, &ops), Some(3));
+            let mut oracle = LinearizabilityOracle::new(1);
+            assert_eq!(feed(&mut oracle, &ops), Some(3));
 
-            let mut saved: Linear = postcard::from_bytes(&postcard::to_allocvec(&linear).unwrap()).unwrap();
-            let told = saved.forget(1);
+            let mut saved: LinearizabilityOracle =
+                postcard::from_bytes(&postcard::to_allocvec(&oracle).unwrap()).unwrap();
+            let event = saved.take_events(1);
             assert!(
-                told.len() == 12 && !saved.is_in_doubt(0),
+                event.len() == 12 && !saved.needs_full_check(0),
                 "a loaded checker is empty until its events are replayed"
             );
-            for told in told {
-                saved.hear(told, &ops[told.op() as usize], ops[told.op() as usize].version);
+            for event in event {
+                saved.replay(event, &ops[event.op() as usize], ops[event.op() as usize].version);
             }
-            assert!(saved.is_in_doubt(0) && saved.told.iter().eq(linear.told.iter()));
+            assert!(saved.needs_full_check(0) && saved.events.iter().eq(oracle.events.iter()));
         }
     }
 
     #[test]
-    fn an_old_answer_is_not_taken_for_that_of_a_write_under_way() {
+    fn stale_read_is_not_attributed_to_pending_write() {
         let ops = [
-            op(0, Do::Put, Some("v"), (0, 10), 1),
-            op(1, Do::Put, Some("v"), (20, 30), 2),
-            op(2, Do::Get, Some("v"), (40, 60), 1),
-            op(3, Do::Put, Some("v"), (50, 70), 3),
+            op(0, OpKind::Put, Some("v"), (0, 10), 1),
+            op(1, OpKind::Put, Some("v"), (20, 30), 2),
+            op(2, OpKind::Get, Some("v"), (40, 60), 1),
+            op(3, OpKind::Put, Some("v"), (50, 70), 3),
         ];
-        let mut linear = Linear::new(1);
-        let over = (0..2).flat_map(|op| [Told::Began { op }, Told::Chose { op }, Told::Ended { op }]);
-        for told in over.chain([Told::Began { op: 2 }, Told::Began { op: 3 }, Told::Ended { op: 2 }]) {
-            assert!(!linear.is_in_doubt(0));
-            linear.hear(told, &ops[told.op() as usize], ops[told.op() as usize].version);
+        let mut oracle = LinearizabilityOracle::new(1);
+        let completed =
+            (0..2).flat_map(|op| [OpEvent::Invoked { op }, OpEvent::VersionAssigned { op }, OpEvent::Completed { op }]);
+        for event in
+            completed.chain([OpEvent::Invoked { op: 2 }, OpEvent::Invoked { op: 3 }, OpEvent::Completed { op: 2 }])
+        {
+            assert!(!oracle.needs_full_check(0));
+            oracle.replay(event, &ops[event.op() as usize], ops[event.op() as usize].version);
         }
-        assert!(linear.is_in_doubt(0));
+        assert!(oracle.needs_full_check(0));
     }
 
     #[test]
-    fn a_miss_before_the_first_write_is_told_from_a_delete_that_is_under_way() {
-        let mut ops = [op(0, Do::Delete, None, (0, 90), 1), op(1, Do::Get, None, (10, 20), 0)];
+    fn initial_miss_is_distinguished_from_pending_delete() {
+        let mut ops = [op(0, OpKind::Delete, None, (0, 90), 1), op(1, OpKind::Get, None, (10, 20), 0)];
         ops[1].version = Some(Version::ABSENT);
-        let mut linear = Linear::new(1);
-        for told in [Told::Began { op: 0 }, Told::Began { op: 1 }, Told::Ended { op: 1 }, Told::Ended { op: 0 }] {
-            linear.hear(told, &ops[told.op() as usize], None);
+        let mut oracle = LinearizabilityOracle::new(1);
+        for event in [
+            OpEvent::Invoked { op: 0 },
+            OpEvent::Invoked { op: 1 },
+            OpEvent::Completed { op: 1 },
+            OpEvent::Completed { op: 0 },
+        ] {
+            oracle.replay(event, &ops[event.op() as usize], None);
         }
-        assert!(!linear.is_in_doubt(0));
+        assert!(!oracle.needs_full_check(0));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Oracles observe a run from outside and trust no node. They learn what is durable from the simulated disks, what is
 //! required from the plan, and what was answered from the clients. Cheap checks run after every event, on the state
-//! that it touched; the others run at the end. The first violation ends the run. All input arrives as a [`Seen`]:
+//! that it touched; the others run at the end. The first violation ends the run. All input arrives as a [`Observation`]:
 //! routing.rs dispatches it to the oracles, and operations.rs does so for the steps of a client operation.
 //!
 //! | file | property |
@@ -65,88 +65,88 @@ mod values;
 mod votes;
 mod wal_loss;
 
-pub(crate) use epochs::tells_of_epochs;
+pub(crate) use epochs::is_epoch_mismatch;
 pub(crate) use garbage::Leftover;
 pub(crate) use hints::HintBytes;
-pub(crate) use linearizable::judge as judge_linearizable;
-pub(crate) use observation::{Seen, Written};
-pub(crate) use property::{Broken, node_name};
-pub use property::{DECEIVED, Property, Violation};
-pub(crate) use traffic::Sent;
+pub(crate) use linearizable::check_keys as judge_linearizable;
+pub(crate) use observation::{KeyWrite, Observation};
+pub(crate) use property::{PendingViolation, node_id_at};
+pub use property::{Property, UNDETECTED_DISK_LOSS, Violation};
+pub(crate) use traffic::MessageCounts;
 
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
 use crate::table::Table;
-use acked_writes::Ledger;
-use availability::Available;
-use chains::Chains;
-use clocks::Clocks;
-use detection::Presence;
-use dots::Dots;
-use durable::Durable;
-use election::Elects;
-use linearizable::Linear;
-use load::Load;
-use monotonic::Monotonic;
-use property::{Judgement, broken};
+use acked_writes::AckedWriteOracle;
+use availability::AvailabilityOracle;
+use chains::ChainOracle;
+use clocks::ClockOracle;
+use detection::DetectionOracle;
+use dots::DotOracle;
+use durable::DurabilityOracle;
+use election::ElectionOracle;
+use linearizable::LinearizabilityOracle;
+use load::LoadOracle;
+use monotonic::MonotonicReadOracle;
+use property::{CheckResult, fail_check};
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::keyspace::Need;
 use quorate_core::types::version::{Hlc, Record, Summary, Version};
-use quorate_traces::{Do, Lasts, Plan, Shape};
-use quorums::Quorums;
-use raft_safety::Order;
-use rebuild::Copies;
-use regions::Regions;
-use repair_rate::Pace;
-use replies::Answers;
+use quorate_traces::{OpKind, Plan, Shape, Ttl};
+use quorums::QuorumIntersectionOracle;
+use raft_safety::RaftSafetyOracle;
+use rebuild::NewReplicaOracle;
+use regions::RegionOracle;
+use repair_rate::FlowControlOracle;
+use replies::ResponseOracle;
 use serde::{Deserialize, Serialize};
-use siblings::Siblings;
+use siblings::SiblingOracle;
 use std::collections::{BTreeMap, BTreeSet};
-use traffic::Traffic;
-use ttl::Ends;
-use values::Values;
-use votes::Votes;
-use wal_loss::Honest;
+use traffic::TrafficOracle;
+use ttl::TtlOracle;
+use values::ValueOracle;
+use votes::VoteDelayOracle;
+use wal_loss::WalLossOracle;
 
 /// All oracles, and the per-operation state that they share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Oracles {
     /// Nodes that started on a disk that had silently lost durable data. Once there is one, properties that rely on
     /// durability are no longer checked, except those that involve only another node's disk.
-    deceived: BTreeSet<usize>,
+    rolled_back_nodes: BTreeSet<usize>,
     /// Whether a property has been violated. The run is then over, and the rest of its last event is not checked.
     is_over: bool,
-    ops: Table<Asked>,
+    ops: Table<OpState>,
     /// The replica history of each key whose replica set has changed.
-    moved: BTreeMap<usize, Moved>,
-    dots: Dots,
-    clocks: Clocks,
-    quorums: Quorums,
-    durable: Durable,
-    monotonic: Monotonic,
-    regions: Regions,
-    available: Available,
-    load: Load,
-    pace: Pace,
-    traffic: Traffic,
-    presence: Presence,
-    copies: Copies,
-    votes: Votes,
-    elects: Elects,
-    answers: Answers,
-    values: Values,
-    honest: Honest,
-    ledger: Ledger,
-    siblings: Siblings,
-    ends: Ends,
-    linear: Linear,
-    order: Order,
-    pub(crate) chains: Chains,
+    moved: BTreeMap<usize, ReplicaHistory>,
+    dots: DotOracle,
+    clocks: ClockOracle,
+    quorums: QuorumIntersectionOracle,
+    durable: DurabilityOracle,
+    monotonic: MonotonicReadOracle,
+    regions: RegionOracle,
+    available: AvailabilityOracle,
+    load: LoadOracle,
+    pace: FlowControlOracle,
+    traffic: TrafficOracle,
+    detection: DetectionOracle,
+    copies: NewReplicaOracle,
+    votes: VoteDelayOracle,
+    election: ElectionOracle,
+    answers: ResponseOracle,
+    values: ValueOracle,
+    wal_loss: WalLossOracle,
+    acked_writes: AckedWriteOracle,
+    siblings: SiblingOracle,
+    ttl: TtlOracle,
+    linear: LinearizabilityOracle,
+    order: RaftSafetyOracle,
+    pub(crate) chains: ChainOracle,
 }
 
 /// The oracles' record of an operation that has started.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Asked {
+struct OpState {
     /// The operation's number in the plan.
     number: u32,
     key: u32,
@@ -154,7 +154,7 @@ struct Asked {
     invoke: u64,
     /// For a write, the size of its key and value.
     bytes: u64,
-    what: Option<Do>,
+    what: Option<OpKind>,
     /// Whether the request must succeed: its first coordinator can reach all required replicas, and there is no other
     /// fault.
     must_serve: bool,
@@ -166,36 +166,36 @@ struct Asked {
     /// The causal context that the client sent.
     context: Option<Summary>,
     /// The TTL of the written value, if it has one.
-    lasts: Option<Lasts>,
+    ttl: Option<Ttl>,
     /// The minimum that a read must return, and (`region_floor`) the minimum that its region requires.
     floor: Summary,
-    near: Summary,
-    ending: Option<Ending>,
+    region_floor: Summary,
+    outcome: Option<Ending>,
     /// The number of the key's replicas that were lost while the response was in flight. The response may count those
     /// replicas.
-    lost: usize,
+    lost_replicas: usize,
     /// The number of attempts.
-    calls: u32,
+    attempts: u32,
     /// Timestamps above this were far ahead of the coordinator's wall clock when the operation's version was assigned.
-    bound: Option<Hlc>,
+    future_bound: Option<Hlc>,
 }
 
 /// The replica sets of a key since it moved from its initial replicas.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Moved {
+struct ReplicaHistory {
     /// Every node that has been a replica of the key, in order of first appearance.
-    homes: Vec<u32>,
+    replicas: Vec<u32>,
     /// After each change, the current replicas and the replicas that the key is moving to.
     sets: Vec<(Vec<u32>, Vec<u32>)>,
 }
 
 /// Collects violations, each with the key and operation it concerns.
-struct Docket(Vec<Broken>);
+struct ViolationSink(Vec<PendingViolation>);
 
-impl Docket {
-    fn enter(&mut self, key: impl Into<Option<usize>>, op: impl Into<Option<u32>>, judgement: Judgement) {
-        if let Err(broken) = judgement {
-            self.0.push(Broken { key: key.into(), op: op.into(), ..broken });
+impl ViolationSink {
+    fn record(&mut self, key: impl Into<Option<usize>>, op: impl Into<Option<u32>>, result: CheckResult) {
+        if let Err(violation) = result {
+            self.0.push(PendingViolation { key: key.into(), op: op.into(), ..violation });
         }
     }
 }
@@ -203,129 +203,133 @@ impl Docket {
 impl Oracles {
     /// Creates the oracles for a run of `plan` that uses `keys` keys.
     pub(crate) fn new(plan: &Plan, keys: usize) -> Self {
-        let Shape { cluster, patience, .. } = &plan.shape;
-        let (founders, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
+        let Shape { cluster, patience: timeout, .. } = &plan.shape;
+        let (bootstrap_nodes, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
-            deceived: BTreeSet::new(),
+            rolled_back_nodes: BTreeSet::new(),
             is_over: false,
-            ops: Table::of(Asked::default(), ops),
+            ops: Table::filled(OpState::default(), ops),
             moved: BTreeMap::new(),
-            dots: Dots::new(keys),
-            clocks: Clocks::new(founders, nodes, patience.drift_max, patience.resend),
-            quorums: Quorums::new(nodes, keys),
-            durable: Durable::new(nodes, keys),
-            monotonic: Monotonic::new(keys),
-            regions: Regions::new(cluster.regions),
-            available: Available::of(plan),
-            load: Load::new(patience.waiting_bytes_max),
-            pace: Pace::new(patience.hint_window_bytes),
-            traffic: Traffic::new(nodes, keys, cluster, patience),
-            presence: Presence::of(plan),
-            copies: Copies::new(patience.election > 0),
-            votes: Votes::new(patience.election),
-            elects: Elects::of(plan),
-            answers: Answers::new(nodes, ops, plan.shape.counters_from),
-            values: Values::new(nodes, keys),
-            honest: Honest::new(founders, nodes),
-            ledger: Ledger::new(keys),
-            siblings: Siblings::default(),
-            ends: Ends::default(),
-            linear: Linear::new(keys),
-            order: Order::default(),
-            chains: Chains::default(),
+            dots: DotOracle::new(keys),
+            clocks: ClockOracle::new(bootstrap_nodes, nodes, timeout.drift_max, timeout.resend),
+            quorums: QuorumIntersectionOracle::new(nodes, keys),
+            durable: DurabilityOracle::new(nodes, keys),
+            monotonic: MonotonicReadOracle::new(keys),
+            regions: RegionOracle::new(cluster.regions),
+            available: AvailabilityOracle::new(plan),
+            load: LoadOracle::new(timeout.waiting_bytes_max),
+            pace: FlowControlOracle::new(timeout.hint_window_bytes),
+            traffic: TrafficOracle::new(nodes, keys, cluster, timeout),
+            detection: DetectionOracle::new(plan),
+            copies: NewReplicaOracle::new(timeout.election > 0),
+            votes: VoteDelayOracle::new(timeout.election),
+            election: ElectionOracle::new(plan),
+            answers: ResponseOracle::new(nodes, ops, plan.shape.counters_from),
+            values: ValueOracle::new(nodes, keys),
+            wal_loss: WalLossOracle::new(bootstrap_nodes, nodes),
+            acked_writes: AckedWriteOracle::new(keys),
+            siblings: SiblingOracle::default(),
+            ttl: TtlOracle::default(),
+            linear: LinearizabilityOracle::new(keys),
+            order: RaftSafetyOracle::default(),
+            chains: ChainOracle::default(),
         }
     }
 
     /// Passes an observation to the oracles that need it, and returns the violations it causes.
-    pub(crate) fn see(&mut self, keys: &Keys, seen: Seen<'_>) -> Vec<Broken> {
-        let mut docket = Docket(Vec::new());
+    pub(crate) fn observe(&mut self, keys: &Keys, observation: Observation<'_>) -> Vec<PendingViolation> {
+        let mut violations = ViolationSink(Vec::new());
         if !self.is_over {
-            let own = seen.of_one_disk();
-            self.tell(keys, seen, &mut docket);
-            if !docket.0.is_empty() {
-                let is_honest = own.is_some_and(|node| !self.deceived.contains(&node));
-                docket.0.retain(|broken| is_honest || self.is_demanded(broken.leans_on_disks));
-                self.is_over = !docket.0.is_empty();
+            let disk_owner = observation.local_node();
+            self.dispatch(keys, observation, &mut violations);
+            if !violations.0.is_empty() {
+                let is_disk_trusted = disk_owner.is_some_and(|node| !self.rolled_back_nodes.contains(&node));
+                violations.0.retain(|violation| is_disk_trusted || self.is_required(violation.relies_on_disks));
+                self.is_over = !violations.0.is_empty();
             }
         }
-        docket.0
+        violations.0
     }
 
     /// Returns whether a disk has lost durable data without being detected.
-    pub(crate) fn is_deceived(&self) -> bool {
-        !self.deceived.is_empty()
+    pub(crate) fn has_undetected_rollback(&self) -> bool {
+        !self.rolled_back_nodes.is_empty()
     }
 
     /// Returns whether a property is still checked. One that relies on disks is waived once a disk has lied.
-    fn is_demanded(&self, leans_on_disks: bool) -> bool {
-        !(leans_on_disks && self.is_deceived())
+    fn is_required(&self, relies_on_disks: bool) -> bool {
+        !(relies_on_disks && self.has_undetected_rollback())
     }
 
     /// Records that the data on `node` may be lost and rebuilt. Versions that no other replica held are no longer
     /// required.
     fn forget_single_copies(&mut self, keys: &Keys, node: usize) {
         for key in 0..keys.len() {
-            let homes = self.moved.get(&key).map_or(&keys[key].homes[..], |moved| &moved.homes);
-            if homes.contains(&(node as u32)) {
-                let lost = homes.iter().filter(|&&home| self.honest.is_harmed(home as usize)).count();
-                self.monotonic.lost(key, lost);
+            let replicas = self.moved.get(&key).map_or(&keys[key].replicas[..], |moved| &moved.replicas);
+            if replicas.contains(&(node as u32)) {
+                let lost = replicas.iter().filter(|&&replica| self.wal_loss.is_damaged(replica as usize)).count();
+                self.monotonic.on_replicas_lost(key, lost);
                 let floors = (0..self.ops.len()).filter(|&op| self.ops[op].key as usize == key);
-                let open: Vec<usize> = floors.filter(|&op| self.ops[op].ending.is_none()).collect();
+                let open: Vec<usize> = floors.filter(|&op| self.ops[op].outcome.is_none()).collect();
                 for op in open {
-                    (self.ops[op].floor, self.ops[op].lost) = (Summary::ABSENT, lost);
+                    (self.ops[op].floor, self.ops[op].lost_replicas) = (Summary::ABSENT, lost);
                 }
             }
         }
     }
 
-    fn configured(&mut self, keys: &Keys, node: usize, cluster: &ClusterState, docket: &mut Docket) {
-        self.chains.configured(cluster);
-        self.clocks.configured(cluster.members_len());
-        docket.enter(None, None, self.order.configured(node, cluster));
-        if !self.copies.is_news(cluster.epoch()) {
+    fn on_config_applied(&mut self, keys: &Keys, node: usize, cluster: &ClusterState, violations: &mut ViolationSink) {
+        self.chains.on_config_applied(cluster);
+        self.clocks.on_config_applied(cluster.members_len());
+        violations.record(None, None, self.order.check_applied_state(node, cluster));
+        if !self.copies.advance_epoch(cluster.epoch()) {
             return;
         }
-        for (key, facts) in keys.iter().enumerate().filter(|(_, facts)| !facts.is_chained()) {
-            let replicas = cluster.replicas(facts.place.0, facts.place.1);
-            let is_sound = |node| !self.honest.is_harmed(node);
-            docket.enter(key, None, self.copies.placed((key, facts), replicas, &self.durable, is_sound));
+        for (key, info) in keys.iter().enumerate().filter(|(_, info)| !info.is_chained()) {
+            let replicas = cluster.replicas(info.partition.0, info.partition.1);
+            let is_intact = |node| !self.wal_loss.is_damaged(node);
+            violations.record(
+                key,
+                None,
+                self.copies.check_replica_set((key, info), replicas, &self.durable, is_intact),
+            );
         }
     }
 
     /// Records that the replica set of `key` has changed or is about to change.
-    fn placed(&mut self, keys: &Keys, key: usize, old: Vec<u32>, new: Vec<u32>) {
-        let founding = || Moved { homes: keys[key].homes.clone(), sets: Vec::new() };
-        let moved = self.moved.entry(key).or_insert_with(founding);
-        for home in old.iter().chain(&new) {
-            if !moved.homes.contains(home) {
-                moved.homes.push(*home);
+    fn on_replicas_changed(&mut self, keys: &Keys, key: usize, old: Vec<u32>, new: Vec<u32>) {
+        let initial = || ReplicaHistory { replicas: keys[key].replicas.clone(), sets: Vec::new() };
+        let moved = self.moved.entry(key).or_insert_with(initial);
+        for replica in old.iter().chain(&new) {
+            if !moved.replicas.contains(replica) {
+                moved.replicas.push(*replica);
             }
         }
-        self.ledger.kept_by(key, &moved.homes, &old, &self.durable);
+        self.acked_writes.on_replicas_changed(key, &moved.replicas, &old, &self.durable);
         moved.sets.push((old, new));
         self.quorums.moved(key);
     }
 
-    fn started(&mut self, node: usize, recovered: bool) {
-        self.answers.booted(node);
-        self.load.booted(node);
-        self.presence.booted(node);
-        self.quorums.booted(node);
-        self.clocks.booted(node);
-        if self.honest.is_harmed(node) {
-            self.values.reborn(node);
-            self.clocks.reborn(node);
+    fn on_node_started(&mut self, node: usize, recovered: bool) {
+        self.answers.on_node_started(node);
+        self.load.on_node_started(node);
+        self.detection.on_node_started(node);
+        self.quorums.on_node_started(node);
+        self.clocks.on_node_started(node);
+        if self.wal_loss.is_damaged(node) {
+            self.values.on_new_incarnation(node);
+            self.clocks.on_new_incarnation(node);
         }
         if !recovered {
-            self.durable.lost(node);
+            self.durable.on_disk_lost(node);
         }
     }
 
     /// Reports a call that a live node never answered, although the run has become quiescent.
-    fn over(&self, docket: &mut Docket) {
-        if let Some(op) = self.answers.first_open() {
+    fn check_all_calls_answered(&self, violations: &mut ViolationSink) {
+        if let Some(op) = self.answers.first_unanswered() {
             let key = self.ops[op as usize].key as usize;
-            docket.enter(key, op, broken(Property::AnsweredOnce, "a client request was never answered"));
+            violations.record(key, op, fail_check(Property::AnsweredOnce, "a client request was never answered"));
         }
     }
 
@@ -334,32 +338,36 @@ impl Oracles {
     /// A version can be assigned twice only if disks lie, by a node that was rolled back undetected; in any other run
     /// that is a violation in itself. For siblings, such a node also claims to have seen all its own writes, although
     /// it has lost some.
-    fn converged(&self, key: usize, held: &[(usize, Option<&Record>)]) -> Judgement {
+    fn check_converged(&self, key: usize, held: &[(usize, Option<&Record>)]) -> CheckResult {
         let has_forgotten = |version: Version| {
-            let is_replaced = || self.honest.was_replaced(version.dot.actor.node.0 as usize - 1);
-            self.is_deceived() && matches!(held.first(), Some((_, Some(Record::Siblings(_))))) && is_replaced()
+            let is_replaced = || self.wal_loss.was_replaced(version.dot.actor.node.0 as usize - 1);
+            self.has_undetected_rollback()
+                && matches!(held.first(), Some((_, Some(Record::Siblings(_)))))
+                && is_replaced()
         };
-        Ledger::converged(held, |version| self.dots.is_doubled(key, version) || has_forgotten(version))
+        AckedWriteOracle::check_converged(held, |version| {
+            self.dots.is_ambiguous(key, version) || has_forgotten(version)
+        })
     }
 
     /// Returns a node that considers another node dead, and that other node.
-    pub(crate) fn missed(&self) -> Option<(usize, usize)> {
-        self.presence.missed()
+    pub(crate) fn suspected_pair(&self) -> Option<(usize, usize)> {
+        self.detection.considered_dead()
     }
 
     /// Returns whether the replicas of `key` are equal.
-    pub(crate) fn agree(&self, key: usize, held: &[(usize, Option<&Record>)]) -> bool {
-        self.converged(key, held).is_ok()
+    pub(crate) fn replicas_agree(&self, key: usize, held: &[(usize, Option<&Record>)]) -> bool {
+        self.check_converged(key, held).is_ok()
     }
 
     /// Returns whether the history of `key` must be linearizable.
-    pub(crate) fn is_judged(&self, keys: &Keys, key: u32) -> bool {
-        keys[key as usize].linearizable && self.is_demanded(Property::Linearizable.leans_on_disks())
+    pub(crate) fn must_be_linearizable(&self, keys: &Keys, key: u32) -> bool {
+        keys[key as usize].linearizable && self.is_required(Property::Linearizable.leans_on_disks())
     }
 
     /// Returns whether the history of `key` needs a full linearizability check.
-    pub(crate) fn is_in_doubt(&self, key: u32) -> bool {
-        !self.is_over && self.linear.is_in_doubt(key)
+    pub(crate) fn needs_full_check(&self, key: u32) -> bool {
+        !self.is_over && self.linear.needs_full_check(key)
     }
 
     /// Returns the plan's number for the operation that `call` belongs to, or `None` if there is no such call.
@@ -378,10 +386,10 @@ impl Oracles {
     }
 
     /// Rebuilds the online linearizability checker after a snapshot is loaded, by replaying its input events.
-    pub(crate) fn hear_again(&mut self, keys: usize, record_of: impl Fn(u32) -> OpRecord) {
-        for told in self.linear.forget(keys) {
-            let chosen = self.answers.versions_of(told.op()).next();
-            self.linear.hear(told, &record_of(told.op()), chosen);
+    pub(crate) fn rebuild_online_checker(&mut self, keys: usize, record_of: impl Fn(u32) -> OpRecord) {
+        for event in self.linear.take_events(keys) {
+            let chosen = self.answers.versions_of(event.op()).next();
+            self.linear.replay(event, &record_of(event.op()), chosen);
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use super::garbage::Leftover;
 use super::hints::HintBytes;
-use super::traffic::Sent;
+use super::traffic::MessageCounts;
 use crate::history::OpRecord;
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
-use quorate_core::io::effect::{BlankReason, ClientResponse, Outcome, PhaseKind};
+use quorate_core::io::effect::{ClientResponse, FenceReason, Outcome, PhaseKind};
 use quorate_core::io::message::ConfigLogMessage;
 use quorate_core::storage::wal;
 use quorate_core::types::id::{Boot, EntryId, GroupId, Incarnation, LogPosition, PartitionId, RequestId, Term};
@@ -14,192 +14,192 @@ use quorate_core::types::keyspace::Need;
 use quorate_core::types::member_state::Rumour;
 use quorate_core::types::time::{Instant, Now};
 use quorate_core::types::version::{Actor, Hlc, Record, Summary, Version};
-use quorate_traces::Lasts;
+use quorate_traces::Ttl;
 use serde::{Deserialize, Serialize};
 
 /// The effect of a storage step on a key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Written {
+pub(crate) enum KeyWrite {
     /// The incoming versions are merged with the stored record.
-    Joined(Summary),
+    Merged(Summary),
     /// A write with this version gets a dot and is added as a sibling, unless the key already has too many.
-    Minted(Version),
+    DotAssigned(Version),
     /// A fallback replica stores the incoming versions as a hint.
-    Kept(Summary),
+    HintStored(Summary),
     /// A fallback replica deletes its hint.
-    Dropped,
+    HintDeleted,
     /// A node deletes its record because it is no longer a replica.
-    Vacated,
+    ReplicaDropped,
 }
 
 /// One observation. Nodes are zero-based indexes; keys, operations and calls are identified by number.
-pub(crate) enum Seen<'a> {
+pub(crate) enum Observation<'a> {
     /// A client starts an operation. It has the required replicas (`need`), whether fallback replicas may count, the
     /// client's causal context and the TTL of the written value.
-    Began { op: u32, record: &'a OpRecord, need: Need, is_sloppy: bool, context: Option<Summary>, lasts: Option<Lasts> },
+    OpStarted { op: u32, record: &'a OpRecord, need: Need, is_sloppy: bool, context: Option<Summary>, ttl: Option<Ttl> },
     /// A client sends a call (one attempt) for an operation. Calls are numbered in this order.
-    Called { op: u32 },
+    CallSent { op: u32 },
     /// A call arrives at its node.
-    Arrived { call: usize },
+    CallArrived { call: usize },
     /// The node that was processing a call has crashed.
-    Reset { call: usize },
+    CallReset { call: usize },
     /// A node learns that the client has abandoned a call.
-    Gone { call: usize },
+    CallAbandoned { call: usize },
     /// An operation has ended for its client, with the context that it received, if any, and all values that it read.
-    Ended { op: u32, record: &'a OpRecord, seen: Option<Summary>, values: &'a [Bytes] },
+    OpEnded { op: u32, record: &'a OpRecord, seen: Option<Summary>, values: &'a [Bytes] },
 
     /// A coordinator started request number `counter` for a call.
-    Taken { node: usize, call: usize, counter: u64 },
+    RequestAccepted { node: usize, call: usize, counter: u64 },
     /// A coordinator forwards one of its writes to another node, under the given request ID.
-    Forwarded { node: usize, generation: u32, counter: u64, once: RequestId },
+    Forwarded { node: usize, generation: u32, counter: u64, request_id: RequestId },
     /// A coordinator started a request for a forwarded write.
-    TakenOver { node: usize, counter: u64, once: RequestId },
+    ForwardedWriteAccepted { node: usize, counter: u64, request_id: RequestId },
     /// A node answers a call. `cluster` is its current configuration.
     Answered { node: usize, call: usize, response: &'a ClientResponse, cluster: Option<&'a ClusterState> },
     /// A node answers a call while handling a replica's epoch mismatch.
-    AnsweredForEpochs { node: usize, call: usize, outcome: &'a Outcome },
+    AnsweredOnEpochMismatch { node: usize, call: usize, outcome: &'a Outcome },
     /// A coordinator assigned a version to one of its requests.
-    Chose { node: usize, generation: u32, counter: u64, key: usize, version: Version },
+    VersionAssigned { node: usize, generation: u32, counter: u64, key: usize, version: Version },
     /// A coordinator withdrew the last version that it assigned to a request. That version will never be stored.
-    Withdrew { node: usize, counter: u64, version: Version },
+    VersionWithdrawn { node: usize, counter: u64, version: Version },
     /// A phase of a register request is complete. `by` is the coordinator and its request counter.
     PhaseDone { by: (usize, u64), key: usize, phase: PhaseKind, summary: Summary, repliers: &'a [Actor] },
     /// A forwarded write arrives at its new coordinator.
-    Handed { from: usize, to: usize, counter: u64 },
+    ForwardedWriteArrived { from: usize, to: usize, counter: u64 },
     /// A replica grants `node` a window for sending it missed writes.
-    Granted { node: usize, home: usize },
+    WindowGranted { node: usize, replica: usize },
     /// `node` sends the replica one record of `bytes` bytes.
-    Brings { node: usize, home: usize, number: u64, bytes: u64 },
+    RecordSent { node: usize, replica: usize, number: u64, bytes: u64 },
     /// `node` receives the replica's acknowledgement of a record.
-    Signed { node: usize, home: usize, number: u64 },
+    RecordAcked { node: usize, replica: usize, number: u64 },
     /// A node reports that it is fenced.
-    StaysOut { node: usize, reason: BlankReason },
+    Fenced { node: usize, reason: FenceReason },
     /// A node's clocks after it has handled an input, at real time `at`.
     Clock { node: usize, at: u64, read: Now, clock: Hlc },
     /// A peer reads a node's clocks, at real time `at`.
-    Read { node: usize, at: u64, read: Now },
+    ClockRead { node: usize, at: u64, read: Now },
     /// A node has processed a message that carried the HLC value `clock`.
-    Heard { node: usize, read: Now, clock: Hlc },
+    ClockReceived { node: usize, read: Now, clock: Hlc },
     /// A node announces that its HLC will be reset once the reset is durable.
-    SetBack { node: usize, read: Now },
+    ClockReset { node: usize, read: Now },
     /// A process sends a message with this incarnation and boot number.
-    Spoke { node: usize, generation: u32, incarnation: Incarnation, boot: Boot },
+    SentAs { node: usize, generation: u32, incarnation: Incarnation, boot: Boot },
 
     /// A replica is about to merge this content of a key under this version.
-    Merges { key: usize, version: Version, content: u64 },
+    Merging { key: usize, version: Version, content: u64 },
     /// A node submitted an operation with these key writes to its WAL.
-    Logged { node: usize, writes: Vec<(u32, Written)> },
+    Logged { node: usize, writes: Vec<(u32, KeyWrite)> },
     /// A batch of the oldest `records` operations is being written to disk.
     Sealed { node: usize, records: u32 },
     /// The disk has synced the batch in flight.
     Synced { node: usize },
     /// A node has lost everything that was not durable.
-    Forgot { node: usize },
+    UnsyncedLost { node: usize },
     /// A node's storage reports that it assigned a write's dot, and the versions it now holds for the key.
-    Minted { node: usize, key: usize, version: Version, held: &'a Summary },
+    DotAssigned { node: usize, key: usize, version: Version, held: &'a Summary },
     /// A node reports to others the versions that it holds for a key.
-    Shown { node: usize, key: usize, held: &'a Summary },
+    VersionsReported { node: usize, key: usize, held: &'a Summary },
 
     /// Damage is about to be injected into a node's disk.
-    Harmed { node: usize },
+    DiskDamaged { node: usize },
     /// A node's record of a key has become unreadable.
-    Damaged { node: usize, key: usize },
+    RecordDamaged { node: usize, key: usize },
     /// A node became a full member on a stale copy of its disk, although all but `vouchers` peers remember a later
     /// state of it.
-    CountsOnCopy { node: usize, vouchers: usize },
+    ServingFromStaleDisk { node: usize, vouchers: usize },
     /// A node starts on a disk that lied: data reported as durable may be gone, with no sign of the loss.
-    Deceived { node: usize },
+    UndetectedDiskLoss { node: usize },
     /// A node's disk is replaced by an empty one or by an earlier copy.
-    Replaced { node: usize, is_empty: bool },
+    DiskReplaced { node: usize, is_empty: bool },
     /// A process has started, with the losses that its WAL reports and whether it recovered its state from disk.
     Started { node: usize, lost: &'a [wal::Lost], recovered: bool },
     /// A WAL ends before its last durable position without reporting a loss, and no fault excuses that.
-    Shortened { node: usize, synced: LogPosition, recovered: LogPosition },
+    WalTruncated { node: usize, synced: LogPosition, recovered: LogPosition },
     /// The versions of a key that a node has recovered from its disk.
     Recovered { node: usize, key: usize, held: &'a Summary },
     /// A node cannot open its store.
-    NotOpened { node: usize, why: String },
+    OpenFailed { node: usize, reason: String },
 
     /// A key's replicas are now `old`, and it is moving to `new` unless that is empty.
-    Placed { key: usize, old: Vec<u32>, new: Vec<u32> },
+    ReplicasChanged { key: usize, old: Vec<u32>, new: Vec<u32> },
     /// A node has applied cluster changes, resulting in this configuration.
-    Configured { node: usize, cluster: &'a ClusterState },
+    ConfigApplied { node: usize, cluster: &'a ClusterState },
     /// A chain member serves a read locally.
-    AnsweredAlone { node: usize, place: (GroupId, PartitionId) },
+    LocalChainRead { node: usize, place: (GroupId, PartitionId) },
     /// A chain's tail reports an update as committed, but `member` lacks it.
-    Lacks { node: usize, member: usize, place: u64 },
+    ChainUpdateMissing { node: usize, member: usize, place: u64 },
     /// A node serves a chain-replicated key in the latest epoch, and holds its updates up to position `held`.
-    Serves { node: usize, key: usize, held: u64 },
+    ServingChain { node: usize, key: usize, held: u64 },
     /// A process was elected Raft leader.
-    Leads { node: usize, generation: u32, term: Term },
+    Elected { node: usize, generation: u32, term: Term },
     /// The last entry that a node has applied, and the last entry of its Raft log.
-    LogEnds { node: usize, read: EntryId, last: EntryId },
+    RaftLogEnd { node: usize, read: EntryId, last: EntryId },
     /// A voter sends a Raft message when its monotonic clock shows `read`. `beat` identifies the heartbeat that it has
     /// just received.
-    Voter { node: usize, at: u64, read: Instant, beat: Option<Instant>, said: &'a ConfigLogMessage },
+    RaftMessageSent { node: usize, at: u64, read: Instant, beat: Option<Instant>, raft_message: &'a ConfigLogMessage },
     /// A voter has sent a vote or acknowledged entries that are not on its disk.
-    Unkept { node: usize, what: String },
+    RaftStateNotDurable { node: usize, what: String },
     /// A node stores a record of a key for which it is not a replica.
-    Strays { node: usize, key: usize },
+    StrayRecord { node: usize, key: usize },
 
     /// Member `by` declares `node` dead, or alive again, at real time `at`.
-    Finds { at: u64, by: usize, node: usize, is_gone: bool },
+    MemberStateChanged { at: u64, by: usize, node: usize, is_dead: bool },
     /// A member gossips membership updates.
-    Gossips { by: usize, rumours: &'a [Rumour] },
+    Gossiped { by: usize, updates: &'a [Rumour] },
     /// Real time has advanced to `at`.
     Time { at: u64 },
     /// The run was made to deviate from its plan.
-    Unplanned,
+    PlanAbandoned,
 
     /// An intact frame was rejected, or a corrupt frame was accepted.
-    WrongFrame { why: String },
+    FrameMishandled { reason: String },
     /// All faults had healed, but the run did not finish in time.
-    RanOut { why: String },
+    TimedOut { reason: String },
     /// The hint bytes on a node's disk, and the node's limit.
-    Keeps { node: usize, bytes: &'a HintBytes, bytes_max: usize },
+    HintUsage { node: usize, bytes: &'a HintBytes, bytes_max: usize },
     /// The Merkle hash that a node reports for a partition, and the hash computed from its disk.
-    Sums { node: usize, says: u64, holds: u64 },
+    MerkleHash { node: usize, reported: u64, actual: u64 },
     /// A node tells a peer that their replicas are equal. `is_same` is whether they really are, in one partition that
     /// both store.
-    CalledEqual { node: usize, asker: usize, is_same: bool },
+    ReportedEqual { node: usize, asker: usize, is_same: bool },
     /// Writes have stopped, but anti-entropy between two replicas still finds differing keys.
-    Restless { node: usize, with: usize, keys: u64 },
+    DiffWhileIdle { node: usize, with: usize, keys: u64 },
     /// The record of a key on each in-sync replica, once all faults have healed and all hints are replayed, and before
     /// any read. If `all` is set, every acknowledged write must be present; otherwise only those that fallback replicas
     /// acknowledged.
-    Drained { key: usize, held: &'a [(usize, Option<&'a Record>)], all: bool },
+    HintsDrained { key: usize, held: &'a [(usize, Option<&'a Record>)], all: bool },
     /// The cluster became quiescent `span` microseconds after healing. Has the number of operations, and the traffic
     /// since healing.
-    Calmed { span: u64, ops: u64, sent: Sent },
+    Quiesced { span: u64, ops: u64, sent: MessageCounts },
     /// The traffic during an idle period of `span` microseconds that began `healed` microseconds after healing.
     /// `was_rebuilt` is true if a replica was rebuilt because a disk was lost or rolled back, or a node joined.
-    Rested { span: u64, healed: u64, sent: Sent, refilled: bool },
+    IdleTraffic { span: u64, healed: u64, sent: MessageCounts, was_rebuilt: bool },
     /// State that should have been cleaned up remains after a long idle period.
-    Stays(Leftover),
+    LeftoverRemains(Leftover),
     /// In a healed cluster, one node has read a key twice, as a client would. Has the version returned, and the record
     /// on each in-sync replica afterwards.
     ReadTwice { key: usize, op: u32, read: Version, held: &'a [(usize, Option<&'a Record>)] },
     /// The record of a key on each in-sync replica at the end of a run with no reads since healing.
-    Unread { key: usize, held: &'a [(usize, Option<&'a Record>)] },
+    FinalUnread { key: usize, held: &'a [(usize, Option<&'a Record>)] },
     /// The record of a key on each in-sync replica at the end of the run, and whether they must all be equal.
-    Final { key: usize, held: &'a [(usize, Option<&'a Record>)], alike: bool },
+    Final { key: usize, held: &'a [(usize, Option<&'a Record>)], must_be_equal: bool },
     /// The run has ended in a quiescent state.
-    Over,
+    RunEnded,
 }
 
-impl Seen<'_> {
+impl Observation<'_> {
     /// Returns the node whose own disk and clock fully determine this observation, if there is one. A lie by another
     /// node's disk does not excuse a violation here.
-    pub(super) fn of_one_disk(&self) -> Option<usize> {
+    pub(super) fn local_node(&self) -> Option<usize> {
         match *self {
             Self::Started { node, .. }
-            | Self::NotOpened { node, .. }
+            | Self::OpenFailed { node, .. }
             | Self::Recovered { node, .. }
-            | Self::Shown { node, .. }
-            | Self::Sums { node, .. }
-            | Self::Keeps { node, .. }
-            | Self::Unkept { node, .. }
-            | Self::Spoke { node, .. }
+            | Self::VersionsReported { node, .. }
+            | Self::MerkleHash { node, .. }
+            | Self::HintUsage { node, .. }
+            | Self::RaftStateNotDurable { node, .. }
+            | Self::SentAs { node, .. }
             | Self::Clock { node, .. } => Some(node),
             _ => None,
         }

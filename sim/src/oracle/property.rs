@@ -127,7 +127,7 @@ properties! {
 
 /// The coverage point for a disk that lost durable data without being detected. From then on, the run is not checked
 /// for properties that rely on disks.
-pub const DECEIVED: &str = "disk: data reported as durable may be lost without detection";
+pub const UNDETECTED_DISK_LOSS: &str = "disk: data reported as durable may be lost without detection";
 
 /// A violation of a property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,9 +145,9 @@ pub struct Violation {
 }
 
 /// A violation as an oracle reports it, before its time and names are filled in.
-pub(crate) struct Broken {
+pub(crate) struct PendingViolation {
     pub(crate) property: Property,
-    pub(crate) words: String,
+    pub(crate) message: String,
     /// The number of the key involved.
     pub(crate) key: Option<usize>,
     /// The operation involved, as an index into the operation table.
@@ -155,22 +155,22 @@ pub(crate) struct Broken {
     /// The earlier operation that it should have observed.
     pub(crate) other: Option<u32>,
     /// Whether a lying disk excuses this violation.
-    pub(crate) leans_on_disks: bool,
+    pub(crate) relies_on_disks: bool,
 }
 
-pub(crate) type Judgement = Result<(), Broken>;
+pub(crate) type CheckResult = Result<(), PendingViolation>;
 
-pub(crate) fn broken(property: Property, words: impl Into<String>) -> Judgement {
-    let leans_on_disks = property.leans_on_disks();
-    Err(Broken { property, words: words.into(), key: None, op: None, other: None, leans_on_disks })
+pub(crate) fn fail_check(property: Property, message: impl Into<String>) -> CheckResult {
+    let relies_on_disks = property.leans_on_disks();
+    Err(PendingViolation { property, message: message.into(), key: None, op: None, other: None, relies_on_disks })
 }
 
 /// Converts a zero-based node index to its ID, e.g. 2 to `n3`.
-pub(crate) fn node_name(node: usize) -> NodeId {
+pub(crate) fn node_id_at(node: usize) -> NodeId {
     NodeId(node as u32 + 1)
 }
 
-pub(crate) fn show(seen: impl Into<Summary>) -> String {
-    let seen = seen.into();
-    if seen.is_absent() { "nothing".to_owned() } else { format!("version {seen}") }
+pub(crate) fn describe_versions(summary: impl Into<Summary>) -> String {
+    let summary = summary.into();
+    if summary.is_absent() { "nothing".to_owned() } else { format!("version {summary}") }
 }

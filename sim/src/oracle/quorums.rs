@@ -7,7 +7,7 @@
 //! replica twice, counting a reply from an earlier incarnation or another epoch, or counting too few. Once the replica
 //! set has changed, only the versions are checked.
 
-use super::property::{Judgement, Property, broken, show};
+use super::property::{CheckResult, Property, describe_versions, fail_check};
 use crate::table::Table;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::version::{Actor, Summary};
@@ -15,37 +15,37 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Quorums {
+pub(crate) struct QuorumIntersectionOracle {
     actors: Vec<Actor>,
     /// For each key, the sets of responders that completed a store phase.
     stored: Table<Vec<(u128, Summary)>>,
     /// For each key, the versions stored by completed store phases.
-    settled: Table<Summary>,
+    confirmed: Table<Summary>,
     /// For each node, the minimum that each open request must find, by request counter since the node's last start.
     floors: Vec<BTreeMap<u64, Summary>>,
     /// Keys whose replica set has changed since bootstrap.
     moved: BTreeSet<usize>,
 }
 
-impl Quorums {
+impl QuorumIntersectionOracle {
     pub(crate) fn new(nodes: usize, keys: usize) -> Self {
         Self {
             actors: Vec::new(),
-            stored: Table::of(Vec::new(), keys),
-            settled: Table::of(Summary::ABSENT, keys),
+            stored: Table::filled(Vec::new(), keys),
+            confirmed: Table::filled(Summary::ABSENT, keys),
             floors: vec![BTreeMap::new(); nodes],
             moved: BTreeSet::new(),
         }
     }
 
     /// Records that `node` has started. The requests of its previous process will never complete.
-    pub(crate) fn booted(&mut self, node: usize) {
+    pub(crate) fn on_node_started(&mut self, node: usize) {
         self.floors[node].clear();
     }
 
     /// Records that a node has started a request on a register.
-    pub(crate) fn begun(&mut self, (node, counter): (usize, u64), key: usize) {
-        self.floors[node].insert(counter, self.settled[key].clone());
+    pub(crate) fn on_request_started(&mut self, (node, counter): (usize, u64), key: usize) {
+        self.floors[node].insert(counter, self.confirmed[key].clone());
     }
 
     /// Records that the replica set of `key` has changed.
@@ -66,8 +66,8 @@ impl Quorums {
     }
 
     /// Records a completed store or write-back phase.
-    pub(crate) fn store_done(&mut self, key: usize, stored: Summary, repliers: &[Actor]) {
-        self.settled[key].join(&stored);
+    pub(crate) fn on_store_done(&mut self, key: usize, stored: Summary, repliers: &[Actor]) {
+        self.confirmed[key].join(&stored);
         let mask = self.mask(repliers);
         let sets = &mut self.stored[key];
         if !sets.iter().any(|(known, _)| *known == mask) {
@@ -76,24 +76,24 @@ impl Quorums {
     }
 
     /// Checks the versions `found` by a completed query phase.
-    pub(crate) fn query_done(
+    pub(crate) fn check_query(
         &mut self,
         (node, counter): (usize, u64),
         key: usize,
         found: &Summary,
         repliers: &[Actor],
-    ) -> Judgement {
+    ) -> CheckResult {
         let floor = self.floors[node].remove(&counter).unwrap_or_default();
         let mask = self.mask(repliers);
         let nodes = || -> Vec<NodeId> { repliers.iter().map(|replier| replier.node).collect() };
         if !found.covers(&floor) {
-            let words = format!(
+            let message = format!(
                 "a query answered by {:?} found {}, but {} was stored before it began",
                 nodes(),
-                show(found),
-                show(&floor)
+                describe_versions(found),
+                describe_versions(&floor)
             );
-            return broken(Property::QuorumsMeet, words);
+            return fail_check(Property::QuorumsMeet, message);
         }
         if self.moved.contains(&key) {
             return Ok(());
@@ -101,11 +101,11 @@ impl Quorums {
         match self.stored[key].iter().find(|(stored, _)| stored & mask == 0) {
             None => Ok(()),
             Some((_, summary)) => {
-                let words = format!(
+                let message = format!(
                     "a query was answered by {:?}, none of which acknowledged the store phase of {summary}",
                     nodes()
                 );
-                broken(Property::QuorumsMeet, words)
+                fail_check(Property::QuorumsMeet, message)
             }
         }
     }
@@ -117,9 +117,9 @@ mod tests {
     use quorate_core::types::id::Incarnation;
     use quorate_core::types::version::{Hlc, Version};
 
-    fn lives(nodes: &[u32], incarnation: u64) -> Vec<Actor> {
-        let life = |&node: &u32| Actor { node: NodeId(node), incarnation: Incarnation(incarnation) };
-        nodes.iter().map(life).collect()
+    fn actors(nodes: &[u32], incarnation: u64) -> Vec<Actor> {
+        let actor = |&node: &u32| Actor { node: NodeId(node), incarnation: Incarnation(incarnation) };
+        nodes.iter().map(actor).collect()
     }
 
     fn version(ticks: u64) -> Summary {
@@ -127,12 +127,12 @@ mod tests {
     }
 
     #[test]
-    fn phases_that_share_no_life_are_seen() {
-        let mut quorums = Quorums::new(3, 2);
-        let query = |quorums: &mut Quorums, key, nodes: &[u32], life| {
-            quorums.query_done((0, 1), key, &version(9), &lives(nodes, life))
+    fn phases_without_common_responder_are_detected() {
+        let mut quorums = QuorumIntersectionOracle::new(3, 2);
+        let query = |quorums: &mut QuorumIntersectionOracle, key, nodes: &[u32], incarnation| {
+            quorums.check_query((0, 1), key, &version(9), &actors(nodes, incarnation))
         };
-        quorums.store_done(0, Summary::ABSENT, &lives(&[1, 2], 1));
+        quorums.on_store_done(0, Summary::ABSENT, &actors(&[1, 2], 1));
         assert!(query(&mut quorums, 0, &[2, 3], 1).is_ok());
         assert!(query(&mut quorums, 0, &[3], 1).is_err(), "too few responders");
         assert!(query(&mut quorums, 0, &[2, 3], 2).is_err(), "a different incarnation");
@@ -142,18 +142,19 @@ mod tests {
     }
 
     #[test]
-    fn a_query_that_misses_what_was_stored_before_it_began_is_seen() {
-        let mut quorums = Quorums::new(3, 1);
+    fn query_missing_an_earlier_store_is_detected() {
+        let mut quorums = QuorumIntersectionOracle::new(3, 1);
         quorums.moved(0);
-        let query =
-            |quorums: &mut Quorums, counter, found| quorums.query_done((1, counter), 0, &found, &lives(&[3], 1));
-        quorums.begun((1, 1), 0);
-        quorums.store_done(0, version(5), &lives(&[1, 2], 1));
+        let query = |quorums: &mut QuorumIntersectionOracle, counter, found| {
+            quorums.check_query((1, counter), 0, &found, &actors(&[3], 1))
+        };
+        quorums.on_request_started((1, 1), 0);
+        quorums.on_store_done(0, version(5), &actors(&[1, 2], 1));
         assert!(query(&mut quorums, 1, version(4)).is_ok(), "the query began before the store ended");
-        quorums.begun((1, 2), 0);
+        quorums.on_request_started((1, 2), 0);
         assert!(query(&mut quorums, 2, version(4)).is_err());
-        quorums.begun((1, 3), 0);
-        quorums.booted(1);
+        quorums.on_request_started((1, 3), 0);
+        quorums.on_node_started(1);
         assert!(query(&mut quorums, 3, version(4)).is_ok(), "request counters restart with the process");
     }
 }

@@ -6,7 +6,7 @@
 //! Violating this takes a majority that loses data. To catch such bugs sooner, the oracle also checks that no single
 //! voter loses entries that it has acknowledged.
 
-use super::property::{Judgement, Property, broken, node_name};
+use super::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::cluster::{ClusterRows, ClusterState};
 use quorate_core::io::message::ConfigLogMessage;
 use quorate_core::types::id::{EntryId, Epoch, Term};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Order {
+pub(super) struct RaftSafetyOracle {
     /// The cluster state at each epoch, and the first node that applied it.
     states: BTreeMap<Epoch, (Shared<ClusterRows>, usize)>,
     /// The node and process generation elected in each term.
@@ -24,24 +24,24 @@ pub(super) struct Order {
     acknowledged: BTreeMap<usize, (Term, Epoch)>,
 }
 
-impl Order {
-    pub(super) fn configured(&mut self, node: usize, cluster: &ClusterState) -> Judgement {
-        if cluster.epoch() == ClusterState::FOUNDED {
+impl RaftSafetyOracle {
+    pub(super) fn check_applied_state(&mut self, node: usize, cluster: &ClusterState) -> CheckResult {
+        if cluster.epoch() == ClusterState::BOOTSTRAP_EPOCH {
             return Ok(());
         }
         let known = self.states.entry(cluster.epoch()).or_insert_with(|| (cluster.rows().clone(), node));
         if known.0 == *cluster.rows() {
             return Ok(());
         }
-        let (node, first, epoch) = (node_name(node), node_name(known.1), cluster.epoch());
-        broken(Property::OneOrder, format!("{node} and {first} have applied different changes up to epoch {epoch}"))
+        let (node, first, epoch) = (node_id_at(node), node_id_at(known.1), cluster.epoch());
+        fail_check(Property::OneOrder, format!("{node} and {first} have applied different changes up to epoch {epoch}"))
     }
 
     /// Checks a voter's message: within one term, its log never becomes shorter than it has acknowledged, even across
     /// crashes.
-    pub(super) fn says(&mut self, node: usize, said: &ConfigLogMessage) -> Judgement {
+    pub(super) fn check_message(&mut self, node: usize, message: &ConfigLogMessage) -> CheckResult {
         let known = self.acknowledged.entry(node).or_default();
-        let (term, has) = match *said {
+        let (term, last_index) = match *message {
             ConfigLogMessage::Appended { term, is_fitting: true, up_to } => {
                 *known = (*known).max((term, up_to));
                 return Ok(());
@@ -50,21 +50,26 @@ impl Order {
             ConfigLogMessage::RequestVote { term, last, .. } => (Term(term.0.saturating_sub(1)), last.epoch),
             _ => return Ok(()),
         };
-        if term != known.0 || has >= known.1 {
+        if term != known.0 || last_index >= known.1 {
             return Ok(());
         }
-        let (node, had) = (node_name(node), known.1);
-        broken(
+        let (node, acked_index) = (node_id_at(node), known.1);
+        fail_check(
             Property::OneOrder,
-            format!("{node} acknowledged entries up to {had} in term {term}, but now has entries only up to {has}"),
+            format!(
+                "{node} acknowledged entries up to {acked_index} in term {term}, but now has entries only up to {last_index}"
+            ),
         )
     }
 
-    pub(super) fn leads(&mut self, node: usize, generation: u32, term: Term) -> Judgement {
+    pub(super) fn check_leader(&mut self, node: usize, generation: u32, term: Term) -> CheckResult {
         match self.leaders.insert(term, (node, generation)) {
             Some(other) if other != (node, generation) => {
-                let (node, other) = (node_name(node), node_name(other.0));
-                broken(Property::OneOrder, format!("{node} is leader in term {term}, in which {other} was also leader"))
+                let (node, other) = (node_id_at(node), node_id_at(other.0));
+                fail_check(
+                    Property::OneOrder,
+                    format!("{node} is leader in term {term}, in which {other} was also leader"),
+                )
             }
             Some(_) | None => Ok(()),
         }
@@ -73,15 +78,18 @@ impl Order {
 
 /// Checks that the last entry of a log is not from an older term than a committed entry (log matching: Raft paper,
 /// section 5.3).
-pub(super) fn follows(node: usize, read: EntryId, last: EntryId) -> Judgement {
-    if last.term >= read.term {
+pub(super) fn check_log_end(node: usize, applied: EntryId, last: EntryId) -> CheckResult {
+    if last.term >= applied.term {
         return Ok(());
     }
-    let [read, last] = [read, last].map(|EntryId { term, epoch }| format!("entry {epoch} of term {term}"));
-    broken(Property::OneOrder, format!("{} has applied {read}, but its log ends with {last}", node_name(node)))
+    let [applied, last] = [applied, last].map(|EntryId { term, epoch }| format!("entry {epoch} of term {term}"));
+    fail_check(Property::OneOrder, format!("{} has applied {applied}, but its log ends with {last}", node_id_at(node)))
 }
 
 /// Reports a vote or an acknowledgement that was sent before it was durable.
-pub(super) fn unkept(node: usize, what: &str) -> Judgement {
-    broken(Property::OneOrder, format!("{} sent a message about {what}, which is not on its disk", node_name(node)))
+pub(super) fn report_not_durable(node: usize, what: &str) -> CheckResult {
+    fail_check(
+        Property::OneOrder,
+        format!("{} sent a message about {what}, which is not on its disk", node_id_at(node)),
+    )
 }

@@ -4,87 +4,101 @@
 //! This oracle inspects the disks when the transfer starts and when it completes. Chains are checked by their own
 //! oracle.
 
-use super::durable::Durable;
-use super::property::{Judgement, Property, broken, node_name, show};
-use crate::keys::KeyFacts;
-use quorate_core::cluster::{Home, Replicas};
+use super::durable::DurabilityOracle;
+use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
+use crate::keys::KeyInfo;
+use quorate_core::cluster::{ReplicaSlot, Replicas};
 use quorate_core::types::id::Epoch;
 use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Copies {
+pub(super) struct NewReplicaOracle {
     /// Whether the nodes stream data to new replicas themselves. A simulated configuration service fills them with
     /// reads instead.
     are_streamed: bool,
     /// The latest epoch that any node has applied.
     epoch: Epoch,
     /// Replicas that are not yet in sync, by key and node.
-    filling: BTreeMap<(usize, usize), Filling>,
+    transfers: BTreeMap<(usize, usize), PendingTransfer>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Filling {
-    life: Epoch,
+struct PendingTransfer {
+    generation: Epoch,
     /// The versions that each source held when the transfer began.
-    owed: Vec<(usize, Summary)>,
+    required: Vec<(usize, Summary)>,
     /// The number of sources whose data may be missing.
-    spared: usize,
+    allowed_missing: usize,
 }
 
-impl Copies {
+impl NewReplicaOracle {
     pub(super) fn new(are_streamed: bool) -> Self {
         Self { are_streamed, ..Self::default() }
     }
 
     /// Records `epoch`, and returns whether it is applied for the first time and must be checked.
-    pub(super) fn is_news(&mut self, epoch: Epoch) -> bool {
+    pub(super) fn advance_epoch(&mut self, epoch: Epoch) -> bool {
         let before = self.epoch;
         self.epoch = before.max(epoch);
         self.are_streamed && epoch > before
     }
 
     /// Records that the disk of `node` may lose data. Nothing that it held or received is required any more.
-    pub(super) fn harmed(&mut self, node: usize) {
-        for ((_, target), filling) in &mut self.filling {
-            filling.owed.retain(|(source, _)| *source != node && *target != node);
+    pub(super) fn on_disk_damaged(&mut self, node: usize) {
+        for ((_, target), transfer) in &mut self.transfers {
+            transfer.required.retain(|(source, _)| *source != node && *target != node);
         }
     }
 
     /// Records the new replica set of a key, and checks each replica that has become in sync.
-    pub(super) fn placed(
+    pub(super) fn check_replica_set(
         &mut self,
-        (key, facts): (usize, &KeyFacts),
+        (key, info): (usize, &KeyInfo),
         replicas: Replicas<'_>,
-        durable: &Durable,
-        is_sound: impl Fn(usize) -> bool,
-    ) -> Judgement {
-        let index = |home: Home| home.node.0 as usize - 1;
-        for home in replicas.homes() {
-            let filling = self.filling.remove(&(key, index(home))).filter(|filling| filling.life == home.life);
-            if replicas.is_filled_later(home.node) {
+        durable: &DurabilityOracle,
+        is_intact: impl Fn(usize) -> bool,
+    ) -> CheckResult {
+        let index = |replica: ReplicaSlot| replica.node.0 as usize - 1;
+        for replica in replicas.replicas() {
+            let transfer =
+                self.transfers.remove(&(key, index(replica))).filter(|transfer| transfer.generation == replica.life);
+            if replicas.needs_rebuild(replica.node) {
                 let sources =
-                    replicas.old_homes().filter(|source| source.counted).map(index).filter(|at| is_sound(*at));
-                let owed = sources.map(|source| (source, durable.held(source, key).clone()));
+                    replicas.old_replicas().filter(|source| source.counted).map(index).filter(|at| is_intact(*at));
+                let required = sources.map(|source| (source, durable.held(source, key).clone()));
                 // For a register it is enough to have the data of one source from every majority.
-                let others = replicas.old_homes().filter(|other| other.node != home.node).count();
-                let spared = if facts.register { others.saturating_sub(facts.n().div_ceil(2).into()) } else { 0 };
-                let mut filling = filling.unwrap_or_else(|| Filling { life: home.life, owed: owed.collect(), spared });
+                let others = replicas.old_replicas().filter(|other| other.node != replica.node).count();
+                let allowed_missing = if info.is_register {
+                    others.saturating_sub(info.replication_factor().div_ceil(2).into())
+                } else {
+                    0
+                };
+                let mut transfer = transfer.unwrap_or_else(|| PendingTransfer {
+                    generation: replica.life,
+                    required: required.collect(),
+                    allowed_missing,
+                });
                 // A replica that has since left is no longer a source: its acknowledged writes are on the remaining or
                 // new replicas.
-                filling.owed.retain(|(source, _)| replicas.old_homes().any(|home| index(home) == *source));
-                self.filling.insert((key, index(home)), filling);
-            } else if let Some(Filling { owed, spared, .. }) = filling {
-                let held = durable.held(index(home), key);
-                if let Some((source, had)) = owed.iter().filter(|(_, had)| !held.covers(had)).nth(spared) {
-                    let (source, held, had) = (node_name(*source), show(held), show(had));
-                    let words = format!(
-                        "the new replica on {} is marked in sync with {held}, but source {source} held {had} \
+                transfer
+                    .required
+                    .retain(|(source, _)| replicas.old_replicas().any(|replica| index(replica) == *source));
+                self.transfers.insert((key, index(replica)), transfer);
+            } else if let Some(PendingTransfer { required, allowed_missing, .. }) = transfer {
+                let held = durable.held(index(replica), key);
+                if let Some((source, source_held)) =
+                    required.iter().filter(|(_, source_held)| !held.covers(source_held)).nth(allowed_missing)
+                {
+                    let (source, held, source_held) =
+                        (node_id_at(*source), describe_versions(held), describe_versions(source_held));
+                    let message = format!(
+                        "the new replica on {} is marked in sync with {held}, but source {source} held {source_held} \
                              when the transfer began",
-                        home.node
+                        replica.node
                     );
-                    return broken(Property::WholeCopies, words);
+                    return fail_check(Property::WholeCopies, message);
                 }
             }
         }

@@ -4,95 +4,96 @@
 //! Reads are checked only while a key has its initial replicas. For a key that is moving, an `each_quorum` write must
 //! reach its quorums in both the old and the new replica set.
 
-use super::durable::Durable;
-use super::property::{Judgement, Property, broken, show};
-use crate::keys::KeyFacts;
+use super::durable::DurabilityOracle;
+use super::property::{CheckResult, Property, describe_versions, fail_check};
+use crate::keys::KeyInfo;
 use quorate_core::types::keyspace::{Need, Regional};
 use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Regions {
+pub(crate) struct RegionOracle {
     /// The number of regions. Nodes are assigned to them round-robin.
     count: u32,
     /// For each key and region, the versions that a quorum of that region is known to hold.
-    settled: BTreeMap<(u32, u32), Summary>,
+    confirmed: BTreeMap<(u32, u32), Summary>,
 }
 
-impl Regions {
+impl RegionOracle {
     pub(crate) fn new(count: u32) -> Self {
-        Self { count: count.max(1), settled: BTreeMap::new() }
+        Self { count: count.max(1), confirmed: BTreeMap::new() }
     }
 
     /// Returns the replicas that count toward a request coordinated by `via`, grouped by region.
-    fn shares(&self, homes: &[u32], level: Regional, via: u32) -> BTreeMap<u32, Vec<u32>> {
-        let mut shares: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
-        for &home in homes {
-            if !level.is_local() || home % self.count == via % self.count {
-                shares.entry(home % self.count).or_default().push(home);
+    fn replicas_by_region(&self, replicas: &[u32], level: Regional, via: u32) -> BTreeMap<u32, Vec<u32>> {
+        let mut by_region: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+        for &replica in replicas {
+            if !level.is_local() || replica % self.count == via % self.count {
+                by_region.entry(replica % self.count).or_default().push(replica);
             }
         }
-        shares
+        by_region
     }
 
     /// Returns the minimum that a read must return if it starts now.
-    pub(crate) fn floor(&self, key: u32, facts: &KeyFacts, need: Need, via: u32) -> Summary {
+    pub(crate) fn floor(&self, key: u32, info: &KeyInfo, need: Need, via: u32) -> Summary {
         let mut floor = Summary::ABSENT;
         if let Need::Regional(level @ (Regional::LocalQuorum | Regional::EachQuorum)) = need {
-            for region in self.shares(&facts.homes, level, via).into_keys() {
-                self.settled.get(&(key, region)).into_iter().for_each(|known| floor.join(known));
+            for region in self.replicas_by_region(&info.replicas, level, via).into_keys() {
+                self.confirmed.get(&(key, region)).into_iter().for_each(|known| floor.join(known));
             }
         }
         floor
     }
 
     /// Records the versions of an acknowledged write or a completed read.
-    pub(crate) fn settled(&mut self, key: u32, facts: &KeyFacts, need: Need, via: u32, seen: &Summary) {
+    pub(crate) fn confirmed(&mut self, key: u32, info: &KeyInfo, need: Need, via: u32, seen: &Summary) {
         if let Need::Regional(level @ (Regional::LocalQuorum | Regional::EachQuorum)) = need {
-            for region in self.shares(&facts.homes, level, via).into_keys() {
-                self.settled.entry((key, region)).or_default().join(seen);
+            for region in self.replicas_by_region(&info.replicas, level, via).into_keys() {
+                self.confirmed.entry((key, region)).or_default().join(seen);
             }
         }
     }
 
     /// Checks that an acknowledged write is on disk on a quorum of each region that its level covers.
-    pub(crate) fn acknowledged(
+    pub(crate) fn check_acknowledged(
         &self,
-        (key, homes): (usize, &[u32]),
+        (key, replicas): (usize, &[u32]),
         need: Need,
         via: u32,
         write: &Summary,
-        durable: &Durable,
-    ) -> Judgement {
+        durable: &DurabilityOracle,
+    ) -> CheckResult {
         let Need::Regional(level) = need else { return Ok(()) };
-        for (region, homes) in self.shares(homes, level, via) {
-            let needed = if level == Regional::LocalOne { 1 } else { homes.len() / 2 + 1 };
-            let have = homes.iter().filter(|&&home| durable.ever_held(home as usize, key).covers(write)).count();
+        for (region, replicas) in self.replicas_by_region(replicas, level, via) {
+            let needed = if level == Regional::LocalOne { 1 } else { replicas.len() / 2 + 1 };
+            let have =
+                replicas.iter().filter(|&&replica| durable.ever_held(replica as usize, key).covers(write)).count();
             if have < needed {
-                let words = format!(
+                let message = format!(
                     "{} was acknowledged at level {}, but region {region} has it on only {have} of the required \
                      {needed} disks",
-                    show(write),
+                    describe_versions(write),
                     level.name()
                 );
-                return broken(Property::RegionQuorum, words);
+                return fail_check(Property::RegionQuorum, message);
             }
         }
         Ok(())
     }
 
     /// Checks that a read returned at least `floor`.
-    pub(crate) fn returned(floor: &Summary, seen: &Summary) -> Judgement {
+    pub(crate) fn check_read(floor: &Summary, seen: &Summary) -> CheckResult {
         if seen.covers(floor) {
             return Ok(());
         }
-        let words = format!(
+        let message = format!(
             "a read returned {} although a quorum of its region had already confirmed {}",
-            show(seen),
-            show(floor)
+            describe_versions(seen),
+            describe_versions(floor)
         );
-        broken(Property::RegionQuorum, words)
+        fail_check(Property::RegionQuorum, message)
     }
 }
 
@@ -105,29 +106,32 @@ mod tests {
     use quorate_core::types::version::{Hlc, Version};
 
     #[test]
-    fn a_region_knows_its_own_writes_and_those_of_all() {
+    fn region_floor_includes_local_and_each_quorum_writes() {
         let seen = |ticks| Summary::of(Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT });
-        let facts = KeyFacts {
+        let info = KeyInfo {
             key: Key::new(Bytes::from_static(b"k")).unwrap(),
-            place: Default::default(),
+            partition: Default::default(),
             name: "k".into(),
-            homes: (0..5).collect(),
-            stand_ins: Vec::new(),
-            register: false,
+            replicas: (0..5).collect(),
+            fallbacks: Vec::new(),
+            is_register: false,
             versions: Versions::Clock,
             linearizable: false,
-            space: Keyspace::new(Bytes::new(), Mode::Lww, [5, 1, 1]),
+            keyspace: Keyspace::new(Bytes::new(), Mode::Lww, [5, 1, 1]),
         };
         let [one, local, each] = Regional::ALL.map(Need::Regional);
-        let mut regions = Regions::new(2);
-        regions.settled(0, &facts, local, 0, &seen(5));
-        regions.settled(0, &facts, one, 1, &seen(9));
-        assert_eq!([0, 1, 2].map(|via| regions.floor(0, &facts, local, via)), [seen(5), Summary::ABSENT, seen(5)]);
-        regions.settled(0, &facts, each, 0, &seen(7));
-        assert_eq!(regions.floor(0, &facts, local, 1), seen(7));
-        assert_eq!(regions.floor(0, &facts, one, 1), Summary::ABSENT);
-        assert!(Regions::returned(&seen(7), &seen(5)).is_err() && Regions::returned(&seen(7), &seen(8)).is_ok());
-        let nothing = Durable::new(5, 1);
-        assert!(regions.acknowledged((0, &facts.homes), each, 0, &seen(7), &nothing).is_err());
+        let mut regions = RegionOracle::new(2);
+        regions.confirmed(0, &info, local, 0, &seen(5));
+        regions.confirmed(0, &info, one, 1, &seen(9));
+        assert_eq!([0, 1, 2].map(|via| regions.floor(0, &info, local, via)), [seen(5), Summary::ABSENT, seen(5)]);
+        regions.confirmed(0, &info, each, 0, &seen(7));
+        assert_eq!(regions.floor(0, &info, local, 1), seen(7));
+        assert_eq!(regions.floor(0, &info, one, 1), Summary::ABSENT);
+        assert!(
+            RegionOracle::check_read(&seen(7), &seen(5)).is_err()
+                && RegionOracle::check_read(&seen(7), &seen(8)).is_ok()
+        );
+        let nothing = DurabilityOracle::new(5, 1);
+        assert!(regions.check_acknowledged((0, &info.replicas), each, 0, &seen(7), &nothing).is_err());
     }
 }

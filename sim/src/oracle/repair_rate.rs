@@ -3,46 +3,46 @@
 //! Each replica grants every sender a window of bytes that may be in flight. A single record is always allowed, however
 //! large. The oracle counts the bytes sent since the grant and not yet acknowledged.
 
-use super::property::{Judgement, Property, broken, node_name};
+use super::property::{CheckResult, Property, fail_check, node_id_at};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Pace {
+pub(crate) struct FlowControlOracle {
     window: u64,
     /// For each sender and receiver, the size of each record in flight, by record number.
-    on_their_way: BTreeMap<(usize, usize), BTreeMap<u64, u64>>,
+    in_flight: BTreeMap<(usize, usize), BTreeMap<u64, u64>>,
 }
 
-impl Pace {
+impl FlowControlOracle {
     pub(crate) fn new(window: u32) -> Self {
-        Self { window: window.into(), on_their_way: BTreeMap::new() }
+        Self { window: window.into(), in_flight: BTreeMap::new() }
     }
 
     /// Records a grant, which resets the sender's bytes in flight. A late duplicate grant only makes the check more
     /// lenient.
-    pub(crate) fn granted(&mut self, from: usize, to: usize) {
-        self.on_their_way.remove(&(from, to));
+    pub(crate) fn on_granted(&mut self, from: usize, to: usize) {
+        self.in_flight.remove(&(from, to));
     }
 
-    pub(crate) fn brings(&mut self, from: usize, to: usize, number: u64, bytes: u64) -> Judgement {
-        let others = self.on_their_way.entry((from, to)).or_default();
-        others.insert(number, bytes);
-        let all: u64 = others.values().sum();
-        if others.len() == 1 || all <= self.window {
+    pub(crate) fn on_record_sent(&mut self, from: usize, to: usize, number: u64, bytes: u64) -> CheckResult {
+        let records = self.in_flight.entry((from, to)).or_default();
+        records.insert(number, bytes);
+        let total: u64 = records.values().sum();
+        if records.len() == 1 || total <= self.window {
             return Ok(());
         }
-        let (from, to, count, window) = (node_name(from), node_name(to), others.len(), self.window);
-        let words = format!(
-            "{from} has {count} records with {all} bytes in flight to {to}, above its window of {window} bytes"
+        let (from, to, count, window) = (node_id_at(from), node_id_at(to), records.len(), self.window);
+        let message = format!(
+            "{from} has {count} records with {total} bytes in flight to {to}, above its window of {window} bytes"
         );
-        broken(Property::PacedRepair, words)
+        fail_check(Property::PacedRepair, message)
     }
 
     /// Records that the sender has received the acknowledgement of a record.
-    pub(crate) fn signed(&mut self, from: usize, to: usize, number: u64) {
-        if let Some(others) = self.on_their_way.get_mut(&(from, to)) {
-            others.remove(&number);
+    pub(crate) fn on_record_acked(&mut self, from: usize, to: usize, number: u64) {
+        if let Some(records) = self.in_flight.get_mut(&(from, to)) {
+            records.remove(&number);
         }
     }
 }

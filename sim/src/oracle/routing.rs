@@ -1,59 +1,64 @@
-//! Dispatches each [`Seen`] to the oracles that need it.
+//! Dispatches each [`Observation`] to the oracles that need it.
 
-use super::acked_writes::Ledger;
-use super::availability::Available;
-use super::election::Elects;
-use super::property::{Property, broken, node_name};
-use super::wal_loss::Honest;
-use super::{Asked, Docket, Oracles, Seen, epochs, garbage, raft_safety};
+use super::acked_writes::AckedWriteOracle;
+use super::availability::AvailabilityOracle;
+use super::election::ElectionOracle;
+use super::property::{Property, fail_check, node_id_at};
+use super::wal_loss::WalLossOracle;
+use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety};
 use crate::history::Ending;
 use crate::keys::Keys;
 use quorate_core::io::effect::{Outcome, PhaseKind, RequestRefusal};
 use quorate_core::types::keyspace::Versions;
-use quorate_traces::Do;
+use quorate_traces::OpKind;
 
 impl Oracles {
     /// Handles observations about chain-replicated keys, and returns whether it did. Chains order their updates instead
     /// of merging them, so most oracles do not apply: these keys are checked through their history and for convergence
     /// at the end.
-    fn tell_of_chain(&mut self, keys: &Keys, seen: &Seen<'_>, docket: &mut Docket) -> bool {
+    fn dispatch_chain(&mut self, keys: &Keys, observation: &Observation<'_>, violations: &mut ViolationSink) -> bool {
         let is_chained = |key: usize| keys[key].is_chained();
-        match seen {
-            Seen::Began { op, record, need, context: _, is_sloppy: _, lasts: _ } if is_chained(record.key as usize) => {
+        match observation {
+            Observation::OpStarted { op, record, need, context: _, is_sloppy: _, ttl: _ }
+                if is_chained(record.key as usize) =>
+            {
                 while self.ops.len() <= *op as usize {
-                    self.ops.push(Asked::default());
+                    self.ops.push(OpState::default());
                 }
                 let (number, what, need) = (record.op, Some(record.what), *need);
-                self.ops[*op as usize] = Asked { number, key: record.key, what, need, ..Asked::default() };
+                self.ops[*op as usize] = OpState { number, key: record.key, what, need, ..OpState::default() };
             }
-            Seen::Ended { op, record, .. } if is_chained(record.key as usize) => {
-                self.ops[*op as usize].ending = Some(record.ending);
-                if let (Ending::Ok, Some(version)) = (record.ending, record.version.filter(|_| record.what != Do::Get))
+            Observation::OpEnded { op, record, .. } if is_chained(record.key as usize) => {
+                self.ops[*op as usize].outcome = Some(record.ending);
+                if let (Ending::Ok, Some(version)) =
+                    (record.ending, record.version.filter(|_| record.what != OpKind::Get))
                 {
                     self.chains.acknowledged(record.key as usize, version.hlc.as_ticks(), *op);
                 }
             }
-            Seen::Answered { node, call, response, .. } => {
+            Observation::Answered { node, call, response, .. } => {
                 let op = self.answers.op_of_call(*call);
                 if op.is_none_or(|op| !is_chained(self.ops[op as usize].key as usize)) {
                     return false;
                 }
-                docket.enter(None, op, self.answers.answered(*node, *call));
-                let is_first = op.is_some_and(|op| self.ops[op as usize].calls == 1);
+                violations.record(None, op, self.answers.check_reply(*node, *call));
+                let is_first = op.is_some_and(|op| self.ops[op as usize].attempts == 1);
                 if is_first && response.outcome == Outcome::Refused(RequestRefusal::NotRegistered) {
-                    docket.enter(
+                    violations.record(
                         None,
                         op,
-                        broken(Property::Available, "a valid client ID was refused as not registered"),
+                        fail_check(Property::Available, "a valid client ID was refused as not registered"),
                     );
                 }
             }
-            Seen::Final { key, held, alike } if is_chained(*key) => {
+            Observation::Final { key, held, must_be_equal: alike } if is_chained(*key) => {
                 if *alike {
-                    docket.enter(*key, None, self.converged(*key, held));
+                    violations.record(*key, None, self.check_converged(*key, held));
                 }
             }
-            Seen::Recovered { key, .. } | Seen::Drained { key, .. } | Seen::Unread { key, .. } => {
+            Observation::Recovered { key, .. }
+            | Observation::HintsDrained { key, .. }
+            | Observation::FinalUnread { key, .. } => {
                 return is_chained(*key);
             }
             _ => return false,
@@ -62,240 +67,271 @@ impl Oracles {
     }
 
     /// Dispatches one observation.
-    pub(super) fn tell(&mut self, keys: &Keys, seen: Seen<'_>, docket: &mut Docket) {
-        if self.tell_of_chain(keys, &seen, docket) {
+    pub(super) fn dispatch(&mut self, keys: &Keys, seen: Observation<'_>, violations: &mut ViolationSink) {
+        if self.dispatch_chain(keys, &seen, violations) {
             return;
         }
         match seen {
-            Seen::Began { op, record, need, is_sloppy, context, lasts } => {
-                let facts = &keys[record.key as usize];
-                let must_serve = self.available.must_serve(record.invoke, record.via.0 - 1, facts, need, is_sloppy);
-                self.began(keys, op, record, Asked { need, must_serve, context, lasts, ..Asked::default() });
+            Observation::OpStarted { op, record, need, is_sloppy, context, ttl } => {
+                let info = &keys[record.key as usize];
+                let must_serve = self.available.must_serve(record.invoke, record.via.0 - 1, info, need, is_sloppy);
+                self.on_op_started(keys, op, record, OpState { need, must_serve, context, ttl, ..OpState::default() });
             }
-            Seen::Called { op } => {
-                self.ops[op as usize].calls += 1;
-                self.answers.call_made(op);
+            Observation::CallSent { op } => {
+                self.ops[op as usize].attempts += 1;
+                self.answers.on_call_sent(op);
             }
-            Seen::Arrived { call } => self.answers.call_arrived(call),
-            Seen::Reset { call } => {
-                self.answers.call_lost(call);
-                self.load.over(call);
+            Observation::CallArrived { call } => self.answers.on_call_arrived(call),
+            Observation::CallReset { call } => {
+                self.answers.on_call_lost(call);
+                self.load.on_call_finished(call);
             }
-            Seen::Gone { call } => {
-                self.answers.call_gone(call);
-                self.load.over(call);
+            Observation::CallAbandoned { call } => {
+                self.answers.on_call_abandoned(call);
+                self.load.on_call_finished(call);
             }
-            Seen::Ended { op, record, seen, values } => {
-                self.ended(keys, op, record, seen, docket);
+            Observation::OpEnded { op, record, seen, values } => {
+                self.on_op_ended(keys, op, record, seen, violations);
                 if keys[record.key as usize].versions == Versions::Home {
-                    self.siblings.ended(op, record, values);
+                    self.siblings.on_op_ended(op, record, values);
                 }
             }
 
-            Seen::Taken { node, call, counter } => {
+            Observation::RequestAccepted { node, call, counter } => {
                 self.answers.accepted(node, call);
                 if let Some(op) = self.answers.op_of_call(call) {
-                    let taken = self.load.taken(node, call, self.ops[op as usize].bytes);
-                    docket.enter(None, op, taken);
+                    let result = self.load.accepted(node, call, self.ops[op as usize].bytes);
+                    violations.record(None, op, result);
                 }
-                self.requested(keys, (node, counter));
+                self.on_request_started(keys, (node, counter));
             }
-            Seen::Forwarded { node, generation, counter, once } => {
+            Observation::Forwarded { node, generation, counter, request_id: once } => {
                 self.answers.forwarded((node, generation), counter, once);
             }
-            Seen::TakenOver { node, counter, once } => {
-                docket.enter(None, None, self.answers.taken_over(node, once));
-                self.requested(keys, (node, counter));
+            Observation::ForwardedWriteAccepted { node, counter, request_id: once } => {
+                violations.record(None, None, self.answers.on_forwarded_write_accepted(node, once));
+                self.on_request_started(keys, (node, counter));
             }
-            Seen::Answered { node, call, response, cluster } => {
-                self.answered(keys, (node, call), response, cluster, docket)
+            Observation::Answered { node, call, response, cluster } => {
+                self.on_response(keys, (node, call), response, cluster, violations)
             }
-            Seen::AnsweredForEpochs { node, call, outcome } => {
-                docket.enter(None, self.answers.op_of_call(call), epochs::answered_for_them(node, outcome));
+            Observation::AnsweredOnEpochMismatch { node, call, outcome } => {
+                violations.record(None, self.answers.op_of_call(call), epochs::report_reply_on_mismatch(node, outcome));
             }
-            Seen::Chose { node, generation, counter, key, version } => {
-                self.chose(keys, (node, generation, counter), key, version, docket);
+            Observation::VersionAssigned { node, generation, counter, key, version } => {
+                self.on_version_assigned(keys, (node, generation, counter), key, version, violations);
             }
-            Seen::Withdrew { node, counter, version } => self.withdrew(node, counter, version),
-            Seen::PhaseDone { by, key, phase, summary, repliers } => match phase {
-                PhaseKind::Store | PhaseKind::WriteBack => self.quorums.store_done(key, summary, repliers),
-                PhaseKind::Query => docket.enter(key, None, self.quorums.query_done(by, key, &summary, repliers)),
+            Observation::VersionWithdrawn { node, counter, version } => {
+                self.on_version_withdrawn(node, counter, version)
+            }
+            Observation::PhaseDone { by, key, phase, summary, repliers } => match phase {
+                PhaseKind::Store | PhaseKind::WriteBack => self.quorums.on_store_done(key, summary, repliers),
+                PhaseKind::Query => violations.record(key, None, self.quorums.check_query(by, key, &summary, repliers)),
             },
-            Seen::Keeps { node, bytes, bytes_max } => docket.enter(None, None, bytes.fit(node, bytes_max)),
-            Seen::Handed { from, to, counter } => {
-                self.available.handed((from, to), counter, self.answers.op_of(from, counter));
+            Observation::HintUsage { node, bytes, bytes_max } => {
+                violations.record(None, None, bytes.check_limit(node, bytes_max))
             }
-            Seen::Granted { node, home } => self.pace.granted(node, home),
-            Seen::Brings { node, home, number, bytes } => {
-                docket.enter(None, None, self.pace.brings(node, home, number, bytes));
+            Observation::ForwardedWriteArrived { from, to, counter } => {
+                self.available.forwarded((from, to), counter, self.answers.op_of(from, counter));
             }
-            Seen::Signed { node, home, number } => self.pace.signed(node, home, number),
-            Seen::StaysOut { node, reason } => docket.enter(None, None, self.honest.stays_out(node, reason)),
-            Seen::Clock { node, at, read, clock } => docket.enter(None, None, self.clocks.shows(node, at, read, clock)),
-            Seen::Heard { node, read, clock } => self.clocks.heard(node, read, clock),
-            Seen::Read { node, at, read } => self.clocks.read(node, at, read),
-            Seen::SetBack { node, read } => docket.enter(None, None, self.clocks.set_back(node, read)),
-            Seen::Spoke { node, generation, incarnation, boot } => {
-                let harmed = self.honest.is_harmed(node);
-                docket.enter(None, None, self.dots.spoke(node, generation, (incarnation, boot), harmed));
+            Observation::WindowGranted { node, replica } => self.pace.on_granted(node, replica),
+            Observation::RecordSent { node, replica, number, bytes } => {
+                violations.record(None, None, self.pace.on_record_sent(node, replica, number, bytes));
             }
-
-            Seen::Merges { key, version, content } => {
-                docket.enter(key, None, self.dots.written(key, version, content));
+            Observation::RecordAcked { node, replica, number } => self.pace.on_record_acked(node, replica, number),
+            Observation::Fenced { node, reason } => {
+                violations.record(None, None, self.wal_loss.check_fenced(node, reason))
             }
-            Seen::Logged { node, writes } => self.durable.submitted(node, writes),
-            Seen::Minted { node, key, version, held } => {
-                docket.enter(key, None, self.durable.minted(node, key, version, held));
+            Observation::Clock { node, at, read, clock } => {
+                violations.record(None, None, self.clocks.check_clock(node, at, read, clock))
             }
-            Seen::Sealed { node, records } => self.durable.sealed(node, records),
-            Seen::Synced { node } => {
-                self.durable.synced(node).into_iter().for_each(|key| self.values.vacated(node, key));
+            Observation::ClockReceived { node, read, clock } => self.clocks.on_clock_received(node, read, clock),
+            Observation::ClockRead { node, at, read } => self.clocks.record_reading(node, at, read),
+            Observation::ClockReset { node, read } => {
+                violations.record(None, None, self.clocks.check_reset(node, read))
             }
-            Seen::Forgot { node } => {
-                self.durable.forgotten(node).into_iter().for_each(|key| self.values.vacated(node, key));
-            }
-            Seen::Shown { node, key, held } => {
-                docket.enter(key, None, self.durable.reported(node, key, held));
-                docket.enter(key, None, self.values.shows(node, key, held));
+            Observation::SentAs { node, generation, incarnation, boot } => {
+                let is_damaged = self.wal_loss.is_damaged(node);
+                violations.record(None, None, self.dots.announced(node, generation, (incarnation, boot), is_damaged));
             }
 
-            Seen::Harmed { node } => {
-                let Self { ledger, moved, durable, .. } = self;
-                let homes = keys.iter().enumerate().map(|(key, facts)| match moved.get(&key) {
-                    Some(moved) => &moved.homes[..],
-                    None => &facts.homes[..],
+            Observation::Merging { key, version, content } => {
+                violations.record(key, None, self.dots.check_content(key, version, content));
+            }
+            Observation::Logged { node, writes } => self.durable.on_submitted(node, writes),
+            Observation::DotAssigned { node, key, version, held } => {
+                violations.record(key, None, self.durable.check_dot_assigned(node, key, version, held));
+            }
+            Observation::Sealed { node, records } => self.durable.on_sealed(node, records),
+            Observation::Synced { node } => {
+                self.durable.on_synced(node).into_iter().for_each(|key| self.values.on_record_dropped(node, key));
+            }
+            Observation::UnsyncedLost { node } => {
+                self.durable
+                    .discard_unsynced(node)
+                    .into_iter()
+                    .for_each(|key| self.values.on_record_dropped(node, key));
+            }
+            Observation::VersionsReported { node, key, held } => {
+                violations.record(key, None, self.durable.check_reported(node, key, held));
+                violations.record(key, None, self.values.check_reported(node, key, held));
+            }
+
+            Observation::DiskDamaged { node } => {
+                let Self { acked_writes: ledger, moved, durable, .. } = self;
+                let replicas = keys.iter().enumerate().map(|(key, info)| match moved.get(&key) {
+                    Some(moved) => &moved.replicas[..],
+                    None => &info.replicas[..],
                 });
-                ledger.harmed(node, homes, durable);
-                self.honest.harmed(node);
-                self.copies.harmed(node);
+                ledger.damaged(node, replicas, durable);
+                self.wal_loss.on_disk_damaged(node);
+                self.copies.on_disk_damaged(node);
                 self.forget_single_copies(keys, node);
             }
-            Seen::Damaged { node, key } => self.values.damaged(node, key),
-            Seen::Replaced { node, is_empty } => {
-                self.honest.replaced(node, is_empty);
-                self.values.replaced(node);
+            Observation::RecordDamaged { node, key } => self.values.damaged(node, key),
+            Observation::DiskReplaced { node, is_empty } => {
+                self.wal_loss.on_disk_replaced(node, is_empty);
+                self.values.on_disk_replaced(node);
             }
-            Seen::Started { node, lost, recovered } => {
-                docket.enter(None, None, self.honest.started(node, lost));
-                self.started(node, recovered);
+            Observation::Started { node, lost, recovered } => {
+                violations.record(None, None, self.wal_loss.check_reported_losses(node, lost));
+                self.on_node_started(node, recovered);
             }
-            Seen::Shortened { node, synced, recovered } => {
-                docket.enter(None, None, Honest::shortened(node, synced, recovered));
+            Observation::WalTruncated { node, synced, recovered } => {
+                violations.record(None, None, WalLossOracle::report_silent_truncation(node, synced, recovered));
             }
-            Seen::Recovered { node, key, held } => {
-                let harmed = self.honest.is_harmed(node);
-                docket.enter(key, None, self.durable.recovered(node, key, held, harmed));
-                docket.enter(key, None, self.values.shows(node, key, held));
+            Observation::Recovered { node, key, held } => {
+                let is_damaged = self.wal_loss.is_damaged(node);
+                violations.record(key, None, self.durable.check_recovered(node, key, held, is_damaged));
+                violations.record(key, None, self.values.check_reported(node, key, held));
             }
-            Seen::Deceived { node } => drop(self.deceived.insert(node)),
-            Seen::CountsOnCopy { node, vouchers } => {
-                let words = format!(
+            Observation::UndetectedDiskLoss { node } => drop(self.rolled_back_nodes.insert(node)),
+            Observation::ServingFromStaleDisk { node, vouchers } => {
+                let message = format!(
                     "{} became a full member on a stale copy of its disk, although all but {vouchers} peers \
                      remember a later state of it",
-                    node_name(node)
+                    node_id_at(node)
                 );
-                docket.enter(None, None, broken(Property::NothingVanishes, words));
+                violations.record(None, None, fail_check(Property::NothingVanishes, message));
             }
-            Seen::NotOpened { node, why } => docket.enter(None, None, self.honest.not_opened(node, &why)),
+            Observation::OpenFailed { node, reason: why } => {
+                violations.record(None, None, self.wal_loss.check_open_failure(node, &why))
+            }
 
-            Seen::Placed { key, old, new } => self.placed(keys, key, old, new),
-            Seen::Configured { node, cluster } => self.configured(keys, node, cluster, docket),
-            Seen::AnsweredAlone { node, place } => docket.enter(None, None, self.chains.answers_alone(node, place)),
-            Seen::Lacks { node, member, place } => docket.enter(None, None, self.chains.lacks(node, member, place)),
-            Seen::Serves { node, key, held } => {
-                let (judgement, op) = self.chains.serves(node, key, held);
-                docket.enter(key, op, judgement);
+            Observation::ReplicasChanged { key, old, new } => self.on_replicas_changed(keys, key, old, new),
+            Observation::ConfigApplied { node, cluster } => self.on_config_applied(keys, node, cluster, violations),
+            Observation::LocalChainRead { node, place: partition } => {
+                violations.record(None, None, self.chains.check_local_read(node, partition))
             }
-            Seen::Leads { node, generation, term } => {
-                docket.enter(None, None, self.order.leads(node, generation, term))
+            Observation::ChainUpdateMissing { node, member, place } => {
+                violations.record(None, None, self.chains.report_missing_update(node, member, place))
             }
-            Seen::LogEnds { node, read, last } => docket.enter(None, None, raft_safety::follows(node, read, last)),
-            Seen::Voter { node, at, read, beat, said } => {
-                docket.enter(None, None, self.elects.says(at, said));
-                docket.enter(None, None, self.votes.says(node, read, beat, said));
-                if !self.honest.is_harmed(node) {
-                    docket.enter(None, None, self.order.says(node, said));
+            Observation::ServingChain { node, key, held } => {
+                let (result, op) = self.chains.check_serving(node, key, held);
+                violations.record(key, op, result);
+            }
+            Observation::Elected { node, generation, term } => {
+                violations.record(None, None, self.order.check_leader(node, generation, term))
+            }
+            Observation::RaftLogEnd { node, read, last } => {
+                violations.record(None, None, raft_safety::check_log_end(node, read, last))
+            }
+            Observation::RaftMessageSent { node, at, read, beat, raft_message } => {
+                violations.record(None, None, self.election.on_raft_message(at, raft_message));
+                violations.record(None, None, self.votes.check_message(node, read, beat, raft_message));
+                if !self.wal_loss.is_damaged(node) {
+                    violations.record(None, None, self.order.check_message(node, raft_message));
                 }
             }
-            Seen::Unkept { node, what } => docket.enter(None, None, raft_safety::unkept(node, &what)),
-            Seen::Strays { node, key } => docket.enter(key, None, garbage::strays(node)),
-
-            Seen::Finds { at, by, node, is_gone } => {
-                docket.enter(None, None, self.presence.finds(at, by, node, is_gone))
+            Observation::RaftStateNotDurable { node, what } => {
+                violations.record(None, None, raft_safety::report_not_durable(node, &what))
             }
-            Seen::Gossips { by, rumours } => docket.enter(None, None, self.presence.says(by, rumours)),
-            Seen::Time { at } => docket.enter(None, None, self.presence.at(at).and(self.elects.at(at))),
-            Seen::Unplanned => {
+            Observation::StrayRecord { node, key } => violations.record(key, None, garbage::report_stray_record(node)),
+
+            Observation::MemberStateChanged { at, by, node, is_dead: is_gone } => {
+                violations.record(None, None, self.detection.on_state_changed(at, by, node, is_gone))
+            }
+            Observation::Gossiped { by, updates: rumours } => {
+                violations.record(None, None, self.detection.check_gossip(by, rumours))
+            }
+            Observation::Time { at } => {
+                violations.record(None, None, self.detection.check_views(at).and(self.election.check_deadline(at)))
+            }
+            Observation::PlanAbandoned => {
                 // These oracles rely on the plan to know that no other faults occur.
-                self.elects = Elects::default();
-                self.presence.unplanned();
-                self.available = Available::default();
-                self.ops.iter_mut().for_each(|asked| asked.must_serve = false);
+                self.election = ElectionOracle::default();
+                self.detection.on_plan_abandoned();
+                self.available = AvailabilityOracle::default();
+                self.ops.iter_mut().for_each(|op_state| op_state.must_serve = false);
             }
 
-            Seen::WrongFrame { why } => docket.enter(None, None, broken(Property::SoundFrames, why)),
-            Seen::RanOut { why } => docket.enter(None, None, broken(Property::Liveness, why)),
-            Seen::Sums { node, says, holds } if says != holds => {
-                let words = format!(
+            Observation::FrameMishandled { reason: why } => {
+                violations.record(None, None, fail_check(Property::SoundFrames, why))
+            }
+            Observation::TimedOut { reason: why } => violations.record(None, None, fail_check(Property::Liveness, why)),
+            Observation::MerkleHash { node, reported: says, actual: holds } if says != holds => {
+                let message = format!(
                     "{} reports Merkle hash {says:x} for a partition, but its disk hashes to {holds:x}",
-                    node_name(node)
+                    node_id_at(node)
                 );
-                docket.enter(None, None, broken(Property::HonestSums, words));
+                violations.record(None, None, fail_check(Property::HonestSums, message));
             }
-            Seen::CalledEqual { node, asker, is_same: false } => {
-                let (node, asker) = (node_name(node), node_name(asker));
-                let words = format!("{node} told {asker} that their replicas are equal, but they differ");
-                docket.enter(None, None, broken(Property::HonestSums, words));
+            Observation::ReportedEqual { node, asker, is_same: false } => {
+                let (node, asker) = (node_id_at(node), node_id_at(asker));
+                let message = format!("{node} told {asker} that their replicas are equal, but they differ");
+                violations.record(None, None, fail_check(Property::HonestSums, message));
             }
-            Seen::Sums { .. } | Seen::CalledEqual { .. } => {}
-            Seen::Restless { node, with, keys } => {
-                let (node, with) = (node_name(node), node_name(with));
-                let words = format!(
+            Observation::MerkleHash { .. } | Observation::ReportedEqual { .. } => {}
+            Observation::DiffWhileIdle { node, with, keys } => {
+                let (node, with) = (node_id_at(node), node_id_at(with));
+                let message = format!(
                     "writes have stopped, but {node} still finds {keys} keys that differ between it and {with}"
                 );
-                docket.enter(None, None, broken(Property::QuietAtRest, words));
+                violations.record(None, None, fail_check(Property::QuietAtRest, message));
             }
-            Seen::Calmed { span, ops, sent } => docket.enter(None, None, self.traffic.calmed(span, ops, sent)),
-            Seen::Rested { span, healed, sent, refilled } => {
-                docket.enter(None, None, self.traffic.rested(span, healed, sent, refilled))
+            Observation::Quiesced { span, ops, sent } => {
+                violations.record(None, None, self.traffic.check_convergence(span, ops, sent))
             }
-            Seen::Stays(leftover) => {
-                let (key, judgement) = garbage::stays(leftover);
-                docket.enter(key, None, judgement);
+            Observation::IdleTraffic { span, healed, sent, was_rebuilt: refilled } => {
+                violations.record(None, None, self.traffic.check_idle(span, healed, sent, refilled))
             }
-            Seen::Drained { key, held, all } => {
-                let (arrived, op) = self.ledger.arrived(key, held, all);
-                docket.enter(key, op, arrived);
+            Observation::LeftoverRemains(leftover) => {
+                let (key, result) = garbage::report_leftover(leftover);
+                violations.record(key, None, result);
             }
-            Seen::ReadTwice { key, op, read, held } => {
+            Observation::HintsDrained { key, held, all } => {
+                let (result, op) = self.acked_writes.check_hints_replayed(key, held, all);
+                violations.record(key, op, result);
+            }
+            Observation::ReadTwice { key, op, read, held } => {
                 if !keys[key].is_chained() {
-                    docket.enter(key, op, Ledger::repaired(read, held));
+                    violations.record(key, op, AckedWriteOracle::check_read_repair(read, held));
                 }
             }
-            Seen::Unread { key, held } => {
-                let homes = &keys[key].homes;
-                let (kept, op) = self.ledger.is_kept(key, homes, held);
-                docket.enter(key, op, kept);
+            Observation::FinalUnread { key, held } => {
+                let replicas = &keys[key].replicas;
+                let (result, op) = self.acked_writes.check_still_held(key, replicas, held);
+                violations.record(key, op, result);
             }
-            Seen::Final { key, held, alike } => {
-                let (settled, op) = self.ledger.settle(key, held);
-                docket.enter(key, op, settled);
+            Observation::Final { key, held, must_be_equal: alike } => {
+                let (result, op) = self.acked_writes.check_final_state(key, held);
+                violations.record(key, op, result);
                 if keys[key].versions == Versions::Home {
-                    let survivors = self.ledger.survivors(key);
-                    let walls = self.clocks.walls(held.first().map_or(0, |(node, _)| *node));
-                    let (settled, op) = self.siblings.settle(
+                    let survivors = self.acked_writes.survivors(key);
+                    let wall_clocks = self.clocks.wall_clock_range(held.first().map_or(0, |(node, _)| *node));
+                    let (result, op) = self.siblings.check_final_state(
                         held,
                         survivors,
                         |op| self.answers.versions_of(op),
-                        |op| self.ends.may_be_gone(op, walls),
+                        |op| self.ttl.may_have_expired(op, wall_clocks),
                     );
-                    docket.enter(key, op, settled);
+                    violations.record(key, op, result);
                 }
                 if alike {
-                    docket.enter(key, None, self.converged(key, held));
+                    violations.record(key, None, self.check_converged(key, held));
                 }
             }
-            Seen::Over => self.over(docket),
+            Observation::RunEnded => self.check_all_calls_answered(violations),
         }
     }
 }

@@ -5,12 +5,12 @@
 //! value, so the values that a client received show which puts it has seen. If a put's value is absent at the end,
 //! another write must have seen it, or it must have existed when a delete without a context read the key.
 
-use super::property::{Judgement, Property, broken, node_name, show};
+use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::digest::value_hash;
 use crate::history::{Ending, OpRecord};
 use bytes::Bytes;
 use quorate_core::types::version::{Content, Record, Sibling, Version};
-use quorate_traces::Do;
+use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,103 +19,106 @@ type Ops = BTreeSet<u32>;
 
 /// Tracks which puts each client and each write has actually seen.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Siblings {
+pub(crate) struct SiblingOracle {
     /// The put that wrote each value, by key and value hash.
-    putters: BTreeMap<(u32, u64), u32>,
+    puts_by_value: BTreeMap<(u32, u64), u32>,
     /// For each client and key, the puts whose values the client last saw.
-    known: BTreeMap<(u32, u32), Ops>,
+    seen_by_client: BTreeMap<(u32, u32), Ops>,
     /// For each write, the puts covered by the context that its client sent.
-    saw: BTreeMap<u32, Ops>,
+    seen_by_write: BTreeMap<u32, Ops>,
     /// For each delete without a context and each TTL change, all puts that it may have replaced.
-    swept: BTreeMap<u32, Ops>,
+    blindly_replaced: BTreeMap<u32, Ops>,
 }
 
-impl Siblings {
+impl SiblingOracle {
     /// Records the start of an operation. `has_context` is true if the client sent a causal context.
-    pub(crate) fn began(&mut self, op: u32, record: &OpRecord, presents: bool) {
-        if let (Do::Put, Some(value)) = (record.what, &record.value) {
-            self.putters.insert((record.key, value_hash(value)), op);
+    pub(crate) fn on_op_started(&mut self, op: u32, record: &OpRecord, has_context: bool) {
+        if let (OpKind::Put, Some(value)) = (record.what, &record.value) {
+            self.puts_by_value.insert((record.key, value_hash(value)), op);
         }
-        if record.what != Do::Get {
-            let known = self.known.get(&(record.client, record.key)).filter(|_| presents);
-            self.saw.insert(op, known.cloned().unwrap_or_default());
+        if record.what != OpKind::Get {
+            let known = self.seen_by_client.get(&(record.client, record.key)).filter(|_| has_context);
+            self.seen_by_write.insert(op, known.cloned().unwrap_or_default());
         }
     }
 
     /// Records that a version was assigned to a write. Returns `true` if the write may replace any earlier put of the
     /// key.
-    pub(crate) fn chose(&mut self, op: u32, key: u32, what: Option<Do>) -> bool {
-        let is_blind = self.saw.get(&op).is_none_or(Ops::is_empty);
-        let sweeps = what == Some(Do::Expire) || what == Some(Do::Delete) && is_blind;
-        if sweeps {
+    pub(crate) fn on_version_assigned(&mut self, op: u32, key: u32, what: Option<OpKind>) -> bool {
+        let is_blind = self.seen_by_write.get(&op).is_none_or(Ops::is_empty);
+        let replaces_all = what == Some(OpKind::Expire) || what == Some(OpKind::Delete) && is_blind;
+        if replaces_all {
             let of_key: Ops = self.puts(key).collect();
-            self.swept.entry(op).or_default().extend(of_key);
+            self.blindly_replaced.entry(op).or_default().extend(of_key);
         }
-        sweeps
+        replaces_all
     }
 
     /// Returns all puts to `key` so far.
     pub(crate) fn puts(&self, key: u32) -> impl Iterator<Item = u32> + '_ {
-        self.putters.range((key, 0)..=(key, u64::MAX)).map(|(_, put)| *put)
+        self.puts_by_value.range((key, 0)..=(key, u64::MAX)).map(|(_, put)| *put)
     }
 
     /// Returns the put that wrote `value` to `key`.
-    pub(crate) fn putter(&self, key: u32, value: &[u8]) -> Option<u32> {
-        self.putters.get(&(key, value_hash(value))).copied()
+    pub(crate) fn put_of_value(&self, key: u32, value: &[u8]) -> Option<u32> {
+        self.puts_by_value.get(&(key, value_hash(value))).copied()
     }
 
     /// Records the end of an operation, with the values that it read, if any.
-    pub(crate) fn ended(&mut self, op: u32, record: &OpRecord, values: &[Bytes]) {
+    pub(crate) fn on_op_ended(&mut self, op: u32, record: &OpRecord, values: &[Bytes]) {
         if record.ending != Ending::Ok {
             return;
         }
         let seen = match record.what {
-            Do::Get => values.iter().filter_map(|value| self.putter(record.key, value)).collect(),
+            OpKind::Get => values.iter().filter_map(|value| self.put_of_value(record.key, value)).collect(),
             // The TTL change found no value to update, so the client received no context.
-            Do::Expire if !self.swept.contains_key(&op) => Ops::new(),
-            Do::Put | Do::Delete | Do::Expire | Do::Swap => {
-                let mut seen = self.saw.get(&op).cloned().unwrap_or_default();
+            OpKind::Expire if !self.blindly_replaced.contains_key(&op) => Ops::new(),
+            OpKind::Put | OpKind::Delete | OpKind::Expire | OpKind::Swap => {
+                let mut seen = self.seen_by_write.get(&op).cloned().unwrap_or_default();
                 seen.insert(op);
                 seen
             }
         };
-        self.known.insert((record.client, record.key), seen);
+        self.seen_by_client.insert((record.client, record.key), seen);
     }
 
     /// Checks the final records of a key. `survivors` are the acknowledged writes that must have survived,
     /// `versions_of` returns all versions assigned to an operation, and `may_have_expired` returns whether its value
     /// may have expired.
-    pub(crate) fn settle<V: Iterator<Item = Version>>(
+    pub(crate) fn check_final_state<V: Iterator<Item = Version>>(
         &self,
         held: &[(usize, Option<&Record>)],
         survivors: impl Iterator<Item = (u32, Version)>,
         versions_of: impl Fn(u32) -> V,
-        may_have_ended: impl Fn(u32) -> bool,
-    ) -> (Judgement, Option<u32>) {
-        let gone = |put: u32| self.saw.iter().chain(&self.swept).any(|(by, seen)| *by != put && seen.contains(&put));
+        may_have_expired: impl Fn(u32) -> bool,
+    ) -> (CheckResult, Option<u32>) {
+        let is_superseded = |put: u32| {
+            self.seen_by_write.iter().chain(&self.blindly_replaced).any(|(by, seen)| *by != put && seen.contains(&put))
+        };
         for (op, version) in survivors {
-            let is_put = self.putters.values().any(|&put| put == op);
+            let is_put = self.puts_by_value.values().any(|&put| put == op);
             for &(node, record) in held {
                 let values = values_of(record);
-                let stands = |version: Version| values.iter().any(|value| value.version == version);
-                if is_put && !stands(version) && !gone(op) && !may_have_ended(op) {
-                    let (name, version, held) = (node_name(node), show(version), told(values));
-                    let words = format!(
+                let is_present = |version: Version| values.iter().any(|value| value.version == version);
+                if is_put && !is_present(version) && !is_superseded(op) && !may_have_expired(op) {
+                    let (name, version, held) = (node_id_at(node), describe_versions(version), describe_values(values));
+                    let message = format!(
                         "{version} was acknowledged and no later write saw it, but at the end of the run {name} \
                          holds {held}"
                     );
-                    return (broken(Property::NoLostAck, words), Some(op));
+                    return (fail_check(Property::NoLostAck, message), Some(op));
                 }
-                let replaced = self.saw.get(&op).into_iter().flatten().filter(|&&put| put != op);
+                let replaced = self.seen_by_write.get(&op).into_iter().flatten().filter(|&&put| put != op);
                 for &put in replaced {
                     let mut versions = versions_of(put);
                     if let (Some(old), None) = (versions.next(), versions.next())
-                        && stands(old)
+                        && is_present(old)
                     {
-                        let (name, old, version) = (node_name(node), show(old), show(version));
-                        let words =
+                        let (name, old, version) =
+                            (node_id_at(node), describe_versions(old), describe_versions(version));
+                        let message =
                             format!("{old} was replaced by the acknowledged {version}, but {name} still holds it");
-                        return (broken(Property::NoLostAck, words), Some(op));
+                        return (fail_check(Property::NoLostAck, message), Some(op));
                     }
                 }
             }
@@ -124,7 +127,7 @@ impl Siblings {
     }
 }
 
-fn told(values: &[Sibling]) -> String {
+fn describe_values(values: &[Sibling]) -> String {
     let texts: Vec<String> = values.iter().map(|one| format!("{:?}", Content::Value(one.value.clone()))).collect();
     if texts.is_empty() { "nothing".to_owned() } else { texts.join(" and ") }
 }
@@ -142,7 +145,7 @@ mod tests {
     use quorate_core::types::id::NodeId;
     use quorate_core::types::version::{Actor, Dot, Hlc, Put, Summary};
 
-    fn record(op: u32, client: u32, what: Do, value: Option<&'static str>) -> OpRecord {
+    fn record(op: u32, client: u32, what: OpKind, value: Option<&'static str>) -> OpRecord {
         OpRecord {
             op,
             client,
@@ -164,8 +167,8 @@ mod tests {
         let actor = Actor { node: NodeId(1), ..Actor::default() };
         Version { hlc: Hlc::from_ticks(sequence).unwrap(), dot: Dot { actor, sequence } }
     }
-    fn holding(sequences: &[u64]) -> Record {
-        let mint = |held, &sequence: &u64| {
+    fn record_with(sequences: &[u64]) -> Record {
+        let add_sibling = |held, &sequence: &u64| {
             let content = Content::Value(Bytes::from(sequence.to_string()));
             let put = Put {
                 version: version(sequence),
@@ -177,31 +180,33 @@ mod tests {
                 is_alone: false,
             };
             Some(
-                quorate_core::types::version::Siblings::mint(held, &put).expect("the sequence numbers increase").record,
+                quorate_core::types::version::Siblings::apply_put(held, &put)
+                    .expect("the sequence numbers increase")
+                    .record,
             )
         };
-        sequences.iter().fold(None, mint).expect("there is at least one sequence number").into()
+        sequences.iter().fold(None, add_sibling).expect("there is at least one sequence number").into()
     }
 
     #[test]
-    fn a_value_goes_with_whoever_has_seen_it_and_not_otherwise() {
-        for presents in [false, true] {
-            let mut siblings = Siblings::default();
-            let (put, read) = (record(1, 1, Do::Put, Some("a")), record(2, 2, Do::Get, Some("a")));
-            siblings.began(1, &put, false);
-            siblings.ended(1, &put, &[]);
-            siblings.ended(2, &read, &[Bytes::from_static(b"a")]);
-            let next = record(3, 2, Do::Put, Some("b"));
-            siblings.began(3, &next, presents);
-            siblings.ended(3, &next, &[]);
-            let judge = |held: &[u64]| {
-                let record = holding(held);
+    fn sibling_is_replaced_only_by_a_write_that_saw_it() {
+        for has_context in [false, true] {
+            let mut siblings = SiblingOracle::default();
+            let (put, read) = (record(1, 1, OpKind::Put, Some("a")), record(2, 2, OpKind::Get, Some("a")));
+            siblings.on_op_started(1, &put, false);
+            siblings.on_op_ended(1, &put, &[]);
+            siblings.on_op_ended(2, &read, &[Bytes::from_static(b"a")]);
+            let next = record(3, 2, OpKind::Put, Some("b"));
+            siblings.on_op_started(3, &next, has_context);
+            siblings.on_op_ended(3, &next, &[]);
+            let passes = |held: &[u64]| {
+                let record = record_with(held);
                 let survivors = [(1, version(1)), (3, version(3))].into_iter();
                 let versions_of = |op: u32| std::iter::once(version(op.into()));
-                siblings.settle(&[(0, Some(&record))], survivors, versions_of, |_| false).0.is_ok()
+                siblings.check_final_state(&[(0, Some(&record))], survivors, versions_of, |_| false).0.is_ok()
             };
-            assert_eq!((judge(&[1, 3]), judge(&[3])), (!presents, presents));
-            assert!(!judge(&[1]));
+            assert_eq!((passes(&[1, 3]), passes(&[3])), (!has_context, has_context));
+            assert!(!passes(&[1]));
         }
     }
 }

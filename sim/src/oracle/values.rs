@@ -1,40 +1,40 @@
 //! Checks that every value read was written, that a failed write is never visible, and that the version a replica
 //! reports for a key never decreases.
 
-use super::property::{Judgement, Property, broken, node_name, show};
+use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
 use quorate_core::types::version::{Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Values {
+pub(crate) struct ValueOracle {
     nodes: usize,
     /// For each key, the hashes of the values that clients have tried to write.
-    tried: Table<BTreeSet<u64>>,
+    attempted: Table<BTreeSet<u64>>,
     /// For each key, the versions of the writes that were reported as failed.
     failed: Table<Vec<Version>>,
     /// For each key and node, the versions that the node has reported in its current incarnation.
-    shown: Table<Summary>,
+    reported: Table<Summary>,
     /// The nodes and keys whose stored record is unreadable. Any version that the node reports for such a key may be
     /// stale.
     damaged: BTreeSet<(usize, usize)>,
 }
 
-impl Values {
+impl ValueOracle {
     pub(crate) fn new(nodes: usize, keys: usize) -> Self {
         Self {
             nodes,
-            tried: Table::of(BTreeSet::new(), keys),
-            failed: Table::of(Vec::new(), keys),
-            shown: Table::of(Summary::ABSENT, nodes * keys),
+            attempted: Table::filled(BTreeSet::new(), keys),
+            failed: Table::filled(Vec::new(), keys),
+            reported: Table::filled(Summary::ABSENT, nodes * keys),
             damaged: BTreeSet::new(),
         }
     }
 
     /// Records that a client is about to write `value`.
-    pub(crate) fn tried(&mut self, key: usize, value: u64) {
-        self.tried[key].insert(value);
+    pub(crate) fn attempted(&mut self, key: usize, value: u64) {
+        self.attempted[key].insert(value);
     }
 
     /// Records that a client was told that its write did not take effect and never will.
@@ -43,40 +43,46 @@ impl Values {
     }
 
     /// Checks the result of a client's read.
-    pub(crate) fn read(&self, key: usize, version: Version, value: Option<u64>) -> Judgement {
+    pub(crate) fn check_read(&self, key: usize, version: Version, value: Option<u64>) -> CheckResult {
         if let Some(value) = value
-            && !self.tried[key].contains(&value)
+            && !self.attempted[key].contains(&value)
         {
-            let words = format!("a read returned a value under {} that no client wrote", show(version));
-            return broken(Property::NoInventedValue, words);
+            let message = format!("a read returned a value under {} that no client wrote", describe_versions(version));
+            return fail_check(Property::NoInventedValue, message);
         }
         if self.failed[key].contains(&version) {
-            let words = format!("a read returned {}, whose write was reported as failed", show(version));
-            return broken(Property::NoInventedValue, words);
+            let message = format!("a read returned {}, whose write was reported as failed", describe_versions(version));
+            return fail_check(Property::NoInventedValue, message);
         }
         Ok(())
     }
 
     /// Checks the versions that a replica reports in a reply or after recovery.
-    pub(crate) fn shows(&mut self, node: usize, key: usize, summary: &Summary) -> Judgement {
+    pub(crate) fn check_reported(&mut self, node: usize, key: usize, summary: &Summary) -> CheckResult {
         if self.damaged.contains(&(node, key)) {
-            let words =
-                format!("{} reports {} although its stored record is unreadable", node_name(node), show(summary));
-            return broken(Property::VersionsForward, words);
+            let message = format!(
+                "{} reports {} although its stored record is unreadable",
+                node_id_at(node),
+                describe_versions(summary)
+            );
+            return fail_check(Property::VersionsForward, message);
         }
-        let shown = &mut self.shown[key * self.nodes + node];
-        if summary.covers(shown) {
-            shown.clone_from(summary);
+        let reported = &mut self.reported[key * self.nodes + node];
+        if summary.covers(reported) {
+            reported.clone_from(summary);
             return Ok(());
         }
-        let (name, before) = (node_name(node), show(&*shown));
-        broken(Property::VersionsForward, format!("{name} reported {before} earlier and now reports {}", show(summary)))
+        let (name, before) = (node_id_at(node), describe_versions(&*reported));
+        fail_check(
+            Property::VersionsForward,
+            format!("{name} reported {before} earlier and now reports {}", describe_versions(summary)),
+        )
     }
 
     /// Records that a node has deleted its record of `key`, because the key moved or the record was unreadable.
-    pub(crate) fn vacated(&mut self, node: usize, key: usize) {
+    pub(crate) fn on_record_dropped(&mut self, node: usize, key: usize) {
         self.damaged.remove(&(node, key));
-        self.shown[key * self.nodes + node] = Summary::ABSENT;
+        self.reported[key * self.nodes + node] = Summary::ABSENT;
     }
 
     /// Records that a node's record of `key` has become unreadable.
@@ -85,13 +91,13 @@ impl Values {
     }
 
     /// Records that a node's disk was replaced.
-    pub(crate) fn replaced(&mut self, node: usize) {
+    pub(crate) fn on_disk_replaced(&mut self, node: usize) {
         self.damaged.retain(|(damaged, _)| *damaged != node);
     }
 
     /// Forgets what a node has reported, because it starts as a new incarnation or on a damaged disk.
-    pub(crate) fn reborn(&mut self, node: usize) {
-        (node..self.shown.len()).step_by(self.nodes).for_each(|at| self.shown[at] = Summary::ABSENT);
+    pub(crate) fn on_new_incarnation(&mut self, node: usize) {
+        (node..self.reported.len()).step_by(self.nodes).for_each(|at| self.reported[at] = Summary::ABSENT);
     }
 }
 
@@ -105,22 +111,22 @@ mod tests {
     }
 
     #[test]
-    fn invented_failed_and_receding_values_are_seen() {
-        let mut values = Values::new(2, 1);
-        values.tried(0, 77);
-        assert!(values.read(0, version(5), Some(77)).is_ok());
-        assert!(values.read(0, version(5), Some(78)).is_err());
-        values.failed(0, version(5));
-        assert!(values.read(0, version(5), Some(77)).is_err());
-        assert!(values.shows(0, 0, &version(5).into()).is_ok());
-        assert!(values.shows(1, 0, &version(4).into()).is_ok());
-        assert!(values.shows(0, 0, &version(4).into()).is_err());
-        values.reborn(0);
-        assert!(values.shows(0, 0, &version(4).into()).is_ok());
-        values.damaged(0, 0);
-        assert!(values.shows(0, 0, &version(9).into()).is_err(), "the unreadable record may have been newer");
-        assert!(values.shows(1, 0, &version(9).into()).is_ok());
-        values.replaced(0);
-        assert!(values.shows(0, 0, &version(9).into()).is_ok());
+    fn invented_failed_and_regressing_values_are_detected() {
+        let mut oracle = ValueOracle::new(2, 1);
+        oracle.attempted(0, 77);
+        assert!(oracle.check_read(0, version(5), Some(77)).is_ok());
+        assert!(oracle.check_read(0, version(5), Some(78)).is_err());
+        oracle.failed(0, version(5));
+        assert!(oracle.check_read(0, version(5), Some(77)).is_err());
+        assert!(oracle.check_reported(0, 0, &version(5).into()).is_ok());
+        assert!(oracle.check_reported(1, 0, &version(4).into()).is_ok());
+        assert!(oracle.check_reported(0, 0, &version(4).into()).is_err());
+        oracle.on_new_incarnation(0);
+        assert!(oracle.check_reported(0, 0, &version(4).into()).is_ok());
+        oracle.damaged(0, 0);
+        assert!(oracle.check_reported(0, 0, &version(9).into()).is_err(), "the unreadable record may have been newer");
+        assert!(oracle.check_reported(1, 0, &version(9).into()).is_ok());
+        oracle.on_disk_replaced(0);
+        assert!(oracle.check_reported(0, 0, &version(9).into()).is_ok());
     }
 }

@@ -4,7 +4,7 @@
 //! Read leases depend on this. Two leaders granting leases at once would take a partition, a restart, an election and a
 //! read within one lease period; the early vote that makes it possible is far easier to catch.
 
-use super::property::{Judgement, Property, broken, node_name};
+use super::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::io::message::ConfigLogMessage;
 use quorate_core::types::id::Term;
 use quorate_core::types::time::Instant;
@@ -12,41 +12,41 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Votes {
+pub(super) struct VoteDelayOracle {
     /// The election timeout, in microseconds.
-    election: u64,
+    election_timeout: u64,
     /// When each machine last acknowledged a leader, by its own monotonic clock, which survives process restarts.
-    answered: BTreeMap<usize, Instant>,
+    last_ack: BTreeMap<usize, Instant>,
     /// The terms of elections started by a leadership transfer. The old leader has stopped granting leases.
-    called: BTreeSet<Term>,
+    transfer_terms: BTreeSet<Term>,
 }
 
-impl Votes {
+impl VoteDelayOracle {
     pub(super) fn new(election: u64) -> Self {
-        Self { election, ..Self::default() }
+        Self { election_timeout: election, ..Self::default() }
     }
 
     /// Checks a voter's message. `heartbeat` identifies the heartbeat that it has just received, if any.
-    pub(super) fn says(
+    pub(super) fn check_message(
         &mut self,
         node: usize,
         at: Instant,
-        beat: Option<Instant>,
-        said: &ConfigLogMessage,
-    ) -> Judgement {
-        match *said {
+        heartbeat: Option<Instant>,
+        message: &ConfigLogMessage,
+    ) -> CheckResult {
+        match *message {
             // An acknowledgement that waited for the disk refers to an earlier heartbeat, and is ignored.
-            ConfigLogMessage::Heard { sent, .. } if beat == Some(sent) => drop(self.answered.insert(node, at)),
-            ConfigLogMessage::RequestVote { term, is_called: true, .. } => drop(self.called.insert(term)),
-            ConfigLogMessage::Vote { asked, is_given: true, .. } if !self.called.contains(&asked) => {
-                let waited = self.answered.get(&node).map(|answered| at.since(*answered).as_micros());
-                if let Some(waited) = waited.filter(|waited| *waited < self.election) {
-                    let (node, election) = (node_name(node), self.election);
-                    let words = format!(
+            ConfigLogMessage::Heard { sent, .. } if heartbeat == Some(sent) => drop(self.last_ack.insert(node, at)),
+            ConfigLogMessage::RequestVote { term, is_called: true, .. } => drop(self.transfer_terms.insert(term)),
+            ConfigLogMessage::Vote { asked, is_given: true, .. } if !self.transfer_terms.contains(&asked) => {
+                let waited = self.last_ack.get(&node).map(|acked_at| at.since(*acked_at).as_micros());
+                if let Some(waited) = waited.filter(|waited| *waited < self.election_timeout) {
+                    let (node, election) = (node_id_at(node), self.election_timeout);
+                    let description = format!(
                         "{node} granted a vote {waited} µs after acknowledging a leader, which relies on a wait \
                              of {election} µs"
                     );
-                    return broken(Property::VotesWait, words);
+                    return fail_check(Property::VotesWait, description);
                 }
             }
             _ => {}

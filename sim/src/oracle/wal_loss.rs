@@ -4,105 +4,105 @@
 //! open its store, or be fenced. Damage to an earlier disk does not justify mistaking a new incarnation for a stale
 //! copy of the node.
 
-use super::property::{Judgement, Property, broken, node_name};
-use quorate_core::io::effect::BlankReason;
+use super::property::{CheckResult, Property, fail_check, node_id_at};
+use quorate_core::io::effect::FenceReason;
 use quorate_core::io::message::IdentityRefusal;
 use quorate_core::storage::wal;
 use quorate_core::types::id::LogPosition;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Honest {
-    nodes: Vec<State>,
+pub(crate) struct WalLossOracle {
+    nodes: Vec<DiskState>,
     /// The number of bootstrap nodes. Nodes from this index on join later and start without any state.
-    founders: usize,
+    bootstrap_nodes: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct State {
+struct DiskState {
     /// Whether damage was injected into the node's disk. If so, it may recover less than it had, and may be fenced.
-    harmed: bool,
+    is_damaged: bool,
     /// Whether the WAL has reported a loss on the current disk. If so, every later start must report it too.
-    told_loss: bool,
+    has_reported_loss: bool,
     /// Whether the disk was wiped, or rolled back to an earlier state.
-    replaced: bool,
+    was_replaced: bool,
     /// Whether the current disk is damaged, as opposed to only one that was wiped since.
-    is_present_harmed: bool,
+    is_current_disk_damaged: bool,
 }
 
-impl Honest {
-    pub(crate) fn new(founders: usize, nodes: usize) -> Self {
-        Self { nodes: vec![State::default(); nodes], founders }
+impl WalLossOracle {
+    pub(crate) fn new(bootstrap_nodes: usize, nodes: usize) -> Self {
+        Self { nodes: vec![DiskState::default(); nodes], bootstrap_nodes }
     }
 
     /// Records damage to the disk. It may have destroyed the evidence of an earlier loss, which then need not be
     /// reported again.
-    pub(crate) fn harmed(&mut self, node: usize) {
+    pub(crate) fn on_disk_damaged(&mut self, node: usize) {
         let state = &mut self.nodes[node];
-        (state.harmed, state.is_present_harmed, state.told_loss) = (true, true, false);
+        (state.is_damaged, state.is_current_disk_damaged, state.has_reported_loss) = (true, true, false);
     }
 
-    pub(crate) fn is_harmed(&self, node: usize) -> bool {
-        self.nodes[node].harmed
+    pub(crate) fn is_damaged(&self, node: usize) -> bool {
+        self.nodes[node].is_damaged
     }
 
     /// Records that the disk was replaced, by an empty one if `is_empty`.
-    pub(crate) fn replaced(&mut self, node: usize, is_empty: bool) {
+    pub(crate) fn on_disk_replaced(&mut self, node: usize, is_empty: bool) {
         let state = &mut self.nodes[node];
-        (state.told_loss, state.replaced, state.is_present_harmed) = (false, true, !is_empty);
+        (state.has_reported_loss, state.was_replaced, state.is_current_disk_damaged) = (false, true, !is_empty);
     }
 
     /// Returns whether the node's disk has ever been replaced.
     pub(crate) fn was_replaced(&self, node: usize) -> bool {
-        self.nodes[node].replaced
+        self.nodes[node].was_replaced
     }
 
     /// Checks the losses that the WAL reports when a process starts.
-    pub(crate) fn started(&mut self, node: usize, lost: &[wal::Lost]) -> Judgement {
-        let State { harmed, told_loss, .. } = &mut self.nodes[node];
-        let name = node_name(node);
-        if !lost.is_empty() && !*harmed {
-            let words = format!("the WAL of {name} reports a loss although its disk was not damaged: {lost:?}");
-            return broken(Property::HonestLog, words);
+    pub(crate) fn check_reported_losses(&mut self, node: usize, lost: &[wal::Lost]) -> CheckResult {
+        let DiskState { is_damaged, has_reported_loss, .. } = &mut self.nodes[node];
+        let name = node_id_at(node);
+        if !lost.is_empty() && !*is_damaged {
+            let message = format!("the WAL of {name} reports a loss although its disk was not damaged: {lost:?}");
+            return fail_check(Property::HonestLog, message);
         }
-        if *told_loss && lost.is_empty() {
-            let words = format!("the WAL of {name} reported a loss at an earlier start but reports none now");
-            return broken(Property::HonestLog, words);
+        if *has_reported_loss && lost.is_empty() {
+            let message = format!("the WAL of {name} reported a loss at an earlier start but reports none now");
+            return fail_check(Property::HonestLog, message);
         }
-        *told_loss |= !lost.is_empty();
+        *has_reported_loss |= !lost.is_empty();
         Ok(())
     }
 
-    pub(crate) fn shortened(node: usize, synced: LogPosition, recovered: LogPosition) -> Judgement {
-        let name = node_name(node);
-        let words = format!(
+    pub(crate) fn report_silent_truncation(node: usize, synced: LogPosition, recovered: LogPosition) -> CheckResult {
+        let name = node_id_at(node);
+        let message = format!(
             "the WAL of {name} was durable up to position {synced} but ends at {recovered}, and reports no loss"
         );
-        broken(Property::HonestLog, words)
+        fail_check(Property::HonestLog, message)
     }
 
-    pub(crate) fn not_opened(&self, node: usize, why: &str) -> Judgement {
-        if self.is_harmed(node) {
+    pub(crate) fn check_open_failure(&self, node: usize, error: &str) -> CheckResult {
+        if self.is_damaged(node) {
             return Ok(());
         }
-        let words = format!("{} cannot open its store although its disk was not damaged: {why}", node_name(node));
-        broken(Property::HonestLog, words)
+        let message = format!("{} cannot open its store although its disk was not damaged: {error}", node_id_at(node));
+        fail_check(Property::HonestLog, message)
     }
 
-    pub(crate) fn stays_out(&self, node: usize, reason: BlankReason) -> Judgement {
+    pub(crate) fn check_fenced(&self, node: usize, reason: FenceReason) -> CheckResult {
         let is_excused = match reason {
-            BlankReason::Refused { reason: IdentityRefusal::StateLost { .. } | IdentityRefusal::SeenTwice, .. } => {
-                self.nodes[node].is_present_harmed
+            FenceReason::Refused { reason: IdentityRefusal::StateLost { .. } | IdentityRefusal::SeenTwice, .. } => {
+                self.nodes[node].is_current_disk_damaged
             }
             // A node is removed only when the run requests it.
-            BlankReason::Removed => true,
-            _ => self.is_harmed(node) || node >= self.founders,
+            FenceReason::Removed => true,
+            _ => self.is_damaged(node) || node >= self.bootstrap_nodes,
         };
         if is_excused {
             return Ok(());
         }
-        let words = format!("{} is fenced ({reason:?}) although its disk was not damaged", node_name(node));
-        broken(Property::Liveness, words)
+        let message = format!("{} is fenced ({reason:?}) although its disk was not damaged", node_id_at(node));
+        fail_check(Property::Liveness, message)
     }
 }
 
@@ -111,36 +111,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loss_is_told_until_something_else_is_done_to_the_disk() {
+    fn loss_must_be_reported_until_disk_is_damaged_again() {
         let lost = [wal::Lost { first: LogPosition(1), last: None, label: None }];
-        let mut honest = Honest::new(1, 1);
-        assert!(honest.started(0, &lost).is_err(), "the disk was not damaged");
-        honest.harmed(0);
-        assert!(honest.started(0, &lost).is_ok() && honest.started(0, &[]).is_err());
-        honest.harmed(0);
-        assert!(honest.started(0, &[]).is_ok());
+        let mut oracle = WalLossOracle::new(1, 1);
+        assert!(oracle.check_reported_losses(0, &lost).is_err(), "the disk was not damaged");
+        oracle.on_disk_damaged(0);
+        assert!(oracle.check_reported_losses(0, &lost).is_ok() && oracle.check_reported_losses(0, &[]).is_err());
+        oracle.on_disk_damaged(0);
+        assert!(oracle.check_reported_losses(0, &[]).is_ok());
     }
 
     #[test]
-    fn an_empty_disk_is_no_old_copy() {
-        let mut honest = Honest::new(1, 1);
+    fn empty_disk_must_not_be_refused_as_stale_copy() {
+        let mut oracle = WalLossOracle::new(1, 1);
         let refused =
-            BlankReason::Refused { by: quorate_core::types::id::NodeId(2), reason: IdentityRefusal::SeenTwice };
-        honest.harmed(0);
-        honest.replaced(0, false);
-        assert!(honest.stays_out(0, refused).is_ok());
-        honest.replaced(0, true);
-        assert!(honest.stays_out(0, refused).is_err() && honest.stays_out(0, BlankReason::NoIdentity).is_ok());
+            FenceReason::Refused { by: quorate_core::types::id::NodeId(2), reason: IdentityRefusal::SeenTwice };
+        oracle.on_disk_damaged(0);
+        oracle.on_disk_replaced(0, false);
+        assert!(oracle.check_fenced(0, refused).is_ok());
+        oracle.on_disk_replaced(0, true);
+        assert!(oracle.check_fenced(0, refused).is_err() && oracle.check_fenced(0, FenceReason::NoIdentity).is_ok());
     }
 
     #[test]
-    fn only_harm_and_a_late_beginning_excuse_a_node_that_stays_out() {
-        let mut honest = Honest::new(2, 3);
-        let out = |honest: &Honest, node| honest.stays_out(node, BlankReason::NoIdentity);
-        assert!(out(&honest, 0).is_err() && out(&honest, 2).is_ok());
-        assert!(honest.not_opened(0, "damage").is_err() && honest.not_opened(2, "damage").is_err());
-        honest.harmed(0);
-        assert!(out(&honest, 0).is_ok() && out(&honest, 1).is_err());
-        assert!(honest.not_opened(0, "damage").is_ok());
+    fn fencing_is_excused_only_by_damage_or_late_join() {
+        let mut oracle = WalLossOracle::new(2, 3);
+        let check_fenced = |oracle: &WalLossOracle, node| oracle.check_fenced(node, FenceReason::NoIdentity);
+        assert!(check_fenced(&oracle, 0).is_err() && check_fenced(&oracle, 2).is_ok());
+        assert!(oracle.check_open_failure(0, "damage").is_err() && oracle.check_open_failure(2, "damage").is_err());
+        oracle.on_disk_damaged(0);
+        assert!(check_fenced(&oracle, 0).is_ok() && check_fenced(&oracle, 1).is_err());
+        assert!(oracle.check_open_failure(0, "damage").is_ok());
     }
 }

@@ -4,9 +4,9 @@
 //! are found, and sorted by seed at the end.
 
 use crate::audit::Audit;
-use crate::generate::{DrawOptions, draw};
+use crate::generate::{GenerateOptions, generate};
 use crate::report::Report;
-use crate::run::{EVENTS_MAX, run_unless};
+use crate::run::{EVENTS_MAX, run_cancellable};
 use quorate_traces::{Plan, VerdictWord};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Clone, Debug)]
 pub struct Sweep {
     /// The options for generating each seed's plan.
-    pub options: DrawOptions,
+    pub options: GenerateOptions,
     /// The range of seeds.
     pub seeds: Range<u64>,
     /// The shard index and shard count: run every `shard.1`-th seed, starting at offset `shard.0`.
@@ -32,16 +32,16 @@ pub struct Sweep {
 
 /// A progress event of a sweep.
 #[derive(Debug)]
-pub enum News<'a> {
+pub enum SweepEvent<'a> {
     /// A seed finished without a violation.
-    Passed(&'a Report, Took),
+    Passed(&'a Report, ElapsedMicros),
     /// A seed violated a property.
-    Failed(&'a Plan, &'a Report, Took),
+    Failed(&'a Plan, &'a Report, ElapsedMicros),
 }
 
 /// The time taken to generate and run one seed, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Took(pub u64);
+pub struct ElapsedMicros(pub u64);
 
 /// The result of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +101,7 @@ impl Summary {
         self.sim_time += report.sim_time;
         self.operations += report.history.len() as u64;
         self.audit.add(&report.audit);
-        self.largest = larger(self.largest, (report.seed, report.events));
+        self.largest = seed_with_more_events(self.largest, (report.seed, report.events));
         // Addition is commutative, so the order in which threads finish does not matter.
         self.digest = self.digest.wrapping_add(report.digest ^ report.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         if report.verdict != VerdictWord::Ok {
@@ -124,7 +124,7 @@ impl Summary {
         self.sim_time += other.sim_time;
         self.operations += other.operations;
         self.audit.add(&other.audit);
-        self.largest = larger(self.largest, other.largest);
+        self.largest = seed_with_more_events(self.largest, other.largest);
         self.digest = self.digest.wrapping_add(other.digest);
         self.interrupted |= other.interrupted;
         self.bad.extend(other.bad.iter().cloned());
@@ -133,7 +133,7 @@ impl Summary {
 }
 
 /// Returns the `(seed, events)` pair with more events, or the lower seed on a tie.
-pub(crate) fn larger(one: (u64, u64), other: (u64, u64)) -> (u64, u64) {
+pub(crate) fn seed_with_more_events(one: (u64, u64), other: (u64, u64)) -> (u64, u64) {
     match one.1.cmp(&other.1) {
         std::cmp::Ordering::Greater => one,
         std::cmp::Ordering::Less => other,
@@ -145,40 +145,44 @@ pub(crate) fn larger(one: (u64, u64), other: (u64, u64)) -> (u64, u64) {
 ///
 /// `on_event` is called from many threads, but never concurrently. `is_cancelled` is polled regularly, even during a
 /// run; a cancelled run is not counted.
-pub fn sweep(sweep: &Sweep, is_to_stop: &(dyn Fn() -> bool + Sync), news: &(dyn Fn(News<'_>) + Sync)) -> Summary {
+pub fn sweep(
+    sweep: &Sweep,
+    is_cancelled: &(dyn Fn() -> bool + Sync),
+    on_event: &(dyn Fn(SweepEvent<'_>) + Sync),
+) -> Summary {
     let next = AtomicU64::new(sweep.seeds.start + sweep.shard.0);
     let failures = AtomicU64::new(0);
     let total = Mutex::new(Summary::default());
-    let one = Mutex::new(());
+    let report_lock = Mutex::new(());
     let work = || {
-        let mut mine = Summary::default();
+        let mut local = Summary::default();
         loop {
-            let enough = sweep.failures_max.is_some_and(|max| failures.load(Ordering::Relaxed) >= max);
-            mine.interrupted = is_to_stop();
-            if enough || mine.interrupted {
+            let has_enough_failures = sweep.failures_max.is_some_and(|max| failures.load(Ordering::Relaxed) >= max);
+            local.interrupted = is_cancelled();
+            if has_enough_failures || local.interrupted {
                 break;
             }
             let seed = next.fetch_add(sweep.shard.1.max(1), Ordering::Relaxed);
             if seed >= sweep.seeds.end {
                 break;
             }
-            let began = (sweep.micros)();
-            let plan = draw(seed, &sweep.options);
-            let Some(report) = run_unless(&plan, EVENTS_MAX, is_to_stop) else {
-                mine.interrupted = true;
+            let started_at = (sweep.micros)();
+            let plan = generate(seed, &sweep.options);
+            let Some(report) = run_cancellable(&plan, EVENTS_MAX, is_cancelled) else {
+                local.interrupted = true;
                 break;
             };
-            let took = Took((sweep.micros)().saturating_sub(began));
-            mine.add(&report);
-            let _one_at_a_time = one.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+            let elapsed = ElapsedMicros((sweep.micros)().saturating_sub(started_at));
+            local.add(&report);
+            let _guard = report_lock.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
             if report.verdict == VerdictWord::Violation {
                 failures.fetch_add(1, Ordering::Relaxed);
-                news(News::Failed(&plan, &report, took));
+                on_event(SweepEvent::Failed(&plan, &report, elapsed));
             } else {
-                news(News::Passed(&report, took));
+                on_event(SweepEvent::Passed(&report, elapsed));
             }
         }
-        total.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).merge(&mine);
+        total.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).merge(&local);
     };
     std::thread::scope(|scope| {
         for _ in 1..sweep.threads.max(1) {

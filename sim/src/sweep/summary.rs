@@ -4,7 +4,7 @@
 //! Nothing in a report depends on a clock or on the order in which threads finished. Shards are merged with
 //! [`Tally::add`]; once all are present, the result equals the report of an unsharded sweep.
 
-use crate::audit::Count;
+use crate::audit::FaultCounts;
 use crate::oracle::Property;
 use crate::sweep::runner::{SeedResult, Summary};
 use quorate_traces::VerdictWord;
@@ -16,11 +16,11 @@ use std::fmt::Write;
 /// The version of the file format.
 const SCHEMA: u32 = 1;
 /// The maximum number of failing seeds that a report lists per property.
-const NAMED_MAX: usize = 50;
+const LISTED_SEEDS_MAX: usize = 50;
 
 /// Identifies a sweep. Only reports of the same sweep can be merged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Swept {
+pub struct SweepSpec {
     /// The version of the file format.
     schema: u32,
     /// The commit that the build was made from.
@@ -43,7 +43,7 @@ pub struct Swept {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
     /// The sweep that this report belongs to.
-    pub swept: Swept,
+    pub swept: SweepSpec,
     /// The shards included so far.
     pub parts: BTreeSet<u64>,
     /// The number of seeds that were run.
@@ -68,14 +68,14 @@ pub struct Tally {
     /// The seeds whose rerun gave a different result.
     pub diverged: BTreeSet<u64>,
     /// For each fault kind, how often it was planned, fired and had an effect.
-    pub faults: BTreeMap<String, Count>,
+    pub faults: BTreeMap<String, FaultCounts>,
     /// The coverage points that were reached, with their counts.
     pub marks: BTreeMap<String, u64>,
     /// Whether the sweep was cancelled before it finished.
     pub interrupted: bool,
 }
 
-impl Swept {
+impl SweepSpec {
     /// Describes a sweep over `seeds`.
     pub fn new(
         commit: &str,
@@ -92,9 +92,9 @@ impl Swept {
 
 impl Tally {
     /// Creates the report of shard `part`. An unsharded sweep has a single shard.
-    pub fn new(swept: Swept, part: u64, summary: &Summary, run_twice: u64, diverged: BTreeSet<u64>) -> Self {
-        let faults = summary.audit.kinds().filter(|(_, count)| *count != Count::default());
-        let marks = summary.audit.marks();
+    pub fn new(swept: SweepSpec, part: u64, summary: &Summary, run_twice: u64, diverged: BTreeSet<u64>) -> Self {
+        let faults = summary.audit.kinds().filter(|(_, count)| *count != FaultCounts::default());
+        let marks = summary.audit.coverage_points();
         Self {
             swept,
             parts: BTreeSet::from([part]),
@@ -109,7 +109,7 @@ impl Tally {
             run_twice,
             diverged,
             faults: faults.map(|(kind, count)| (kind.name().to_owned(), count)).collect(),
-            marks: marks.into_iter().map(|(mark, count)| (mark.to_owned(), count)).collect(),
+            marks: marks.into_iter().map(|(point, count)| (point.to_owned(), count)).collect(),
             interrupted: summary.interrupted,
         }
     }
@@ -144,17 +144,17 @@ impl Tally {
         self.operations += other.operations;
         self.sim_time += other.sim_time;
         self.digest = self.digest.wrapping_add(other.digest);
-        self.largest = crate::sweep::runner::larger(self.largest, other.largest);
+        self.largest = crate::sweep::runner::seed_with_more_events(self.largest, other.largest);
         self.run_twice += other.run_twice;
         self.diverged.extend(&other.diverged);
-        for (kind, theirs) in &other.faults {
-            let mine = self.faults.entry(kind.clone()).or_default();
-            mine.planned += theirs.planned;
-            mine.fired += theirs.fired;
-            mine.mattered += theirs.mattered;
+        for (kind, added) in &other.faults {
+            let total = self.faults.entry(kind.clone()).or_default();
+            total.planned += added.planned;
+            total.fired += added.fired;
+            total.mattered += added.mattered;
         }
-        for (mark, count) in &other.marks {
-            *self.marks.entry(mark.clone()).or_default() += count;
+        for (point, count) in &other.marks {
+            *self.marks.entry(point.clone()).or_default() += count;
         }
         self.interrupted |= other.interrupted;
         Ok(())
@@ -195,15 +195,15 @@ impl Tally {
         }
     }
 
-    fn broken_by(&self, property: Property) -> Vec<&SeedResult> {
-        let is_of = |result: &&SeedResult| {
+    fn seeds_violating(&self, property: Property) -> Vec<&SeedResult> {
+        let matches_property = |result: &&SeedResult| {
             let signature = result.signature.as_deref().unwrap_or_default();
             signature.split(' ').next() == Some(property.name())
         };
-        self.failures().filter(is_of).collect()
+        self.failures().filter(matches_property).collect()
     }
 
-    fn again(&self, seed: u64) -> String {
+    fn rerun_command(&self, seed: u64) -> String {
         format!("quorate sim{} --seed {seed:#x}", self.swept.flags)
     }
 
@@ -224,17 +224,18 @@ impl Tally {
             writeln!(cases, "    <testcase classname=\"quorate.sim\" name=\"{name}\">\n      <failure message=\"{title}\">{text}</failure>\n    </testcase>").expect("writing to a String cannot fail");
         };
         for &property in Property::ALL {
-            let broken = self.broken_by(property);
+            let violating = self.seeds_violating(property);
             let line = |result: &&SeedResult| {
-                format!("{}  {}", self.again(result.seed), result.words.as_deref().unwrap_or_default())
+                format!("{}  {}", self.rerun_command(result.seed), result.words.as_deref().unwrap_or_default())
             };
-            let lines = broken.iter().take(NAMED_MAX).map(line).collect();
-            case(property.name(), format!("violated in {} of {} seeds", broken.len(), self.seeds), lines);
+            let lines = violating.iter().take(LISTED_SEEDS_MAX).map(line).collect();
+            case(property.name(), format!("violated in {} of {} seeds", violating.len(), self.seeds), lines);
         }
         let unknown = self.bad.iter().filter(|result| result.verdict == VerdictWord::Unknown);
-        let unknown: Vec<String> = unknown.map(|result| self.again(result.seed)).take(NAMED_MAX).collect();
+        let unknown: Vec<String> =
+            unknown.map(|result| self.rerun_command(result.seed)).take(LISTED_SEEDS_MAX).collect();
         case("verdict", "seeds without a verdict".to_owned(), unknown);
-        let diverged = self.diverged.iter().map(|seed| self.again(*seed)).take(NAMED_MAX).collect();
+        let diverged = self.diverged.iter().map(|seed| self.rerun_command(*seed)).take(LISTED_SEEDS_MAX).collect();
         case("determinism", "seeds that gave a different result when run again".to_owned(), diverged);
         let tests = Property::ALL.len() + 2;
         let suite = escape(&self.swept.scenario);
@@ -245,7 +246,7 @@ impl Tally {
 
     /// Renders a Markdown summary for a pull request.
     pub fn markdown(&self) -> String {
-        let Swept { commit, scenario, from, to, .. } = &self.swept;
+        let SweepSpec { commit, scenario, from, to, .. } = &self.swept;
         let failures = self.failures().count();
         let verdict = match (failures, self.diverged.len(), self.interrupted) {
             (0, 0, false) => "ok".to_owned(),
@@ -262,9 +263,14 @@ impl Tally {
         );
         for (kind, results) in self.kinds() {
             let first = results[0];
-            let words = first.words.as_deref().unwrap_or_default();
-            write!(text, "\n- **{kind}** in {} seeds: {words}\n  `{}`\n", results.len(), self.again(first.seed))
-                .expect("writing to a String cannot fail");
+            let message = first.words.as_deref().unwrap_or_default();
+            write!(
+                text,
+                "\n- **{kind}** in {} seeds: {message}\n  `{}`\n",
+                results.len(),
+                self.rerun_command(first.seed)
+            )
+            .expect("writing to a String cannot fail");
         }
         text
     }
@@ -282,19 +288,19 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generate::{DrawOptions, Scenario};
-    use crate::sweep::runner::{News, Sweep, sweep};
+    use crate::generate::{GenerateOptions, Scenario};
+    use crate::sweep::runner::{Sweep, SweepEvent, sweep};
 
     fn tally(shard: (u64, u64), threads: usize) -> Tally {
-        let options = DrawOptions::of(Scenario::UnsafeQuorum);
+        let options = GenerateOptions::of(Scenario::UnsafeQuorum);
         let plan = Sweep { options, seeds: 0..48, shard, threads, failures_max: None, micros: || 0 };
-        let summary = sweep(&plan, &|| false, &|_: News<'_>| {});
-        let swept = Swept::new("c", "k", "unsafe-quorum", " --scenario unsafe-quorum", 0..48, shard.1);
+        let summary = sweep(&plan, &|| false, &|_: SweepEvent<'_>| {});
+        let swept = SweepSpec::new("c", "k", "unsafe-quorum", " --scenario unsafe-quorum", 0..48, shard.1);
         Tally::new(swept, shard.0, &summary, 0, BTreeSet::new())
     }
 
     #[test]
-    fn shards_in_any_order_are_the_sweep_that_was_not_split() {
+    fn shards_merged_in_any_order_equal_unsharded_sweep() {
         let whole = tally((0, 1), 1);
         assert!(whole.failures().count() > 0, "the scenario is expected to fail");
         for order in [[0, 1, 2, 3, 4], [4, 2, 0, 3, 1]] {
@@ -311,18 +317,18 @@ mod tests {
     }
 
     #[test]
-    fn other_sweeps_are_refused() {
-        let mut mine = tally((0, 2), 1);
+    fn report_of_another_sweep_is_rejected() {
+        let mut report = tally((0, 2), 1);
         let mut other = tally((1, 2), 1);
         other.swept.commit = "d".to_owned();
-        assert!(mine.add(&other).is_err());
-        assert_eq!(mine.missing(), [1]);
+        assert!(report.add(&other).is_err());
+        assert_eq!(report.missing(), [1]);
         assert!(Tally::read("{}").is_err());
-        assert!(Tally::read(&mine.write().replace("\"schema\": 1", "\"schema\": 2")).is_err());
+        assert!(Tally::read(&report.write().replace("\"schema\": 1", "\"schema\": 2")).is_err());
     }
 
     #[test]
-    fn xml_holds_what_it_is_given() {
+    fn junit_output_is_escaped_and_complete() {
         let mut tally = tally((0, 1), 1);
         tally.bad[0].words = Some("a < b & \"c\"\u{1}".to_owned());
         let xml = tally.junit();

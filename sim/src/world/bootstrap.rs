@@ -2,7 +2,7 @@
 
 use crate::node_settings;
 use bytes::Bytes;
-use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::{ClusterId, NodeId};
 use quorate_core::types::keyspace::Keyspace;
 use quorate_core::types::time::Duration;
@@ -10,7 +10,7 @@ use quorate_traces::{Cluster, Plan, Shape};
 use std::collections::BTreeMap;
 
 /// Returns the bootstrap configuration of the plan's cluster.
-pub(crate) fn founding_of(plan: &Plan) -> Result<Founding, String> {
+pub(crate) fn bootstrap_config_of(plan: &Plan) -> Result<BootstrapConfig, String> {
     let cluster = &plan.shape.cluster;
     let keyspaces = cluster.keyspaces.iter().map(|keyspace| Keyspace {
         prefix: Bytes::copy_from_slice(keyspace.prefix.as_bytes()),
@@ -19,18 +19,18 @@ pub(crate) fn founding_of(plan: &Plan) -> Result<Founding, String> {
         r: keyspace.r,
         w: keyspace.w,
         sloppy: keyspace.sloppy,
-        regions: copies_by_region(&keyspace.regions),
+        regions: replicas_by_region(&keyspace.regions),
         level: None,
     });
     let members = (0..cluster.nodes).map(|index| member(cluster, index)).collect();
     let id = ClusterId(plan.shape.seed | 1);
-    Founding::checked(id, members, cluster.partitions, cluster.rf, keyspaces.collect())
+    BootstrapConfig::checked(id, members, cluster.partitions, cluster.rf, keyspaces.collect())
         .map_err(|error| format!("invalid cluster in the plan: {error}"))
 }
 
-fn copies_by_region(copies: &[u8]) -> BTreeMap<String, u8> {
-    let named = copies.iter().enumerate().map(|(region, &copies)| (region.to_string(), copies));
-    named.filter(|&(_, copies)| copies > 0).collect()
+fn replicas_by_region(replicas: &[u8]) -> BTreeMap<String, u8> {
+    let by_name = replicas.iter().enumerate().map(|(region, &replicas)| (region.to_string(), replicas));
+    by_name.filter(|&(_, replicas)| replicas > 0).collect()
 }
 
 /// The number of partitions that move at once. Less than the partition count, so that some moves must wait.
@@ -38,29 +38,29 @@ pub(super) const MOVES_MAX: u16 = 4;
 
 /// Returns the node configuration for a plan's shape.
 pub(crate) fn config_of(shape: &Shape) -> Result<Config, String> {
-    let Shape { patience, disk, counters_from, epochs_from, .. } = shape;
+    let Shape { patience: timeout, disk, counters_from, epochs_from, .. } = shape;
     let micros = Duration::from_micros;
     let config = Config {
-        request_timeout: micros(patience.request),
-        resend_interval: micros(patience.resend),
-        introduce_interval: micros(patience.introduce),
-        clock_drift_max: micros(patience.drift_max),
-        sequence_lease: patience.sequence_lease,
-        value_bytes_max: patience.value_bytes_max as usize,
-        in_flight_max: patience.in_flight_max as usize,
-        waiting_bytes_max: patience.waiting_bytes_max as usize,
-        remembered_operations_max: patience.remembered_max as usize,
-        siblings_max: patience.siblings_max,
-        hint_bytes_max: patience.hint_bytes_max as usize,
-        hint_age_max: micros(patience.hint_age_max),
-        hint_window_bytes: patience.hint_window_bytes,
+        request_timeout: micros(timeout.request),
+        resend_interval: micros(timeout.resend),
+        introduce_interval: micros(timeout.introduce),
+        clock_drift_max: micros(timeout.drift_max),
+        sequence_lease: timeout.sequence_lease,
+        value_bytes_max: timeout.value_bytes_max as usize,
+        in_flight_max: timeout.in_flight_max as usize,
+        waiting_bytes_max: timeout.waiting_bytes_max as usize,
+        remembered_operations_max: timeout.remembered_max as usize,
+        siblings_max: timeout.siblings_max,
+        hint_bytes_max: timeout.hint_bytes_max as usize,
+        hint_age_max: micros(timeout.hint_age_max),
+        hint_window_bytes: timeout.hint_window_bytes,
         refill_share: Config::default().refill_share,
-        repair_interval: micros(patience.repair),
-        election_timeout: micros(patience.election),
-        lease: micros(node_settings::shortest_lease(patience)),
-        voters_max: patience.voters_max,
+        repair_interval: micros(timeout.repair),
+        election_timeout: micros(timeout.election),
+        lease: micros(node_settings::shortest_lease(timeout)),
+        voters_max: timeout.voters_max,
         moves_max: MOVES_MAX,
-        probe_interval: micros(patience.probe),
+        probe_interval: micros(timeout.probe),
         local_health_max: Config::default().local_health_max,
         // Half of the WAL's record limit. The rest is left for the causal context, which lists the writers.
         record_bytes_max: disk.batch_bytes_max / 4,

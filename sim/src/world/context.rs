@@ -4,14 +4,14 @@
 //! observations to the oracles. The nodes' outputs for clients are buffered here until the event loop routes them. No
 //! component therefore depends on another, or on the loop.
 
-use super::event::{Event, Heard};
+use super::event::{CallResult, Event};
 use super::queue::Queue;
-use crate::action::Deed;
-use crate::audit::{Audit, InProgress, Role};
+use crate::action::Action;
+use crate::audit::{ActiveFaults, Audit, Role};
 use crate::history::OpRecord;
 use crate::keys::Keys;
-use crate::oracle::{Broken, DECEIVED, Oracles, Seen, Violation, judge_linearizable};
-use crate::rng::{Dice, Purpose, Stream};
+use crate::oracle::{Observation, Oracles, PendingViolation, UNDETECTED_DISK_LOSS, Violation, judge_linearizable};
+use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::id::{Epoch, Incarnation, NodeId};
 use quorate_traces::{FaultKind, Plan, Scheduler};
@@ -29,29 +29,29 @@ pub(crate) struct Context {
     pub(crate) plan: Arc<Plan>,
     pub(crate) now: u64,
     pub(crate) queue: Queue<Event>,
-    order: Order,
+    tie_breaker: TieBreaker,
     pub(crate) keys: Keys,
     pub(crate) oracles: Oracles,
     pub(crate) violations: Vec<Violation>,
     pub(crate) audit: Audit,
-    pub(crate) in_progress: InProgress,
+    pub(crate) in_progress: ActiveFaults,
     /// The nodes' outputs for clients and the configuration service during the current event. Empty between events.
     #[serde(skip)]
-    pub(crate) said: Vec<Said>,
+    pub(crate) outputs: Vec<NodeOutput>,
     /// The actions caused by the current event, while a debugger is recording them.
     #[serde(skip)]
-    pub(crate) deeds: Option<Vec<Deed>>,
+    pub(crate) actions: Option<Vec<Action>>,
 }
 
 /// An output of a node, or a consequence of its crash, for the clients or the configuration service.
 #[derive(Clone, Debug)]
-pub(crate) enum Said {
+pub(crate) enum NodeOutput {
     /// The reply to a call, which is identified by its index in the call table.
-    Answer { call: u32, heard: Heard },
+    Reply { call: u32, reply: CallResult },
     /// All connections to the node were reset.
     Reset { node: u32 },
     /// A member received a join request from this node and incarnation.
-    AsksIn { node: NodeId, incarnation: Incarnation },
+    JoinRequest { node: NodeId, incarnation: Incarnation },
     /// A node has applied the changes up to `epoch`, resulting in `cluster`.
     Configured { node: u32, epoch: Epoch, cluster: ClusterState },
     /// A node's process has started.
@@ -60,7 +60,7 @@ pub(crate) enum Said {
 
 /// The state that orders simultaneous events.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Order {
+struct TieBreaker {
     /// The seed for breaking ties between simultaneous events.
     tie_seed: u64,
     /// The priority of each node, for the PCT scheduler.
@@ -73,35 +73,35 @@ impl Context {
     pub(crate) fn new(plan: &Arc<Plan>, keys: Keys) -> Self {
         let shape = &plan.shape;
         let nodes = shape.cluster.machines();
-        let mut ties = Stream::new(shape.seed, Purpose::Ties, 0);
-        let tie_seed = ties.word();
-        let priorities = (0..nodes).map(|_| ties.half_word() >> 9).collect();
+        let mut tie_rng = Stream::new(shape.seed, Purpose::TieBreaks, 0);
+        let tie_seed = tie_rng.next_u64();
+        let priorities = (0..nodes).map(|_| tie_rng.next_u32() >> 9).collect();
         Self {
             plan: plan.clone(),
             now: 0,
             queue: Queue::default(),
-            order: Order { tie_seed, priorities, changes: 0 },
+            tie_breaker: TieBreaker { tie_seed, priorities, changes: 0 },
             oracles: Oracles::new(plan, keys.len()),
             keys,
             violations: Vec::new(),
             audit: Audit::of(plan),
-            in_progress: InProgress::of(plan),
-            said: Vec::new(),
-            deeds: None,
+            in_progress: ActiveFaults::of(plan),
+            outputs: Vec::new(),
+            actions: None,
         }
     }
 
     /// Schedules `event` at time `at`. `node` is the node involved, which priority schedulers need.
-    pub(crate) fn at(&mut self, at: u64, node: usize, event: Event) {
+    pub(crate) fn schedule_at(&mut self, at: u64, node: usize, event: Event) {
         let at = at.max(self.now);
         // Derive the tie-break from the event itself, so that adding or removing an event does not reorder others.
         let identity = event.identity(&self.plan.faults);
-        let tie = (Dice(self.order.tie_seed ^ identity ^ at.rotate_left(40)).word() >> 32) as u32;
+        let tie = (SplitMix(self.tie_breaker.tie_seed ^ identity ^ at.rotate_left(40)).next_u64() >> 32) as u32;
         let (at, tie) = match &self.plan.shape.scheduler {
             Scheduler::Latency | Scheduler::DelayBounded { .. } => (at, tie),
             Scheduler::Uniform { window } => (at.next_multiple_of((*window).max(1)), tie),
             Scheduler::Pct { window, .. } => {
-                let priority = self.order.priorities.get(node).copied().unwrap_or(0);
+                let priority = self.tie_breaker.priorities.get(node).copied().unwrap_or(0);
                 (at.next_multiple_of((*window).max(1)), priority << 8 | tie >> 24)
             }
         };
@@ -111,85 +111,85 @@ impl Context {
     /// At a PCT change point, demotes the node with the highest priority below all others.
     pub(crate) fn change_priorities(&mut self, events: u64) {
         let Scheduler::Pct { changes, .. } = &self.plan.shape.scheduler else { return };
-        let order = &mut self.order;
-        if changes.get(order.changes).is_none_or(|&change| events < change) {
+        let tie_breaker = &mut self.tie_breaker;
+        if changes.get(tie_breaker.changes).is_none_or(|&change| events < change) {
             return;
         }
-        order.changes += 1;
-        let lowest = order.priorities.iter().max().map_or(0, |highest| highest + 1);
-        if let Some(first) = order.priorities.iter_mut().min() {
+        tie_breaker.changes += 1;
+        let lowest = tie_breaker.priorities.iter().max().map_or(0, |highest| highest + 1);
+        if let Some(first) = tie_breaker.priorities.iter_mut().min() {
             *first = lowest;
         }
     }
 
     /// Breaks ties with another seed from now on.
     pub(crate) fn reseed(&mut self, seed: u64) {
-        self.order.tie_seed = Stream::new(seed, Purpose::Ties, 0).word();
+        self.tie_breaker.tie_seed = Stream::new(seed, Purpose::TieBreaks, 0).next_u64();
     }
 
     /// Reports an observation to the oracles. A violation ends the run.
-    pub(crate) fn see(&mut self, seen: Seen<'_>) {
-        let broken = self.oracles.see(&self.keys, seen);
-        if !broken.is_empty() {
-            self.find(broken);
+    pub(crate) fn observe(&mut self, observation: Observation<'_>) {
+        let found = self.oracles.observe(&self.keys, observation);
+        if !found.is_empty() {
+            self.record_violations(found);
         }
     }
 
     /// Records that `node` relies on a disk that has lost durable data without detection.
-    pub(crate) fn deceived(&mut self, node: usize) {
-        if !self.oracles.is_deceived() {
-            self.mark(DECEIVED);
+    pub(crate) fn on_undetected_disk_loss(&mut self, node: usize) {
+        if !self.oracles.has_undetected_rollback() {
+            self.hit_coverage_point(UNDETECTED_DISK_LOSS);
         }
-        self.see(Seen::Deceived { node });
+        self.observe(Observation::UndetectedDiskLoss { node });
     }
 
-    fn find(&mut self, broken: Vec<Broken>) {
-        for Broken { property, words, key, op, other, .. } in broken {
+    fn record_violations(&mut self, found: Vec<PendingViolation>) {
+        for PendingViolation { property, message, key, op, other, .. } in found {
             let key = key.map(|key| self.keys[key].name.clone());
             let ops = op.into_iter().chain(other).map(|op| self.oracles.number_of(op)).collect();
-            self.violations.push(Violation { property, key, words, at: self.now, ops });
+            self.violations.push(Violation { property, key, words: message, at: self.now, ops });
         }
     }
 
     /// Checks the full history of `key`, because the online checker could not verify its last response.
-    pub(crate) fn judge(&mut self, history: &[OpRecord], key: u32) {
-        match judge_linearizable(history, &self.keys, |judged| judged == key) {
+    pub(crate) fn check_key_history(&mut self, history: &[OpRecord], key: u32) {
+        match judge_linearizable(history, &self.keys, |candidate| candidate == key) {
             Ok(Some(violation)) => self.violations.push(Violation { at: self.now, ..violation }),
             Ok(None) => {}
-            Err(()) => self.mark(CHECKER_GAVE_UP),
+            Err(()) => self.hit_coverage_point(CHECKER_GAVE_UP),
         }
     }
 
     /// Checks the full history once more at the end of a run, in builds with assertions.
-    pub(crate) fn judge_again(&self, history: &[OpRecord]) {
-        let whole = judge_linearizable(history, &self.keys, |key| self.oracles.is_judged(&self.keys, key));
+    pub(crate) fn recheck_history(&self, history: &[OpRecord]) {
+        let result = judge_linearizable(history, &self.keys, |key| self.oracles.must_be_linearizable(&self.keys, key));
         assert!(
-            matches!(whole, Ok(None) | Err(())),
-            "the online checks found nothing, but the final check returned {whole:?}"
+            matches!(result, Ok(None) | Err(())),
+            "the online checks found nothing, but the final check returned {result:?}"
         );
     }
 
-    pub(crate) fn is_broken(&self) -> bool {
+    pub(crate) fn has_violation(&self) -> bool {
         !self.violations.is_empty()
     }
 
     /// Records an action for the debugger. `action` is not evaluated unless a debugger is recording.
-    pub(crate) fn tell(&mut self, deed: impl FnOnce(&Keys) -> Deed) {
-        if let Some(deeds) = &mut self.deeds {
-            deeds.push(deed(&self.keys));
+    pub(crate) fn record_action(&mut self, action: impl FnOnce(&Keys) -> Action) {
+        if let Some(actions) = &mut self.actions {
+            actions.push(action(&self.keys));
         }
     }
 
-    pub(crate) fn mattered(&mut self, kind: FaultKind) {
+    pub(crate) fn fault_had_effect(&mut self, kind: FaultKind) {
         self.audit.mattered(kind);
     }
 
-    pub(crate) fn mark(&mut self, mark: impl Into<Cow<'static, str>>) {
-        self.audit.mark(mark.into());
+    pub(crate) fn hit_coverage_point(&mut self, point: impl Into<Cow<'static, str>>) {
+        self.audit.record_hit(point.into());
     }
 
     /// Records that a node in `role` has reached a coverage point.
-    pub(crate) fn mark_by(&mut self, role: Role, mark: impl Into<Cow<'static, str>>) {
-        self.audit.mark_under(mark.into(), role, self.in_progress.at(self.now));
+    pub(crate) fn hit_coverage_point_as(&mut self, role: Role, point: impl Into<Cow<'static, str>>) {
+        self.audit.record_hit_in_situation(point.into(), role, self.in_progress.active_at(self.now));
     }
 }

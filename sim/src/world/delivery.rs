@@ -3,9 +3,9 @@
 use super::context::Context;
 use super::event::Event;
 use super::machine::hosts::Hosts;
-use super::network::{Fate, Name, kind_of};
-use crate::action::{Deed, brief, request_of};
-use crate::oracle::Seen;
+use super::network::{DeliveryOutcome, MessageId, kind_of};
+use crate::action::{Action, describe_fields, request_of};
+use crate::oracle::Observation;
 use bytes::{Bytes, BytesMut};
 use quorate_core::Input;
 use quorate_core::cluster::ClusterState;
@@ -19,143 +19,163 @@ use quorate_traces::FaultKind;
 impl Hosts {
     pub(super) fn send(&mut self, cx: &mut Context, node: usize, to: NodeId, message: &Message) {
         let (sender, generation) = (&message.sender, self.all[node].generation);
-        cx.see(Seen::Spoke { node, generation, incarnation: sender.incarnation, boot: sender.boot });
-        let bytes = wire::encode(self.founding.cluster(), 0, message).into_bytes();
+        cx.observe(Observation::SentAs { node, generation, incarnation: sender.incarnation, boot: sender.boot });
+        let bytes = wire::encode(self.bootstrap.cluster(), 0, message).into_bytes();
         let (to, kind) = (to.0 - 1, kind_of(&message.body));
         if let Body::Hint(HintMessage::Bring { number, key, record, route, .. }) = &message.body
             && !matches!(route, Route::HandedOn { .. })
         {
             let bytes = (key.bytes().len() + record.encoded_bytes()) as u64;
-            cx.see(Seen::Brings { node, home: to as usize, number: *number, bytes });
+            cx.observe(Observation::RecordSent { node, replica: to as usize, number: *number, bytes });
         }
-        if let Body::Membership(MembershipMessage::Ping { rumours, .. } | MembershipMessage::Ack { rumours, .. }) =
-            &message.body
+        if let Body::Membership(
+            MembershipMessage::Ping { rumours: updates, .. } | MembershipMessage::Ack { rumours: updates, .. },
+        ) = &message.body
         {
-            cx.see(Seen::Gossips { by: node, rumours });
+            cx.observe(Observation::Gossiped { by: node, updates });
         }
-        match (&mut self.witnesses, &message.body) {
-            (Some(witnesses), Body::Identity(IdentityMessage::Introduce { nonce, .. })) => {
-                witnesses.introduced(sender.incarnation, *nonce);
+        match (&mut self.rollback_detection, &message.body) {
+            (Some(detection), Body::Identity(IdentityMessage::Introduce { nonce, .. })) => {
+                detection.introduced(sender.incarnation, *nonce);
             }
-            (Some(witnesses), Body::Identity(IdentityMessage::Known { boot, nonce })) => {
-                let read = self.all[node].cluster().map_or(Epoch(0), ClusterState::epoch);
-                witnesses.accepts((node, read), to as usize, (*boot, *nonce));
+            (Some(detection), Body::Identity(IdentityMessage::Known { boot, nonce })) => {
+                let applied_epoch = self.all[node].cluster().map_or(Epoch(0), ClusterState::epoch);
+                detection.on_boot_accepted((node, applied_epoch), to as usize, (*boot, *nonce));
             }
             _ => {}
         }
         let (name, mut fate) = self.network.send(cx.now, node as u32, to, kind, bytes.len());
-        let takes = fate.first.map_or(0, |at| at - cx.now);
-        self.sent.add(message.body.kind(), bytes.len(), takes, &cx.plan.shape.patience);
-        if let (Some(asked), Body::Replica(ReplicaRequest::Query { round, .. })) = (&mut self.asked, &message.body)
-            && asked.insert((node as u32, to, round.request.boot.0, round.request.counter))
+        let latency = fate.first.map_or(0, |at| at - cx.now);
+        self.sent.add(message.body.kind(), bytes.len(), latency, &cx.plan.shape.patience);
+        if let (Some(dropped_queries), Body::Replica(ReplicaRequest::Query { round, .. })) =
+            (&mut self.dropped_queries, &message.body)
+            && dropped_queries.insert((node as u32, to, round.request.boot.0, round.request.counter))
         {
-            fate = Fate::default();
+            fate = DeliveryOutcome::default();
         }
-        if let Some(kind) = fate.because
-            && (fate.first.is_none() || fate.second.is_some() || delays(kind))
+        if let Some(kind) = fate.cause
+            && (fate.first.is_none() || fate.second.is_some() || is_delay_fault(kind))
         {
-            cx.mattered(kind);
+            cx.fault_had_effect(kind);
         }
-        cx.tell(|_| {
-            let because = fate.because.map_or("", FaultKind::name);
-            let fares = match (fate.first, fate.second, fate.flipped) {
-                (None, None, _) => format!("  lost: {because}"),
-                (_, Some(_), _) => format!("  duplicated: {because}"),
-                (_, _, Some(_)) => format!("  corrupted: {because}"),
+        cx.record_action(|_| {
+            let cause = fate.cause.map_or("", FaultKind::name);
+            let fate_label = match (fate.first, fate.second, fate.flipped_bit) {
+                (None, None, _) => format!("  lost: {cause}"),
+                (_, Some(_), _) => format!("  duplicated: {cause}"),
+                (_, _, Some(_)) => format!("  corrupted: {cause}"),
                 (Some(_), None, None) => String::new(),
             };
-            let words = format!("sends {}  {}{fares}", name.public(), brief(&message.body));
+            let description = format!("sends {}  {}{fate_label}", name.to_trace_name(), describe_fields(&message.body));
             let request = request_of(&message.body);
             let is_lost = fate.first.is_none() && fate.second.is_none();
-            Deed { message: Some(name.public()), is_lost, request, ..Deed::by(name.from as usize, words) }
+            Action {
+                message: Some(name.to_trace_name()),
+                is_lost,
+                request,
+                ..Action::by_node(name.from as usize, description)
+            }
         });
-        self.launch(cx, name, fate, bytes, message.body.kind().is_background());
+        self.schedule_delivery(cx, name, fate, bytes, message.body.kind().is_background());
     }
 
     /// Schedules a message's delivery according to its fate: once, twice, corrupted or not at all.
-    pub(super) fn launch(&mut self, cx: &mut Context, name: Name, fate: Fate, bytes: Bytes, background: bool) {
+    pub(super) fn schedule_delivery(
+        &mut self,
+        cx: &mut Context,
+        name: MessageId,
+        fate: DeliveryOutcome,
+        bytes: Bytes,
+        background: bool,
+    ) {
         let to = name.to as usize;
         if cx.now < cx.plan.shape.phases.heal_at {
-            self.held_until = self.held_until.max(fate.first.max(fate.second).unwrap_or(0));
+            self.last_delayed_arrival = self.last_delayed_arrival.max(fate.first.max(fate.second).unwrap_or(0));
         }
         if let Some(at) = fate.second {
-            *self.flying.of(background) += 1;
+            *self.in_flight.counter_mut(background) += 1;
             let bytes = bytes.clone();
-            cx.at(at, to, Event::Deliver { name, bytes, flipped: false, repeated: true, background });
+            cx.schedule_at(at, to, Event::Deliver { name, bytes, flipped: false, repeated: true, background });
         }
         if let Some(at) = fate.first {
-            *self.flying.of(background) += 1;
-            let flipped = fate.flipped.is_some();
-            let bytes = match fate.flipped {
-                Some(bit) => flip(&bytes, bit),
+            *self.in_flight.counter_mut(background) += 1;
+            let flipped = fate.flipped_bit.is_some();
+            let bytes = match fate.flipped_bit {
+                Some(bit) => flip_bit(&bytes, bit),
                 None => bytes,
             };
-            cx.at(at, to, Event::Deliver { name, bytes, flipped, repeated: false, background });
+            cx.schedule_at(at, to, Event::Deliver { name, bytes, flipped, repeated: false, background });
         }
     }
 
     /// Delivers a frame that has arrived.
-    pub(crate) fn deliver(&mut self, cx: &mut Context, name: Name, bytes: Bytes, flipped: bool, repeated: bool) {
+    pub(crate) fn deliver(&mut self, cx: &mut Context, name: MessageId, bytes: Bytes, flipped: bool, repeated: bool) {
         self.deliveries += 1;
-        let lost = |cx: &mut Context, kind: FaultKind| {
-            cx.tell(|_| Deed {
+        let drop_message = |cx: &mut Context, kind: FaultKind| {
+            cx.record_action(|_| Action {
                 node: None,
-                message: Some(name.public()),
+                message: Some(name.to_trace_name()),
                 is_lost: true,
                 request: None,
                 op: None,
                 words: format!("lost on arrival: {}", kind.name()),
             });
-            cx.mattered(kind);
+            cx.fault_had_effect(kind);
         };
-        if let Some(kind) = self.network.cut_at_arrival(&name) {
-            return lost(cx, kind);
+        if let Some(kind) = self.network.partition_at_arrival(&name) {
+            return drop_message(cx, kind);
         }
-        if !repeated && self.network.was_broken(&name) {
-            return lost(cx, FaultKind::Reset);
+        if !repeated && self.network.was_sent_before_reset(&name) {
+            return drop_message(cx, FaultKind::Reset);
         }
         let to = name.to as usize;
         if self.all[to].running().is_none() {
-            return lost(cx, FaultKind::Crash);
+            return drop_message(cx, FaultKind::Crash);
         }
-        let message = match wire::decode_whole(self.founding.cluster(), bytes) {
+        let message = match wire::decode_whole(self.bootstrap.cluster(), bytes) {
             Ok(message) => message,
-            Err(_) if flipped => return cx.mattered(FaultKind::Corrupt),
+            Err(_) if flipped => return cx.fault_had_effect(FaultKind::Corrupt),
             Err(error) => {
-                let why = format!("{} arrived intact but was rejected: {error}", name.public());
-                return cx.see(Seen::WrongFrame { why });
+                let reason = format!("{} arrived intact but was rejected: {error}", name.to_trace_name());
+                return cx.observe(Observation::FrameMishandled { reason });
             }
         };
         if flipped {
-            let why = format!("{} was corrupted in transit but was not rejected", name.public());
-            return cx.see(Seen::WrongFrame { why });
+            let reason = format!("{} was corrupted in transit but was not rejected", name.to_trace_name());
+            return cx.observe(Observation::FrameMishandled { reason });
         }
         match message.body {
-            Body::Hint(HintMessage::Grant { .. }) => cx.see(Seen::Granted { node: to, home: name.from as usize }),
-            Body::Hint(HintMessage::Taken { number }) => {
-                cx.see(Seen::Signed { node: to, home: name.from as usize, number });
+            Body::Hint(HintMessage::Grant { .. }) => {
+                cx.observe(Observation::WindowGranted { node: to, replica: name.from as usize })
             }
-            Body::Forward(ForwardMessage::Write { once, .. }) => {
-                cx.see(Seen::Handed { from: name.from as usize, to, counter: once.counter });
+            Body::Hint(HintMessage::Taken { number }) => {
+                cx.observe(Observation::RecordAcked { node: to, replica: name.from as usize, number });
+            }
+            Body::Forward(ForwardMessage::Write { once: request_id, .. }) => {
+                cx.observe(Observation::ForwardedWriteArrived {
+                    from: name.from as usize,
+                    to,
+                    counter: request_id.counter,
+                });
             }
             _ => {}
         }
-        self.meet(cx, to, name.from as usize);
+        self.on_peer_contact(cx, to, name.from as usize);
         if self.all[to].running().is_some() {
             let is_about_identity = matches!(message.body, Body::Identity(_));
-            if let Some(witnesses) = self.witnesses.as_mut().filter(|_| !is_about_identity) {
-                witnesses.hears(to, name.from as usize, &message.sender);
+            if let Some(detection) = self.rollback_detection.as_mut().filter(|_| !is_about_identity) {
+                detection.on_message(to, name.from as usize, &message.sender);
             }
-            self.feed(cx, to, Input::Message { from: NodeId(name.from + 1), message });
+            self.feed_input(cx, to, Input::Message { from: NodeId(name.from + 1), message });
         }
     }
 }
 
-fn delays(kind: FaultKind) -> bool {
+fn is_delay_fault(kind: FaultKind) -> bool {
     matches!(kind, FaultKind::SlowLink | FaultKind::Throttle)
 }
 
-fn flip(bytes: &Bytes, bit: u64) -> Bytes {
+fn flip_bit(bytes: &Bytes, bit: u64) -> Bytes {
     let mut bytes = BytesMut::from(&bytes[..]);
     let at = (bit % (bytes.len() as u64 * 8)) as usize;
     bytes[at / 8] ^= 1 << (at % 8);

@@ -1,6 +1,6 @@
 //! Simulator events, and the identities that determine their order and their digest.
 
-use super::network::Name;
+use super::network::MessageId;
 use crate::digest::value_hash;
 use bytes::Bytes;
 use quorate_core::io::effect::{ClientResponse, Outcome};
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Event {
     /// A frame arrives.
-    Deliver { name: Name, bytes: Bytes, flipped: bool, repeated: bool, background: bool },
+    Deliver { name: MessageId, bytes: Bytes, flipped: bool, repeated: bool, background: bool },
     /// A node's timer fires.
     Wake { node: u32, generation: u32 },
     /// A WAL batch has been written, and its sync completes.
@@ -28,40 +28,40 @@ pub(crate) enum Event {
     /// A paused node resumes.
     Resume { node: u32 },
     /// A fault begins.
-    Begin { fault: u32 },
+    FaultBegins { fault: u32 },
     /// A fault ends.
-    Finish { fault: u32 },
+    FaultEnds { fault: u32 },
     /// A flapping partition disconnects or reconnects.
     Flap { fault: u32, cut: bool },
     /// A disk is backed up, to be restored later.
     BackUp { fault: u32 },
     /// A client's operation is due.
-    Op { op: OpName },
+    Op { op: OpId },
     /// A client's call arrives at its node.
-    Ask { call: Call },
+    CallArrives { call: Call },
     /// The result of a call, as its client receives it.
-    Answer { call: Call, heard: Heard },
+    CallReturns { call: Call, result: CallResult },
     /// A client times out.
-    GaveUp { call: Call },
+    ClientTimeout { call: Call },
     /// A node learns that a client has disconnected.
-    Gone { call: Call },
+    ClientGone { call: Call },
     /// A client retries an operation.
-    Again { op: OpName },
+    Retry { op: OpId },
     /// The configuration service checks whether it can proceed.
-    Serve,
+    ServiceStep,
     /// The configuration service notifies a node of a change.
-    Tell { node: u32 },
+    Notify { node: u32 },
     /// The transports check which peers are reachable. `count` numbers these checks.
-    LookAround { count: u32 },
+    CheckReachability { count: u32 },
     /// All faults are healed.
     Heal,
     /// The simulator checks whether the run is complete.
-    Probe,
+    CheckDone,
 }
 
 /// Identifies an operation by its index in the table and its number in the plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OpName {
+pub(crate) struct OpId {
     pub(crate) index: u32,
     pub(crate) number: u32,
 }
@@ -77,7 +77,7 @@ pub(crate) struct Call {
 
 /// The result of a call, as its client receives it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Heard {
+pub(crate) enum CallResult {
     /// The node's response.
     Response(Box<ClientResponse>),
     /// The connection broke while the call was open.
@@ -86,8 +86,8 @@ pub(crate) enum Heard {
     NoConnection,
 }
 
-impl Heard {
-    fn fold(&self) -> u64 {
+impl CallResult {
+    fn hash_for_digest(&self) -> u64 {
         match self {
             Self::Response(response) => {
                 let kind = match &response.outcome {
@@ -111,36 +111,36 @@ impl Heard {
 impl Event {
     /// Returns a number that identifies the event's kind and subject. It does not depend on any other event.
     pub(crate) fn identity(&self, faults: &[FaultRecord]) -> u64 {
-        let of = |kind: u64, who: u64, what: u64| kind << 56 ^ who << 32 ^ what;
+        let encode = |kind: u64, subject: u64, detail: u64| kind << 56 ^ subject << 32 ^ detail;
         let call = |call: &Call| u64::from(call.op) << 8 ^ u64::from(call.attempt);
         let fault = |fault: u32| fault_identity(&faults[fault as usize]);
         match self {
             Self::Deliver { name, repeated, .. } => {
                 let link = u64::from(name.from) << 12 ^ u64::from(name.to);
-                of(1 + u64::from(*repeated), link, u64::from(name.kind) << 28 ^ u64::from(name.count))
+                encode(1 + u64::from(*repeated), link, u64::from(name.kind) << 28 ^ u64::from(name.count))
             }
-            Self::Wake { node, generation } => of(3, u64::from(*node), u64::from(*generation)),
-            Self::Sync { node, generation } => of(4, u64::from(*node), u64::from(*generation)),
-            Self::Idle { node, generation } => of(5, u64::from(*node), u64::from(*generation)),
-            Self::Prepared { node, generation } => of(6, u64::from(*node), u64::from(*generation)),
-            Self::Flushed { node, generation, .. } => of(7, u64::from(*node), u64::from(*generation)),
-            Self::Restart { node, generation } => of(8, u64::from(*node), u64::from(*generation)),
-            Self::Resume { node } => of(9, u64::from(*node), 0),
-            Self::Begin { fault: number } => of(10, fault(*number), 0),
-            Self::Finish { fault: number } => of(11, fault(*number), 0),
-            Self::Flap { fault: number, cut } => of(12 + u64::from(*cut), fault(*number), 0),
-            Self::BackUp { fault: number } => of(14, fault(*number), 0),
-            Self::Op { op } => of(15, 0, u64::from(op.number)),
-            Self::Ask { call: asked } => of(16, 0, call(asked)),
-            Self::Answer { call: asked, .. } => of(17, 0, call(asked)),
-            Self::GaveUp { call: asked } => of(18, 0, call(asked)),
-            Self::Gone { call: asked } => of(19, 0, call(asked)),
-            Self::Again { op } => of(20, 0, u64::from(op.number)),
-            Self::Heal => of(21, 0, 0),
-            Self::Probe => of(22, 0, 0),
-            Self::Serve => of(23, 0, 0),
-            Self::Tell { node } => of(24, u64::from(*node), 0),
-            Self::LookAround { count } => of(25, 0, u64::from(*count)),
+            Self::Wake { node, generation } => encode(3, u64::from(*node), u64::from(*generation)),
+            Self::Sync { node, generation } => encode(4, u64::from(*node), u64::from(*generation)),
+            Self::Idle { node, generation } => encode(5, u64::from(*node), u64::from(*generation)),
+            Self::Prepared { node, generation } => encode(6, u64::from(*node), u64::from(*generation)),
+            Self::Flushed { node, generation, .. } => encode(7, u64::from(*node), u64::from(*generation)),
+            Self::Restart { node, generation } => encode(8, u64::from(*node), u64::from(*generation)),
+            Self::Resume { node } => encode(9, u64::from(*node), 0),
+            Self::FaultBegins { fault: number } => encode(10, fault(*number), 0),
+            Self::FaultEnds { fault: number } => encode(11, fault(*number), 0),
+            Self::Flap { fault: number, cut } => encode(12 + u64::from(*cut), fault(*number), 0),
+            Self::BackUp { fault: number } => encode(14, fault(*number), 0),
+            Self::Op { op } => encode(15, 0, u64::from(op.number)),
+            Self::CallArrives { call: this_call } => encode(16, 0, call(this_call)),
+            Self::CallReturns { call: this_call, .. } => encode(17, 0, call(this_call)),
+            Self::ClientTimeout { call: this_call } => encode(18, 0, call(this_call)),
+            Self::ClientGone { call: this_call } => encode(19, 0, call(this_call)),
+            Self::Retry { op } => encode(20, 0, u64::from(op.number)),
+            Self::Heal => encode(21, 0, 0),
+            Self::CheckDone => encode(22, 0, 0),
+            Self::ServiceStep => encode(23, 0, 0),
+            Self::Notify { node } => encode(24, u64::from(*node), 0),
+            Self::CheckReachability { count } => encode(25, 0, u64::from(*count)),
         }
     }
 
@@ -148,7 +148,7 @@ impl Event {
     pub(crate) fn content(&self) -> u64 {
         match self {
             Self::Deliver { bytes, flipped, .. } => xxhash_rust::xxh3::xxh3_64(bytes) ^ u64::from(*flipped),
-            Self::Answer { heard, .. } => heard.fold(),
+            Self::CallReturns { result, .. } => result.hash_for_digest(),
             Self::Flushed { position, .. } => position.0,
             Self::Wake { .. }
             | Self::Sync { .. }
@@ -156,26 +156,26 @@ impl Event {
             | Self::Prepared { .. }
             | Self::Restart { .. }
             | Self::Resume { .. }
-            | Self::Begin { .. }
-            | Self::Finish { .. }
+            | Self::FaultBegins { .. }
+            | Self::FaultEnds { .. }
             | Self::Flap { .. }
             | Self::BackUp { .. }
             | Self::Op { .. }
-            | Self::Ask { .. }
-            | Self::GaveUp { .. }
-            | Self::Gone { .. }
-            | Self::Again { .. }
-            | Self::Serve
-            | Self::Tell { .. }
-            | Self::LookAround { .. }
+            | Self::CallArrives { .. }
+            | Self::ClientTimeout { .. }
+            | Self::ClientGone { .. }
+            | Self::Retry { .. }
+            | Self::ServiceStep
+            | Self::Notify { .. }
+            | Self::CheckReachability { .. }
             | Self::Heal
-            | Self::Probe => 0,
+            | Self::CheckDone => 0,
         }
     }
 
     /// Returns the node whose process handles the event, and the process generation if the event is tied to one. A
     /// paused process handles the event later, and an event for an earlier generation is dropped.
-    pub(crate) fn taker(&self) -> Option<(usize, Option<u32>)> {
+    pub(crate) fn recipient(&self) -> Option<(usize, Option<u32>)> {
         match self {
             Self::Deliver { name, .. } => Some((name.to as usize, None)),
             Self::Wake { node, generation }
@@ -183,22 +183,22 @@ impl Event {
             | Self::Idle { node, generation }
             | Self::Prepared { node, generation }
             | Self::Flushed { node, generation, .. } => Some((*node as usize, Some(*generation))),
-            Self::Ask { call } | Self::Gone { call } => Some((call.node as usize, None)),
-            Self::Tell { node } => Some((*node as usize, None)),
+            Self::CallArrives { call } | Self::ClientGone { call } => Some((call.node as usize, None)),
+            Self::Notify { node } => Some((*node as usize, None)),
             Self::Restart { .. }
             | Self::Resume { .. }
-            | Self::Begin { .. }
-            | Self::Finish { .. }
+            | Self::FaultBegins { .. }
+            | Self::FaultEnds { .. }
             | Self::Flap { .. }
             | Self::BackUp { .. }
             | Self::Op { .. }
-            | Self::Answer { .. }
-            | Self::GaveUp { .. }
-            | Self::Again { .. }
-            | Self::Serve
-            | Self::LookAround { .. }
+            | Self::CallReturns { .. }
+            | Self::ClientTimeout { .. }
+            | Self::Retry { .. }
+            | Self::ServiceStep
+            | Self::CheckReachability { .. }
             | Self::Heal
-            | Self::Probe => None,
+            | Self::CheckDone => None,
         }
     }
 }

@@ -5,8 +5,8 @@ use super::event::Event;
 use super::links;
 use super::machine::host::{PendingCrash, Process};
 use super::machine::hosts::Hosts;
-use crate::audit::InProgress;
-use crate::oracle::Seen;
+use crate::audit::ActiveFaults;
+use crate::oracle::Observation;
 use bytes::Bytes;
 use quorate_core::Input;
 use quorate_core::storage::wal::{Disk, DiskError};
@@ -17,24 +17,24 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The retry delay for bit rot, which is injected only when the WAL can distinguish it from a torn tail.
-const ROT_AGAIN: u64 = 5_000;
+const ROT_RETRY_DELAY: u64 = 5_000;
 /// The size of a commit marker: a batch header alone, which ends with the record count.
-const MARK_BYTES: usize = 48;
+const COMMIT_MARKER_BYTES: usize = 48;
 
 /// The state of the plan's faults.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Faults {
     /// Whether the run has healed. After that, fault events do nothing.
-    are_over: bool,
+    is_healed: bool,
     /// The leader that each `LeaderCut` fault has partitioned, by fault number.
-    leaders: BTreeMap<usize, u32>,
+    partitioned_leaders: BTreeMap<usize, u32>,
 }
 
 impl Faults {
     /// Ends all active faults and disables later ones.
     pub(crate) fn heal(&mut self, cx: &mut Context, hosts: &mut Hosts) {
-        self.are_over = true;
-        cx.in_progress = InProgress::default();
+        self.is_healed = true;
+        cx.in_progress = ActiveFaults::default();
         hosts.heal(cx);
     }
 
@@ -47,14 +47,14 @@ impl Faults {
             _ => None,
         };
         let number = fault as u32;
-        cx.at(at, 0, Event::Begin { fault: number });
+        cx.schedule_at(at, 0, Event::FaultBegins { fault: number });
         if let Some(taken) = taken {
-            cx.at(taken, 0, Event::BackUp { fault: number });
+            cx.schedule_at(taken, 0, Event::BackUp { fault: number });
         }
     }
 
     pub(crate) fn begin(&mut self, cx: &mut Context, hosts: &mut Hosts, number: usize) {
-        if self.are_over {
+        if self.is_healed {
             return;
         }
         let fault = cx.plan.faults[number].fault.clone();
@@ -63,7 +63,7 @@ impl Faults {
         if let Some(until) = fault.until() {
             // Schedule the end only now. Simultaneous events run in any order, and a fault that ended before it began
             // would never end.
-            cx.at(until.max(now), 0, Event::Finish { fault: number as u32 });
+            cx.schedule_at(until.max(now), 0, Event::FaultEnds { fault: number as u32 });
         }
         match fault {
             Fault::Partition { .. }
@@ -71,20 +71,20 @@ impl Faults {
             | Fault::Ring { .. }
             | Fault::RackCut { .. }
             | Fault::RegionCut { .. }
-            | Fault::HomesCut { .. } => links::cut(hosts, &cx.plan, &fault, true),
+            | Fault::HomesCut { .. } => links::set_partition(hosts, &cx.plan, &fault, true),
             Fault::LeaderCut { one_way, .. } => {
                 let Some(leader) = hosts.leader() else { return };
-                self.leaders.insert(number, leader);
-                links::cut_off(hosts, leader, one_way, true);
-                cx.mattered(kind);
+                self.partitioned_leaders.insert(number, leader);
+                links::set_isolated(hosts, leader, one_way, true);
+                cx.fault_had_effect(kind);
             }
             Fault::LeaderCrash { is_planned, disk, down } => {
                 let Some(leader) = hosts.leader() else { return };
                 if is_planned {
-                    hosts.feed(cx, leader as usize, Input::HandOver);
+                    hosts.feed_input(cx, leader as usize, Input::HandOver);
                 }
                 hosts.crash(cx, leader as usize, disk, down);
-                cx.mattered(kind);
+                cx.fault_had_effect(kind);
             }
             Fault::Flap { .. } => self.flap(cx, hosts, number, true),
             Fault::Filter { .. }
@@ -94,16 +94,18 @@ impl Faults {
             | Fault::Corrupt { .. }
             | Fault::Throttle { .. }
             | Fault::LargeLost { .. }
-            | Fault::SlowLink { .. } => links::impair(hosts, &cx.plan, &fault, true),
-            Fault::Reset { a, b } => hosts.network.break_connection(index(a) as u32, index(b) as u32),
+            | Fault::SlowLink { .. } => links::set_impairment(hosts, &cx.plan, &fault, true),
+            Fault::Reset { a, b } => hosts.network.reset_connection(index(a) as u32, index(b) as u32),
             Fault::SlowNode { n, by, .. } => hosts.all[index(n)].slow_inputs.0 += by,
             Fault::ReadFails { n, down } => {
                 hosts.crash(cx, index(n), DiskFate::KeepUnsynced, down);
                 hosts.all[index(n)].disk.arm(super::machine::disk::Fault::ReadFails);
             }
-            Fault::CreateFails { n, down } => arm(hosts, index(n), super::machine::disk::Fault::CreateFails, down),
+            Fault::CreateFails { n, down } => {
+                arm_disk_fault(hosts, index(n), super::machine::disk::Fault::CreateFails, down)
+            }
             Fault::Truncate { n, file, left, down } => {
-                if !hosts.is_founded() {
+                if !hosts.is_bootstrapped() {
                     return;
                 }
                 truncate(cx, hosts, index(n), file, left, down);
@@ -111,27 +113,32 @@ impl Faults {
             Fault::Crash { n, point, disk, down } => crash_at(cx, hosts, index(n), PendingCrash { point, disk, down }),
             Fault::PowerLoss { disk, down } => {
                 for node in 0..hosts.len() {
-                    let later = hosts.all[node].stream.below(down.max(1)) * node as u64;
-                    hosts.crash(cx, node, disk, down + later);
+                    let extra_downtime = hosts.all[node].rng.below(down.max(1)) * node as u64;
+                    hosts.crash(cx, node, disk, down + extra_downtime);
                 }
-                cx.mattered(kind);
+                cx.fault_had_effect(kind);
             }
             Fault::Pause { n, until } => hosts.pause(cx, index(n), until),
             Fault::SyncFails { n, persisted, visible, down } => {
-                arm(hosts, index(n), super::machine::disk::Fault::SyncFails { persisted, visible }, down);
+                arm_disk_fault(hosts, index(n), super::machine::disk::Fault::SyncFails { persisted, visible }, down);
             }
             Fault::WriteFails { n, sectors, down } => {
-                arm(hosts, index(n), super::machine::disk::Fault::WriteFails { sectors, error: DiskError::Io }, down);
+                arm_disk_fault(
+                    hosts,
+                    index(n),
+                    super::machine::disk::Fault::WriteFails { sectors, error: DiskError::Io },
+                    down,
+                );
             }
             Fault::DiskFull { n, .. } => hosts.all[index(n)].disk.set_capacity(0),
             Fault::TreeRot { n, first, more } => {
-                if !hosts.is_founded() {
+                if !hosts.is_bootstrapped() {
                     return;
                 }
-                harm(cx, hosts, index(n));
+                mark_disk_damaged(cx, hosts, index(n));
                 rot_tree(cx, hosts, index(n), first as usize, more as usize);
             }
-            Fault::SlowDisk { n, by, .. } => hosts.all[index(n)].slow_by += by,
+            Fault::SlowDisk { n, by, .. } => hosts.all[index(n)].extra_disk_latency += by,
             Fault::Rot { n, sector, bit, down } => {
                 if !rot(cx, hosts, number, index(n), sector, bit) {
                     return;
@@ -145,47 +152,47 @@ impl Faults {
                     true => super::machine::disk::Fault::WriteMisdirected { sectors },
                     false => super::machine::disk::Fault::ReadMisdirected { sectors },
                 };
-                harm(cx, hosts, index(n));
+                mark_disk_damaged(cx, hosts, index(n));
                 hosts.all[index(n)].disk.arm(fault);
             }
             Fault::Wipe { n, down } => {
-                if !hosts.is_founded() {
+                if !hosts.is_bootstrapped() {
                     return;
                 }
                 wipe(cx, hosts, index(n), down);
-                cx.mattered(kind);
+                cx.fault_had_effect(kind);
             }
             Fault::Restore { n, marked, down, .. } => {
-                if !hosts.is_founded() {
+                if !hosts.is_bootstrapped() {
                     return;
                 }
-                harm(cx, hosts, index(n));
+                mark_disk_damaged(cx, hosts, index(n));
                 hosts.crash(cx, index(n), DiskFate::LoseUnsynced, down);
                 if hosts.all[index(n)].restore(number as u32, marked) {
-                    hosts.witnesses.iter_mut().for_each(|witnesses| match marked {
-                        true => witnesses.lost_disk(index(n)),
-                        false => witnesses.put_back(index(n)),
+                    hosts.rollback_detection.iter_mut().for_each(|witnesses| match marked {
+                        true => witnesses.on_disk_lost(index(n)),
+                        false => witnesses.on_rolled_back(index(n)),
                     });
-                    cx.see(Seen::Replaced { node: index(n), is_empty: marked });
-                    cx.mattered(kind);
+                    cx.observe(Observation::DiskReplaced { node: index(n), is_empty: marked });
+                    cx.fault_had_effect(kind);
                 }
             }
             Fault::Lying { n, .. } => {
                 hosts.all[index(n)].disk.set_lying(true);
-                cx.mattered(kind);
+                cx.fault_had_effect(kind);
             }
             Fault::ClockStep { n, by } => {
                 hosts.all[index(n)].clock.step(now, by);
-                cx.mattered(kind);
+                cx.fault_had_effect(kind);
             }
             Fault::ClockFreeze { n, .. } => {
                 hosts.all[index(n)].clock.set_frozen(now, true);
-                cx.mattered(kind);
+                cx.fault_had_effect(kind);
             }
             Fault::ClockDrift { n, ppm } => {
                 hosts.all[index(n)].clock.set_drift(now, ppm);
-                cx.mattered(kind);
-                hosts.wake_later(cx, index(n));
+                cx.fault_had_effect(kind);
+                hosts.schedule_wake(cx, index(n));
             }
         }
         cx.audit.fired(kind);
@@ -193,7 +200,7 @@ impl Faults {
     }
 
     pub(crate) fn finish(&mut self, cx: &mut Context, hosts: &mut Hosts, number: usize) {
-        if self.are_over {
+        if self.is_healed {
             return;
         }
         let fault = cx.plan.faults[number].fault.clone();
@@ -204,10 +211,10 @@ impl Faults {
             | Fault::Ring { .. }
             | Fault::RackCut { .. }
             | Fault::RegionCut { .. }
-            | Fault::HomesCut { .. } => links::cut(hosts, &cx.plan, &fault, false),
+            | Fault::HomesCut { .. } => links::set_partition(hosts, &cx.plan, &fault, false),
             Fault::LeaderCut { one_way, .. } => {
-                if let Some(leader) = self.leaders.remove(&number) {
-                    links::cut_off(hosts, leader, *one_way, false);
+                if let Some(leader) = self.partitioned_leaders.remove(&number) {
+                    links::set_isolated(hosts, leader, *one_way, false);
                 }
             }
             Fault::Filter { .. }
@@ -217,15 +224,15 @@ impl Faults {
             | Fault::Corrupt { .. }
             | Fault::Throttle { .. }
             | Fault::LargeLost { .. }
-            | Fault::SlowLink { .. } => links::impair(hosts, &cx.plan, &fault, false),
+            | Fault::SlowLink { .. } => links::set_impairment(hosts, &cx.plan, &fault, false),
             Fault::SlowNode { n, by, .. } => {
-                let each = &mut hosts.all[index(*n)].slow_inputs.0;
-                *each = each.saturating_sub(*by);
+                let per_input = &mut hosts.all[index(*n)].slow_inputs.0;
+                *per_input = per_input.saturating_sub(*by);
             }
-            Fault::DiskFull { n, .. } => hosts.make_room(cx, index(*n)),
+            Fault::DiskFull { n, .. } => hosts.free_disk_space(cx, index(*n)),
             Fault::SlowDisk { n, by, .. } => {
                 let host = &mut hosts.all[index(*n)];
-                host.slow_by = host.slow_by.saturating_sub(*by);
+                host.extra_disk_latency = host.extra_disk_latency.saturating_sub(*by);
             }
             Fault::Lying { n, .. } => hosts.all[index(*n)].disk.set_lying(false),
             Fault::ClockFreeze { n, .. } => hosts.all[index(*n)].clock.set_frozen(now, false),
@@ -252,16 +259,16 @@ impl Faults {
     }
 
     /// Disconnects or reconnects a flapping partition, and schedules the opposite change one period later.
-    pub(crate) fn flap(&self, cx: &mut Context, hosts: &mut Hosts, number: usize, closed: bool) {
+    pub(crate) fn flap(&self, cx: &mut Context, hosts: &mut Hosts, number: usize, is_blocked: bool) {
         let record = &cx.plan.faults[number];
         let Fault::Flap { period, until, .. } = record.fault else { unreachable!("the fault is not a flap") };
-        if self.are_over {
+        if self.is_healed {
             return;
         }
-        links::cut(hosts, &cx.plan, &record.fault, closed);
-        if closed || cx.now < until {
-            let next = (cx.now + period.max(1)).min(if closed { until.max(cx.now + 1) } else { u64::MAX });
-            cx.at(next, 0, Event::Flap { fault: number as u32, cut: !closed });
+        links::set_partition(hosts, &cx.plan, &record.fault, is_blocked);
+        if is_blocked || cx.now < until {
+            let next = (cx.now + period.max(1)).min(if is_blocked { until.max(cx.now + 1) } else { u64::MAX });
+            cx.schedule_at(next, 0, Event::Flap { fault: number as u32, cut: !is_blocked });
         }
     }
 
@@ -276,41 +283,41 @@ impl Faults {
 fn crash_at(cx: &mut Context, hosts: &mut Hosts, node: usize, crash: PendingCrash) {
     if crash.point == CrashPoint::Now {
         if hosts.all[node].running().is_some() {
-            cx.mattered(FaultKind::Crash);
+            cx.fault_had_effect(FaultKind::Crash);
         }
         return hosts.crash(cx, node, crash.disk, crash.down);
     }
     hosts.all[node].pending_crash = Some(crash);
 }
 
-fn arm(hosts: &mut Hosts, node: usize, fault: super::machine::disk::Fault, down: u64) {
+fn arm_disk_fault(hosts: &mut Hosts, node: usize, fault: super::machine::disk::Fault, down: u64) {
     hosts.all[node].disk.arm(fault);
     hosts.all[node].down_after_stop = down;
 }
 
 /// Records that the disk of `node` may have lost data from now on.
-fn harm(cx: &mut Context, hosts: &mut Hosts, node: usize) {
-    cx.see(Seen::Harmed { node });
-    hosts.all[node].harmed = true;
+fn mark_disk_damaged(cx: &mut Context, hosts: &mut Hosts, node: usize) {
+    cx.observe(Observation::DiskDamaged { node });
+    hosts.all[node].is_disk_damaged = true;
 }
 
 /// Replaces a machine's disk with an empty one, and restarts it.
 pub(super) fn wipe(cx: &mut Context, hosts: &mut Hosts, node: usize, down: u64) {
-    harm(cx, hosts, node);
+    mark_disk_damaged(cx, hosts, node);
     hosts.crash(cx, node, DiskFate::LoseUnsynced, down);
     let host = &mut hosts.all[node];
     // No restart is pending for a machine that was given up, so schedule one.
     if host.is_given_up() {
-        cx.at(cx.now + down, node, Event::Restart { node: node as u32, generation: host.generation });
+        cx.schedule_at(cx.now + down, node, Event::Restart { node: node as u32, generation: host.generation });
     }
     host.wipe();
-    hosts.witnesses.iter_mut().for_each(|witnesses| witnesses.lost_disk(node));
-    cx.see(Seen::Replaced { node, is_empty: true });
+    hosts.rollback_detection.iter_mut().for_each(|witnesses| witnesses.on_disk_lost(node));
+    cx.observe(Observation::DiskReplaced { node, is_empty: true });
 }
 
 /// Crashes a node and truncates one of its WAL files while it is down.
 fn truncate(cx: &mut Context, hosts: &mut Hosts, node: usize, file: u64, left: u32, down: u64) {
-    harm(cx, hosts, node);
+    mark_disk_damaged(cx, hosts, node);
     hosts.crash(cx, node, DiskFate::LoseUnsynced, down);
     hosts.all[node].synced = LogPosition::ZERO;
     let disk = &mut hosts.all[node].disk;
@@ -318,43 +325,44 @@ fn truncate(cx: &mut Context, hosts: &mut Hosts, node: usize, file: u64, left: u
     let Some(&segment) = files.get((file % files.len().max(1) as u64) as usize) else { return };
     let bytes = u64::from(segment.bytes) * u64::from(left) / 1_000_000;
     if disk.truncate(segment, bytes) {
-        cx.mattered(FaultKind::Truncate);
+        cx.fault_had_effect(FaultKind::Truncate);
     }
 }
 
 /// Flips one bit of a written sector. Returns `false` if it could not do so yet.
 fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: u64, bit: u32) -> bool {
     let host = &hosts.all[node];
-    let proven = match &host.process {
-        Process::Up(running) => running.is_proven(),
+    let is_detectable = match &host.process {
+        Process::Up(running) => running.is_damage_detectable(),
         Process::Down { .. } => false,
     };
-    if !hosts.is_founded() || !proven {
-        cx.at(cx.now + ROT_AGAIN, node, Event::Begin { fault: number as u32 });
+    if !hosts.is_bootstrapped() || !is_detectable {
+        cx.schedule_at(cx.now + ROT_RETRY_DELAY, node, Event::FaultBegins { fault: number as u32 });
         return false;
     }
     let (back, written) = (sector.checked_sub(Fault::FROM_THE_NEWEST), host.disk.written());
     // Sectors beyond the end of the WAL are left over from an earlier use of a recycled segment.
-    let places: Vec<_> = written.filter(|place| back.is_none() || Some(*place) <= host.disk.written_last()).collect();
-    let count @ 1.. = places.len() as u64 else { return false };
-    let (segment, at) = places[back.map_or(sector % count, |back| count - 1 - back % count) as usize];
-    harm(cx, hosts, node);
+    let sectors: Vec<_> =
+        written.filter(|location| back.is_none() || Some(*location) <= host.disk.written_last()).collect();
+    let count @ 1.. = sectors.len() as u64 else { return false };
+    let (segment, at) = sectors[back.map_or(sector % count, |back| count - 1 - back % count) as usize];
+    mark_disk_damaged(cx, hosts, node);
     let bits = super::machine::disk::SECTOR_BYTES * 8;
     let (host, bit) = (&mut hosts.all[node], u64::from(bit) % bits);
-    let is_of_mark = bit < MARK_BYTES as u64 * 8 && is_mark(host.disk.sector(segment, at));
+    let hits_marker = bit < COMMIT_MARKER_BYTES as u64 * 8 && is_commit_marker(host.disk.sector(segment, at));
     if host.disk.flip(segment, at * bits + bit) {
         // A WAL that cannot allocate its next segment has no commit marker for as long as the disk is full.
-        let has_no_mark = host.disk.is_full() && host.running().is_some_and(|running| !running.is_marked);
-        host.may_hide_rot |= is_of_mark || has_no_mark;
-        cx.mattered(FaultKind::Rot);
+        let has_no_marker = host.disk.is_full() && host.running().is_some_and(|running| !running.ends_with_marker);
+        host.may_hide_rot |= hits_marker || has_no_marker;
+        cx.fault_had_effect(FaultKind::Rot);
     }
     true
 }
 
 /// Returns whether a commit marker (an empty batch) starts at this sector. Parses the bytes directly, because the WAL's
 /// own reader is under test.
-fn is_mark(sector: &[u8]) -> bool {
-    sector.starts_with(b"QWL") && sector[MARK_BYTES - 4..MARK_BYTES] == [0; 4]
+fn is_commit_marker(sector: &[u8]) -> bool {
+    sector.starts_with(b"QWL") && sector[COMMIT_MARKER_BYTES - 4..COMMIT_MARKER_BYTES] == [0; 4]
 }
 
 /// Makes a range of keys in a node's tree unreadable.
@@ -365,18 +373,18 @@ fn rot_tree(cx: &mut Context, hosts: &mut Hosts, node: usize, first: usize, more
     let written = |at: &usize| tree.record(&keys[*at].0).map(|record| record.summary().newest());
     let newest = (first == Fault::NEWEST_KEY as usize).then(|| (0..keys.len()).max_by_key(written)).flatten();
     let Some(from) = newest.or(first.checked_rem(keys.len())) else { return };
-    let stretch = &keys[from..(from + more + 1).min(keys.len())];
-    let first = stretch[0].0.clone();
+    let range = &keys[from..(from + more + 1).min(keys.len())];
+    let first = range[0].0.clone();
     let last = match from + more < keys.len() {
-        true => stretch[stretch.len() - 1].0.clone(),
+        true => range[range.len() - 1].0.clone(),
         // Hints and chain updates are stored after the data rows.
         false => {
             RowRange { kind: RowKind::Chain, group: GroupId(u8::MAX), partition: PartitionId(0) }.row(Bytes::new())
         }
     };
     hosts.all[node].tree_mut().damage(first, last);
-    for (_, key) in stretch {
-        cx.see(Seen::Damaged { node, key: *key });
+    for (_, key) in range {
+        cx.observe(Observation::RecordDamaged { node, key: *key });
     }
 }
 

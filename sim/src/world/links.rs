@@ -3,35 +3,35 @@
 use super::machine::hosts::Hosts;
 use super::network::KINDS;
 use quorate_core::cluster::ClusterState;
-use quorate_core::types::config::Founding;
+use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::{Key, NodeId};
 use quorate_traces::names::Blob;
 use quorate_traces::{Fault, Plan};
 
 /// Blocks or unblocks the links of a network partition.
-pub(super) fn cut(hosts: &mut Hosts, plan: &Plan, fault: &Fault, closed: bool) {
+pub(super) fn set_partition(hosts: &mut Hosts, plan: &Plan, fault: &Fault, is_blocked: bool) {
     for (from, to) in links_of(hosts, plan, fault) {
         let link = hosts.network.link(from, to);
-        match closed {
-            true => hosts.network.impairments.add_cut(link, fault.kind()),
-            false => hosts.network.impairments.remove_cut(link),
+        match is_blocked {
+            true => hosts.network.impairments.add_partition(link, fault.kind()),
+            false => hosts.network.impairments.remove_partition(link),
         }
     }
 }
 
 /// Isolates one node from all others, or reconnects it.
-pub(super) fn cut_off(hosts: &mut Hosts, node: u32, one_way: bool, closed: bool) {
+pub(super) fn set_isolated(hosts: &mut Hosts, node: u32, one_way: bool, is_blocked: bool) {
     for (from, to) in links_where(hosts, |from, to| from == node || to == node && !one_way) {
         let link = hosts.network.link(from, to);
-        match closed {
-            true => hosts.network.impairments.add_cut(link, quorate_traces::FaultKind::LeaderCut),
-            false => hosts.network.impairments.remove_cut(link),
+        match is_blocked {
+            true => hosts.network.impairments.add_partition(link, quorate_traces::FaultKind::LeaderCut),
+            false => hosts.network.impairments.remove_partition(link),
         }
     }
 }
 
 /// Switches a fault rate, a limit or a delay on or off.
-pub(super) fn impair(hosts: &mut Hosts, plan: &Plan, fault: &Fault, on: bool) {
+pub(super) fn set_impairment(hosts: &mut Hosts, plan: &Plan, fault: &Fault, on: bool) {
     let links = links_of(hosts, plan, fault);
     let slow: Vec<u32> = links.into_iter().map(|(from, to)| hosts.network.link(from, to)).collect();
     let impairments = &mut hosts.network.impairments;
@@ -56,9 +56,9 @@ pub(super) fn impair(hosts: &mut Hosts, plan: &Plan, fault: &Fault, on: bool) {
                 };
             }
         }
-        Fault::Throttle { bytes, .. } => one_more_or_less(&mut impairments.throttles, *bytes, on),
-        Fault::LargeLost { bytes, .. } => one_more_or_less(&mut impairments.longest, *bytes, on),
-        Fault::SlowLink { by, .. } => slow.into_iter().for_each(|link| impairments.slow_down(link, *by, on)),
+        Fault::Throttle { bytes, .. } => add_or_remove(&mut impairments.throttles, *bytes, on),
+        Fault::LargeLost { bytes, .. } => add_or_remove(&mut impairments.size_limits, *bytes, on),
+        Fault::SlowLink { by, .. } => slow.into_iter().for_each(|link| impairments.adjust_latency(link, *by, on)),
         _ => unreachable!("the fault is not a link impairment"),
     }
 }
@@ -78,41 +78,41 @@ fn links_of(hosts: &Hosts, plan: &Plan, fault: &Fault) -> Vec<(u32, u32)> {
         Fault::OneWay { from, to, .. } | Fault::SlowLink { from, to, .. } => across(from, to),
         Fault::Ring { .. } => {
             let nodes = hosts.len() as u32;
-            let apart = |a: u32, b: u32| a.abs_diff(b).min(nodes - a.abs_diff(b));
+            let distance = |a: u32, b: u32| a.abs_diff(b).min(nodes - a.abs_diff(b));
             let all = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
-            all.filter(|&(a, b)| a != b && apart(a, b) > 1).collect()
+            all.filter(|&(a, b)| a != b && distance(a, b) > 1).collect()
         }
-        Fault::RackCut { rack: place, .. } | Fault::RegionCut { region: place, .. } => {
+        Fault::RackCut { rack: domain, .. } | Fault::RegionCut { region: domain, .. } => {
             let cluster = &plan.shape.cluster;
             let is_rack = matches!(fault, Fault::RackCut { .. });
-            let places = if is_rack { cluster.racks } else { cluster.regions };
-            let inside = |node: u32| node % places.max(1) == *place;
+            let domains = if is_rack { cluster.racks } else { cluster.regions };
+            let inside = |node: u32| node % domains.max(1) == *domain;
             links_where(hosts, |a, b| inside(a) != inside(b))
         }
         Fault::HomesCut { key, .. } => {
-            let homes = homes_of(&hosts.founding, key);
-            links_where(hosts, |a, b| homes.contains(&a) || homes.contains(&b))
+            let replicas = replicas_of(&hosts.bootstrap, key);
+            links_where(hosts, |a, b| replicas.contains(&a) || replicas.contains(&b))
         }
         _ => Vec::new(),
     }
 }
 
-fn links_where(hosts: &Hosts, is: impl Fn(u32, u32) -> bool) -> Vec<(u32, u32)> {
+fn links_where(hosts: &Hosts, is_selected: impl Fn(u32, u32) -> bool) -> Vec<(u32, u32)> {
     let nodes = hosts.len() as u32;
     let all = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
-    all.filter(|&(a, b)| a != b && is(a, b)).collect()
+    all.filter(|&(a, b)| a != b && is_selected(a, b)).collect()
 }
 
 /// Returns the initial replicas of a key, which need not be used by any client.
-fn homes_of(founding: &Founding, key: &Blob) -> Vec<u32> {
+fn replicas_of(bootstrap: &BootstrapConfig, key: &Blob) -> Vec<u32> {
     let Ok(key) = Key::new(key.0.clone()) else { return Vec::new() };
-    let cluster = ClusterState::founded(founding.clone());
-    let Some(place) = cluster.place(&key) else { return Vec::new() };
-    cluster.replicas(place.group, place.partition).homes().map(|home| home.node.0 - 1).collect()
+    let cluster = ClusterState::bootstrapped(bootstrap.clone());
+    let Some(partition) = cluster.locate(&key) else { return Vec::new() };
+    cluster.replicas(partition.group, partition.partition).replicas().map(|replica| replica.node.0 - 1).collect()
 }
 
-fn one_more_or_less(list: &mut Vec<u64>, limit: u64, more: bool) {
-    if more {
+fn add_or_remove(list: &mut Vec<u64>, limit: u64, is_added: bool) {
+    if is_added {
         list.push(limit);
     } else if let Some(at) = list.iter().position(|known| *known == limit) {
         list.swap_remove(at);

@@ -13,32 +13,32 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The downtime for either repair, in microseconds.
-const DOWN: u64 = 1_000;
+const REPAIR_DOWNTIME: u64 = 1_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Mending {
+pub(super) struct Operator {
     /// Nodes that were restarted because of damaged rows. If one restart does not help, more will not.
     restarted: BTreeSet<usize>,
 }
 
-enum Remedy {
+enum Repair {
     EmptyDisk,
     Restart,
 }
 
-impl Mending {
-    pub(super) fn look(&mut self, cx: &mut Context, hosts: &mut Hosts, cluster: &ClusterState) {
+impl Operator {
+    pub(super) fn apply_repairs(&mut self, cx: &mut Context, hosts: &mut Hosts, cluster: &ClusterState) {
         for node in 0..hosts.len() {
-            match self.remedy(hosts, cluster, node) {
-                Some(Remedy::EmptyDisk) => {
-                    cx.mark("service: a fenced node is given an empty disk");
+            match self.needed_repair(hosts, cluster, node) {
+                Some(Repair::EmptyDisk) => {
+                    cx.hit_coverage_point("service: a fenced node is given an empty disk");
                     // The operator does not tell the node to bootstrap a cluster.
-                    hosts.all[node].is_founder = false;
-                    wipe(cx, hosts, node, DOWN);
+                    hosts.all[node].is_bootstrap_node = false;
+                    wipe(cx, hosts, node, REPAIR_DOWNTIME);
                 }
-                Some(Remedy::Restart) => {
+                Some(Repair::Restart) => {
                     self.restarted.insert(node);
-                    hosts.crash(cx, node, DiskFate::KeepUnsynced, DOWN);
+                    hosts.crash(cx, node, DiskFate::KeepUnsynced, REPAIR_DOWNTIME);
                 }
                 None => {}
             }
@@ -46,18 +46,18 @@ impl Mending {
     }
 
     pub(super) fn is_done(&self, hosts: &Hosts, cluster: &ClusterState) -> bool {
-        (0..hosts.len()).all(|node| self.remedy(hosts, cluster, node).is_none())
+        (0..hosts.len()).all(|node| self.needed_repair(hosts, cluster, node).is_none())
     }
 
-    fn remedy(&self, hosts: &Hosts, cluster: &ClusterState, node: usize) -> Option<Remedy> {
+    fn needed_repair(&self, hosts: &Hosts, cluster: &ClusterState, node: usize) -> Option<Repair> {
         let host = &hosts.all[node];
-        if !host.harmed || !cluster.names(host.id) || cluster.is_leaving(host.id) {
+        if !host.is_disk_damaged || !cluster.is_member(host.id) || cluster.is_leaving(host.id) {
             return None;
         }
-        if hosts.is_out(node) {
-            return Some(Remedy::EmptyDisk);
+        if hosts.may_be_lost(node) {
+            return Some(Repair::EmptyDisk);
         }
-        let lacks_rows = hosts.is_member(node) && !hosts.is_whole(node);
-        (lacks_rows && !self.restarted.contains(&node)).then_some(Remedy::Restart)
+        let has_damaged_rows = hosts.is_member(node) && !hosts.is_intact_member(node);
+        (has_damaged_rows && !self.restarted.contains(&node)).then_some(Repair::Restart)
     }
 }

@@ -17,9 +17,9 @@ use std::collections::{BinaryHeap, VecDeque};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "E: Clone + Deserialize<'de>"))]
 pub(crate) struct Queue<E> {
-    keys: BinaryHeap<Reverse<u128>>,
+    heap: BinaryHeap<Reverse<u128>>,
     /// Keys that were pushed in ascending order, and so need no heap.
-    line: VecDeque<u128>,
+    in_order: VecDeque<u128>,
     events: Table<Option<E>>,
     /// Empty slots; the last is reused first. Snapshots include this list, because events with equal tie-breaks run in
     /// slot order.
@@ -28,7 +28,7 @@ pub(crate) struct Queue<E> {
 
 impl<E> Default for Queue<E> {
     fn default() -> Self {
-        Self { keys: BinaryHeap::new(), line: VecDeque::new(), events: Table::default(), free: Vec::new() }
+        Self { heap: BinaryHeap::new(), in_order: VecDeque::new(), events: Table::default(), free: Vec::new() }
     }
 }
 
@@ -46,16 +46,16 @@ impl<E: Clone> Queue<E> {
             }
         };
         let key = u128::from(at) << 64 | u128::from(tie) << 32 | u128::from(slot);
-        match self.line.back() {
-            Some(last) if key < *last => self.keys.push(Reverse(key)),
-            Some(_) | None => self.line.push_back(key),
+        match self.in_order.back() {
+            Some(last) if key < *last => self.heap.push(Reverse(key)),
+            Some(_) | None => self.in_order.push_back(key),
         }
     }
 
     /// Removes and returns the earliest event.
     pub(crate) fn pop(&mut self) -> Option<(u64, E)> {
-        let in_line = self.soonest()? == self.line.front().copied().unwrap_or(u128::MAX);
-        let key = if in_line { self.line.pop_front() } else { self.keys.pop().map(|Reverse(key)| key) }?;
+        let is_in_order_queue = self.earliest_key()? == self.in_order.front().copied().unwrap_or(u128::MAX);
+        let key = if is_in_order_queue { self.in_order.pop_front() } else { self.heap.pop().map(|Reverse(key)| key) }?;
         let slot = key as u32;
         self.free.push(slot);
         let event = self.events[slot as usize].take().expect("every key refers to an event");
@@ -64,25 +64,25 @@ impl<E: Clone> Queue<E> {
 
     /// Returns the earliest event without removing it.
     pub(crate) fn peek(&self) -> Option<(u64, &E)> {
-        let key = self.soonest()?;
+        let key = self.earliest_key()?;
         Some(((key >> 64) as u64, self.events[key as u32 as usize].as_ref()?))
     }
 
-    fn soonest(&self) -> Option<u128> {
-        let heaped = self.keys.peek().map(|Reverse(key)| *key);
-        heaped.into_iter().chain(self.line.front().copied()).min()
+    fn earliest_key(&self) -> Option<u128> {
+        let heap_min = self.heap.peek().map(|Reverse(key)| *key);
+        heap_min.into_iter().chain(self.in_order.front().copied()).min()
     }
 
     /// Removes and returns all events that match `predicate`, earliest first.
-    pub(crate) fn extract(&mut self, which: impl Fn(&E) -> bool) -> Vec<(u64, E)> {
+    pub(crate) fn extract(&mut self, predicate: impl Fn(&E) -> bool) -> Vec<(u64, E)> {
         let events = &mut self.events;
-        let is_taken = |key: u128| events[key as u32 as usize].as_ref().is_some_and(&which);
+        let is_match = |key: u128| events[key as u32 as usize].as_ref().is_some_and(&predicate);
         // Sort the keys, so that the order of the free slots does not depend on the heap's internal layout.
-        let pending = self.keys.iter().map(|Reverse(key)| *key).chain(self.line.iter().copied());
-        let mut keys: Vec<u128> = pending.filter(|key| is_taken(*key)).collect();
+        let pending = self.heap.iter().map(|Reverse(key)| *key).chain(self.in_order.iter().copied());
+        let mut keys: Vec<u128> = pending.filter(|key| is_match(*key)).collect();
         keys.sort_unstable();
-        self.keys.retain(|Reverse(key)| keys.binary_search(key).is_err());
-        self.line.retain(|key| keys.binary_search(key).is_err());
+        self.heap.retain(|Reverse(key)| keys.binary_search(key).is_err());
+        self.in_order.retain(|key| keys.binary_search(key).is_err());
         let mut take = |key: u128| {
             self.free.push(key as u32);
             Some(((key >> 64) as u64, events[key as u32 as usize].take()?))
@@ -91,14 +91,14 @@ impl<E: Clone> Queue<E> {
     }
 
     /// Returns whether any pending event matches `predicate`. Scans all events.
-    pub(crate) fn any(&self, which: impl Fn(&E) -> bool) -> bool {
-        self.events.iter().flatten().any(which)
+    pub(crate) fn any(&self, predicate: impl Fn(&E) -> bool) -> bool {
+        self.events.iter().flatten().any(predicate)
     }
 
     /// Returns whether no events are pending.
     #[cfg(test)]
     fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.line.is_empty()
+        self.heap.is_empty() && self.in_order.is_empty()
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_come_by_time_then_by_tie() {
+    fn events_are_ordered_by_time_then_tie_break() {
         let mut queue = Queue::default();
         for (at, tie, name) in [(5, 9, "d"), (5, 1, "c"), (0, 7, "a"), (u64::MAX, 0, "e"), (4, u32::MAX, "b")] {
             queue.push(at, tie, name);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_out_never_comes() {
+    fn extracted_events_are_never_popped() {
         let mut queue = Queue::default();
         (0..20u64).for_each(|at| queue.push(at / 2, 0, at));
         let taken: Vec<u64> = queue.extract(|event| event % 3 == 0).into_iter().map(|(_, event)| event).collect();

@@ -17,115 +17,124 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Tracks what each node remembers about its peers. Kept only for plans in which a rollback can happen.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Witnesses {
+pub(crate) struct RollbackDetection {
     /// Each node's knowledge of each peer, by observer and peer.
-    known: BTreeMap<(usize, usize), Known>,
-    suspects: BTreeMap<usize, Suspect>,
+    known: BTreeMap<(usize, usize), PeerKnowledge>,
+    rolled_back: BTreeMap<usize, RolledBackNode>,
     /// The incarnation in which each node was last a full member.
-    lives: BTreeMap<usize, Incarnation>,
+    member_incarnations: BTreeMap<usize, Incarnation>,
     /// The incarnation of each boot that has introduced itself, by nonce.
     introduced: BTreeMap<u64, Incarnation>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct Known {
-    life: Incarnation,
+struct PeerKnowledge {
+    incarnation: Incarnation,
     /// The latest boot of that incarnation that the observer has accepted. Stored on its disk.
     boot: Boot,
     /// The boot that the observer currently accepts, and (`durable_position`) the highest log position that boot has
     /// reported as durable. Kept in memory.
     accepted: Option<Boot>,
-    heard: LogPosition,
+    durable_position: LogPosition,
 }
 
 /// A node that runs on a rolled-back disk and is not yet a full member.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Suspect {
-    life: Incarnation,
+struct RolledBackNode {
+    incarnation: Incarnation,
     /// The log position that the copy reaches, and the boot that started on it.
     start: Option<(LogPosition, Boot)>,
     /// The peers that, at some time since the rollback, may have remembered no later state.
     vouchers: BTreeSet<usize>,
     /// The highest epoch known to any peer that has accepted the node since.
-    told: Epoch,
+    known_epoch: Epoch,
 }
 
-impl Witnesses {
+impl RollbackDetection {
     /// Records that a node's disk was replaced by an older copy.
-    pub(crate) fn put_back(&mut self, node: usize) {
-        self.lost_disk(node);
-        self.suspects.insert(node, Suspect::default());
+    pub(crate) fn on_rolled_back(&mut self, node: usize) {
+        self.on_disk_lost(node);
+        self.rolled_back.insert(node, RolledBackNode::default());
     }
 
     /// Records that a node's disk was lost, and with it the node's knowledge of its peers.
-    pub(crate) fn lost_disk(&mut self, node: usize) {
-        self.known.retain(|(who, _), _| *who != node);
-        self.suspects.remove(&node);
+    pub(crate) fn on_disk_lost(&mut self, node: usize) {
+        self.known.retain(|(observer, _), _| *observer != node);
+        self.rolled_back.remove(&node);
     }
 
     /// Records that a process has started.
-    pub(crate) fn started(&mut self, node: usize, nodes: usize, sender: Option<Sender>) {
-        for ((who, _), known) in &mut self.known {
-            if *who == node {
-                (known.accepted, known.heard) = (None, LogPosition(0));
+    pub(crate) fn on_started(&mut self, node: usize, nodes: usize, sender: Option<Sender>) {
+        for ((observer, _), known) in &mut self.known {
+            if *observer == node {
+                (known.accepted, known.durable_position) = (None, LogPosition(0));
             }
         }
-        let Self { known, suspects, lives, .. } = self;
-        if sender.is_none_or(|sender| lives.get(&node) != Some(&sender.incarnation)) {
+        let Self { known, rolled_back, member_incarnations, .. } = self;
+        if sender.is_none_or(|sender| member_incarnations.get(&node) != Some(&sender.incarnation)) {
             // An incarnation that was never a full member has acknowledged nothing that it could lose.
-            suspects.remove(&node);
+            rolled_back.remove(&node);
         }
-        let vouches = |who: usize, of: usize, life: Incarnation, (recovered, boot): (LogPosition, Boot)| {
-            let known = known.get(&(who, of)).copied().unwrap_or_default();
-            known.life != life || (known.boot < boot && known.heard <= recovered)
-        };
-        if let (Some(suspect), Some(sender)) = (suspects.get_mut(&node), sender) {
+        let vouches =
+            |observer: usize, peer: usize, incarnation: Incarnation, (recovered, boot): (LogPosition, Boot)| {
+                let known = known.get(&(observer, peer)).copied().unwrap_or_default();
+                known.incarnation != incarnation || (known.boot < boot && known.durable_position <= recovered)
+            };
+        if let (Some(candidate), Some(sender)) = (rolled_back.get_mut(&node), sender) {
             // The data that the copy lacks stays lost, however much is written afterwards.
-            let recovered = suspect.start.map_or(sender.position, |(recovered, _)| recovered);
+            let recovered = candidate.start.map_or(sender.position, |(recovered, _)| recovered);
             let start = (recovered, sender.boot);
-            (suspect.life, suspect.start) = (sender.incarnation, Some(start));
-            let life = suspect.life;
-            suspect.vouchers.extend((0..nodes).filter(|&who| who != node && vouches(who, node, life, start)));
+            (candidate.incarnation, candidate.start) = (sender.incarnation, Some(start));
+            let incarnation = candidate.incarnation;
+            candidate
+                .vouchers
+                .extend((0..nodes).filter(|&observer| observer != node && vouches(observer, node, incarnation, start)));
         }
-        for (&of, suspect) in suspects.iter_mut().filter(|(of, _)| **of != node) {
-            if suspect.start.is_some_and(|start| vouches(node, of, suspect.life, start)) {
-                suspect.vouchers.insert(node);
+        for (&peer, candidate) in rolled_back.iter_mut().filter(|(peer, _)| **peer != node) {
+            if candidate.start.is_some_and(|start| vouches(node, peer, candidate.incarnation, start)) {
+                candidate.vouchers.insert(node);
             }
         }
     }
 
     /// Records that a boot introduces itself to a peer.
-    pub(crate) fn introduced(&mut self, life: Incarnation, nonce: u64) {
-        self.introduced.insert(nonce, life);
+    pub(crate) fn introduced(&mut self, incarnation: Incarnation, nonce: u64) {
+        self.introduced.insert(nonce, incarnation);
     }
 
     /// Records that `node`, which has applied the changes up to `applied_epoch`, accepts a boot of `peer`. The peer may
     /// have started another incarnation since.
-    pub(crate) fn accepts(&mut self, (node, read): (usize, Epoch), of: usize, (boot, nonce): (Boot, u64)) {
-        if let Some(suspect) = self.suspects.get_mut(&of) {
-            suspect.told = suspect.told.max(read);
+    pub(crate) fn on_boot_accepted(
+        &mut self,
+        (node, applied_epoch): (usize, Epoch),
+        peer: usize,
+        (boot, nonce): (Boot, u64),
+    ) {
+        if let Some(candidate) = self.rolled_back.get_mut(&peer) {
+            candidate.known_epoch = candidate.known_epoch.max(applied_epoch);
         }
-        let Some(&life) = self.introduced.get(&nonce) else { return };
-        let known = self.known.entry((node, of)).or_default();
-        if known.life != life {
-            *known = Known { life, ..Known::default() };
+        let Some(&incarnation) = self.introduced.get(&nonce) else { return };
+        let known = self.known.entry((node, peer)).or_default();
+        if known.incarnation != incarnation {
+            *known = PeerKnowledge { incarnation, ..PeerKnowledge::default() };
         }
         (known.boot, known.accepted) = (known.boot.max(boot), Some(boot));
     }
 
     /// Records that `node` receives a message from `peer`.
-    pub(crate) fn hears(&mut self, node: usize, of: usize, sender: &Sender) {
+    pub(crate) fn on_message(&mut self, node: usize, peer: usize, sender: &Sender) {
         // Boot numbers restart with each incarnation, and a late message from an earlier one is ignored.
-        let is_accepted = |known: &&mut Known| (known.life, known.accepted) == (sender.incarnation, Some(sender.boot));
-        if let Some(known) = self.known.get_mut(&(node, of)).filter(is_accepted) {
-            known.heard = known.heard.max(sender.position);
+        let is_accepted =
+            |known: &&mut PeerKnowledge| (known.incarnation, known.accepted) == (sender.incarnation, Some(sender.boot));
+        if let Some(known) = self.known.get_mut(&(node, peer)).filter(is_accepted) {
+            known.durable_position = known.durable_position.max(sender.position);
         }
     }
 
     /// Records that a node has become a full member. If its disk was rolled back, returns the number of peers that may
     /// not remember the lost state, and the highest epoch that it can have learned from them.
-    pub(crate) fn counts(&mut self, node: usize, life: Incarnation) -> Option<(usize, Epoch)> {
-        self.lives.insert(node, life);
-        self.suspects.remove(&node).map(|suspect| (suspect.vouchers.len(), suspect.told))
+    pub(crate) fn on_became_member(&mut self, node: usize, incarnation: Incarnation) -> Option<(usize, Epoch)> {
+        self.member_incarnations.insert(node, incarnation);
+        self.rolled_back.remove(&node).map(|candidate| (candidate.vouchers.len(), candidate.known_epoch))
     }
 }

@@ -20,52 +20,52 @@
 
 use super::bootstrap::{MOVES_MAX, member};
 use super::clients::Clients;
-use super::context::{Context, Said};
+use super::context::{Context, NodeOutput};
 use super::event::Event;
 use super::machine::hosts::Hosts;
-use super::operator::Mending;
+use super::operator::Operator;
 use crate::history::Ending;
-use crate::oracle::Seen;
+use crate::oracle::Observation;
 use quorate_core::Input;
-use quorate_core::cluster::{Change, ClusterState, Home, PartitionChange, Stage, Step};
-use quorate_core::types::config::{Founding, Member};
+use quorate_core::cluster::{Change, ClusterState, PartitionChange, ReplicaSlot, Stage, Step};
+use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, Term};
 use quorate_core::types::row::RowRange;
 use quorate_traces::{FaultRecord, Level, ServicePlan};
 use serde::{Deserialize, Serialize};
 
 /// The interval at which the service checks whether it can proceed.
-const LOOKS_EVERY: u64 = 5_000;
+const STEP_INTERVAL: u64 = 5_000;
 /// The interval at which the operator proposes pending changes.
-const PROPOSES_EVERY: u64 = 50_000;
+const PROPOSE_INTERVAL: u64 = 50_000;
 /// The delay before a node is notified again of a change that it has not applied.
-const TELLS_AGAIN: u64 = 20_000;
+const NOTIFY_RETRY_DELAY: u64 = 20_000;
 
 /// The state of the simulated configuration service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Service {
+pub(crate) struct ConfigService {
     plan: Option<ServicePlan>,
     /// The cluster state after all committed changes.
     pub(crate) cluster: ClusterState,
     /// The committed changes. The first has the epoch that follows bootstrap.
     changes: Vec<Change>,
     /// The last epoch that each node has reported as applied.
-    configured: Vec<Epoch>,
+    applied_epochs: Vec<Epoch>,
     /// For each node, whether a notification is scheduled.
-    telling: Vec<bool>,
-    stage: Replacement,
+    is_notifying: Vec<bool>,
+    stage: ReplacementStage,
     /// The changes to propose to the cluster's Raft log.
-    wanted: Vec<Change>,
+    pending_changes: Vec<Change>,
     /// Whether the planned removal of a member has been requested, or found impossible.
-    has_dismissed: bool,
-    mending: Option<Mending>,
+    has_requested_leave: bool,
+    operator: Option<Operator>,
 }
 
 /// The stage of the replica replacement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Replacement {
+enum ReplacementStage {
     Waiting,
-    Both {
+    WritingBoth {
         moving: Vec<(GroupId, PartitionId)>,
     },
     /// `reads` lists each moving key with the operation that reads it.
@@ -76,30 +76,30 @@ enum Replacement {
     Done,
 }
 
-impl Service {
-    pub(crate) fn new(cx: &Context, founding: &Founding) -> Self {
+impl ConfigService {
+    pub(crate) fn new(cx: &Context, bootstrap: &BootstrapConfig) -> Self {
         let plan = cx.plan.shape.service.clone();
         let machines = cx.plan.shape.cluster.machines() as usize;
         Self {
             stage: match plan.as_ref().is_some_and(|plan| !plan.moves_nothing) {
-                true => Replacement::Waiting,
-                false => Replacement::Done,
+                true => ReplacementStage::Waiting,
+                false => ReplacementStage::Done,
             },
-            mending: plan.as_ref().is_some_and(|plan| plan.mends).then(Mending::default),
+            operator: plan.as_ref().is_some_and(|plan| plan.mends).then(Operator::default),
             plan,
-            cluster: ClusterState::founded(founding.clone()),
+            cluster: ClusterState::bootstrapped(bootstrap.clone()),
             changes: Vec::new(),
-            configured: vec![ClusterState::FOUNDED; machines],
-            telling: vec![false; machines],
-            wanted: Vec::new(),
-            has_dismissed: false,
+            applied_epochs: vec![ClusterState::BOOTSTRAP_EPOCH; machines],
+            is_notifying: vec![false; machines],
+            pending_changes: Vec::new(),
+            has_requested_leave: false,
         }
     }
 
     /// Schedules the service's first step.
     pub(crate) fn schedule(&self, cx: &mut Context) {
         if let Some(plan) = &self.plan {
-            cx.at(plan.at, 0, Event::Serve);
+            cx.schedule_at(plan.at, 0, Event::ServiceStep);
         }
     }
 
@@ -107,170 +107,188 @@ impl Service {
     /// it.
     pub(crate) fn is_done(&self, hosts: &Hosts) -> bool {
         // With a Raft log, nodes that are not members learn of no changes.
-        let is_told = |node: usize| !self.is_decided_there() || hosts.is_member(node);
-        let knows = |node: usize| !is_told(node) || hosts.epoch(node).is_none_or(|epoch| epoch >= self.cluster.epoch());
-        let goes =
-            |member: &Member| self.cluster.has_handed_over(member.id) && hosts.keeps_nothing_for_others(member.id);
-        let is_settled =
-            self.wanted.is_empty() && (self.has_dismissed || !self.proposes()) && !self.cluster.members().any(goes);
-        let is_mended = self.mending.as_ref().is_none_or(|mending| mending.is_done(hosts, &self.cluster));
-        self.stage == Replacement::Done && is_settled && is_mended && (0..hosts.len()).all(knows) && self.is_full(hosts)
+        let is_notified = |node: usize| !self.is_committed_by_cluster() || hosts.is_member(node);
+        let is_up_to_date =
+            |node: usize| !is_notified(node) || hosts.epoch(node).is_none_or(|epoch| epoch >= self.cluster.epoch());
+        let is_ready_to_leave =
+            |member: &Member| self.cluster.has_handed_over(member.id) && hosts.has_replayed_all_hints(member.id);
+        let is_settled = self.pending_changes.is_empty()
+            && (self.has_requested_leave || !self.is_operator())
+            && !self.cluster.members().any(is_ready_to_leave);
+        let is_repaired = self.operator.as_ref().is_none_or(|operator| operator.is_done(hosts, &self.cluster));
+        self.stage == ReplacementStage::Done
+            && is_settled
+            && is_repaired
+            && (0..hosts.len()).all(is_up_to_date)
+            && self.is_fully_replicated(hosts)
     }
 
     /// Describes what the service is still waiting for, or returns `None` if it is done.
-    pub(crate) fn unfinished(&self, hosts: &Hosts) -> Option<String> {
+    pub(crate) fn describe_pending(&self, hosts: &Hosts) -> Option<String> {
         let behind = (0..hosts.len()).filter(|&node| hosts.epoch(node).is_some_and(|at| at < self.cluster.epoch()));
         let behind: Vec<String> = behind.map(|node| format!("n{}", node + 1)).collect();
-        let open = self.cluster.places().filter(|(group, partition)| {
+        let open = self.cluster.all_partitions().filter(|(group, partition)| {
             let replicas = self.cluster.replicas(*group, *partition);
             replicas.stage() == Stage::WriteBoth
-                || replicas.homes().any(|home| !home.counted || self.cluster.is_leaving(home.node))
+                || replicas.replicas().any(|replica| !replica.counted || self.cluster.is_leaving(replica.node))
         });
         let open: Vec<String> = open.take(3).map(|(group, partition)| format!("{group} {partition}")).collect();
-        let Self { stage, wanted, .. } = self;
-        let words = format!(
-            "replacement stage {stage:?}, pending changes {wanted:?}, lagging nodes {behind:?}, unsettled \
+        let Self { stage, pending_changes, .. } = self;
+        let description = format!(
+            "replacement stage {stage:?}, pending changes {pending_changes:?}, lagging nodes {behind:?}, unsettled \
              partitions {open:?}"
         );
-        (!self.is_done(hosts)).then_some(words)
+        (!self.is_done(hosts)).then_some(description)
     }
 
     /// Removes a member, if the plan calls for it and enough other members remain.
-    fn dismiss(&mut self, cx: &mut Context, hosts: &Hosts) {
+    fn request_leave(&mut self, cx: &mut Context, hosts: &Hosts) {
         // A removed member no longer votes. Combined with later disk damage, that could leave too few voters to commit
         // anything.
-        let is_harm = |record: &FaultRecord| record.fault.kind().harms_disk();
-        if cx.now < cx.plan.shape.phases.heal_at && cx.plan.faults.iter().any(is_harm) {
+        let damages_disk = |record: &FaultRecord| record.fault.kind().can_lose_durable_data();
+        if cx.now < cx.plan.shape.phases.heal_at && cx.plan.faults.iter().any(damages_disk) {
             return;
         }
         let leaves = self.plan.as_ref().map_or(0, |plan| plan.leaves);
-        if std::mem::replace(&mut self.has_dismissed, true) || leaves == 0 {
+        if std::mem::replace(&mut self.has_requested_leave, true) || leaves == 0 {
             return;
         }
-        let change = Change::Leave { node: NodeId(leaves), is_lost: hosts.is_out(leaves as usize - 1) };
+        let change = Change::Leave { node: NodeId(leaves), is_lost: hosts.may_be_lost(leaves as usize - 1) };
         let next = EntryId { term: Term(0), epoch: self.cluster.epoch().next() };
         if self.cluster.rows_of(next, self.cluster.epoch(), &change).1.is_none() {
-            cx.mark("service: a member is asked to leave");
-            self.decide(cx, change);
+            cx.hit_coverage_point("service: a member is asked to leave");
+            self.submit_change(cx, change);
         }
     }
 
     /// Returns whether every lost replica that can be rebuilt is in sync again, and no partition is still moving.
-    fn is_full(&self, hosts: &Hosts) -> bool {
+    fn is_fully_replicated(&self, hosts: &Hosts) -> bool {
         // A node that has permanently lost part of a partition accepts no repairs, and cannot be a complete source.
-        let waits = |home: &Home, homes: &[Home], range: RowRange| {
-            let counts = |other: &&Home| other.node != home.node && other.counted;
-            let is_whole = |home: &Home| !hosts.lacks(index(*home), range);
-            !home.counted
-                && hosts.is_member(index(*home))
-                && is_whole(home)
-                && homes.iter().filter(counts).all(is_whole)
+        let awaits_rebuild = |replica: &ReplicaSlot, replicas: &[ReplicaSlot], range: RowRange| {
+            let is_in_sync_peer = |other: &&ReplicaSlot| other.node != replica.node && other.counted;
+            let is_intact = |replica: &ReplicaSlot| !hosts.is_partition_incomplete(index(*replica), range);
+            !replica.counted
+                && hosts.is_member(index(*replica))
+                && is_intact(replica)
+                && replicas.iter().filter(is_in_sync_peer).all(is_intact)
                 // A register needs a source in every majority; a chain needs any one source.
-                && homes.iter().filter(counts).count()
-                    >= if self.cluster.is_chain(range.group) { 1 } else { homes.len() - homes.len() / 2 }
+                && replicas.iter().filter(is_in_sync_peer).count()
+                    >= if self.cluster.is_chain(range.group) { 1 } else { replicas.len() - replicas.len() / 2 }
         };
         // A leaving member keeps data until its last partition has moved.
         let is_stuck = |at: &(GroupId, PartitionId)| {
-            self.cluster.replicas(at.0, at.1).stage() == Stage::WriteBoth && self.is_hopeless(*at, hosts)
+            self.cluster.replicas(at.0, at.1).stage() == Stage::WriteBoth && self.cannot_complete_move(*at, hosts)
         };
         // If all move slots are taken by moves with unreadable sources, no other move can start.
-        let is_blocked = self.cluster.places().filter(is_stuck).count() >= usize::from(MOVES_MAX);
-        let moves = |at: (GroupId, PartitionId)| {
+        let is_blocked = self.cluster.all_partitions().filter(is_stuck).count() >= usize::from(MOVES_MAX);
+        let is_moving = |at: (GroupId, PartitionId)| {
             let replicas = self.cluster.replicas(at.0, at.1);
-            let takes = |node: NodeId| {
-                let is_sound = !self.cluster.is_leaving(node) && !hosts.is_out(node.0 as usize - 1);
-                is_sound && replicas.home(node).is_none()
+            let can_take_over = |node: NodeId| {
+                let is_usable = !self.cluster.is_leaving(node) && !hosts.may_be_lost(node.0 as usize - 1);
+                is_usable && replicas.replica_on(node).is_none()
             };
-            let goes = replicas.homes().any(|home| self.cluster.is_leaving(home.node))
-                && self.cluster.members().any(|member| takes(member.id));
-            let is_out = |home: Home| hosts.is_out(index(home)) && home.counted;
-            (goes && !is_blocked || replicas.stage() == Stage::WriteBoth)
-                && !self.is_hopeless(at, hosts)
-                && !replicas.homes().any(is_out)
+            let has_leaving_replica = replicas.replicas().any(|replica| self.cluster.is_leaving(replica.node))
+                && self.cluster.members().any(|member| can_take_over(member.id));
+            let is_out = |replica: ReplicaSlot| hosts.may_be_lost(index(replica)) && replica.counted;
+            (has_leaving_replica && !is_blocked || replicas.stage() == Stage::WriteBoth)
+                && !self.cannot_complete_move(at, hosts)
+                && !replicas.replicas().any(is_out)
         };
-        !self.is_decided_there()
-            || self.cluster.places().all(|(group, partition)| {
-                if moves((group, partition)) {
+        !self.is_committed_by_cluster()
+            || self.cluster.all_partitions().all(|(group, partition)| {
+                if is_moving((group, partition)) {
                     return false;
                 }
-                let homes: Vec<Home> = self.cluster.replicas(group, partition).old_homes().collect();
+                let replicas: Vec<ReplicaSlot> = self.cluster.replicas(group, partition).old_replicas().collect();
                 let range = RowRange::data(group, partition);
                 // Replicas are rebuilt only after a move ends, and a move to a damaged target never ends.
-                let is_held_up =
-                    self.cluster.replicas(group, partition).newcomers().any(|home| hosts.lacks(index(home), range));
-                (is_held_up || !homes.iter().any(|home| waits(home, &homes, range)))
-                    && !self.is_to_be_given_up((group, partition), &homes, hosts)
+                let has_damaged_target = self
+                    .cluster
+                    .replicas(group, partition)
+                    .move_targets()
+                    .any(|replica| hosts.is_partition_incomplete(index(replica), range));
+                (has_damaged_target || !replicas.iter().any(|replica| awaits_rebuild(replica, &replicas, range)))
+                    && !self.has_loss_to_rebuild((group, partition), &replicas, hosts)
             })
     }
 
     /// Returns whether a replica has detected data loss in a partition, and all other replicas are available to rebuild
     /// it.
-    fn is_to_be_given_up(&self, at: (GroupId, PartitionId), homes: &[Home], hosts: &Hosts) -> bool {
+    fn has_loss_to_rebuild(&self, at: (GroupId, PartitionId), replicas: &[ReplicaSlot], hosts: &Hosts) -> bool {
         let range = RowRange::data(at.0, at.1);
-        let has_found = |home: &&Home| {
-            let running = hosts.all[index(**home)].running();
-            hosts.is_member(index(**home)) && running.is_some_and(|running| running.node.lost().any(|lost| lost == at))
+        let has_detected_loss = |replica: &&ReplicaSlot| {
+            let running = hosts.all[index(**replica)].running();
+            hosts.is_member(index(**replica))
+                && running.is_some_and(|running| running.node.damaged_partitions().any(|lost| lost == at))
         };
-        let is_sound = |home: &Home| home.counted && hosts.is_member(index(*home)) && !hosts.lacks(index(*home), range);
-        let Some(lacks) = homes.iter().find(has_found) else { return false };
-        let mut others = homes.iter().filter(|home| home.node != lacks.node);
+        let is_usable = |replica: &ReplicaSlot| {
+            replica.counted
+                && hosts.is_member(index(*replica))
+                && !hosts.is_partition_incomplete(index(*replica), range)
+        };
+        let Some(damaged) = replicas.iter().find(has_detected_loss) else { return false };
+        let mut others = replicas.iter().filter(|replica| replica.node != damaged.node);
         let is_moving = self.cluster.replicas(at.0, at.1).stage() != Stage::Settled;
-        hosts.elect() && !is_moving && homes.len() > 1 && others.all(is_sound)
+        hosts.uses_elections() && !is_moving && replicas.len() > 1 && others.all(is_usable)
     }
 
     /// Returns whether changes are committed by the cluster itself rather than by this service.
-    fn is_decided_there(&self) -> bool {
+    fn is_committed_by_cluster(&self) -> bool {
         self.plan.as_ref().is_none_or(|plan| plan.proposes)
     }
 
     /// Returns whether the cluster has its own Raft log, with this service as its operator.
-    fn proposes(&self) -> bool {
+    fn is_operator(&self) -> bool {
         self.plan.as_ref().is_some_and(|plan| plan.proposes)
     }
 
     /// Returns the replicas that hold all data of `key`, as zero-based node indexes.
-    pub(crate) fn counted_homes(&self, key: &Key) -> Vec<usize> {
-        let place = self.cluster.place(key).expect("every key of a run belongs to a keyspace");
-        let replicas = self.cluster.replicas(place.group, place.partition);
-        replicas.homes().filter(|home| !replicas.is_filled_later(home.node)).map(index).collect()
+    pub(crate) fn in_sync_replicas(&self, key: &Key) -> Vec<usize> {
+        let partition_ref = self.cluster.locate(key).expect("every key of a run belongs to a keyspace");
+        let replicas = self.cluster.replicas(partition_ref.group, partition_ref.partition);
+        replicas.replicas().filter(|replica| !replicas.needs_rebuild(replica.node)).map(index).collect()
     }
 
     /// Returns whether the partition of `key` is still moving, which at the end of a run means that a source is
     /// permanently damaged. Anti-entropy does not run during a move.
-    pub(crate) fn moves(&self, key: &Key) -> bool {
-        let place = self.cluster.place(key).expect("every key of a run belongs to a keyspace");
-        self.cluster.replicas(place.group, place.partition).stage() == Stage::WriteBoth
+    pub(crate) fn is_moving(&self, key: &Key) -> bool {
+        let partition_ref = self.cluster.locate(key).expect("every key of a run belongs to a keyspace");
+        self.cluster.replicas(partition_ref.group, partition_ref.partition).stage() == Stage::WriteBoth
     }
 
     /// Returns the number of replicas of `key` that can answer. During a move, returns the smaller count of the two
     /// replica sets.
-    pub(crate) fn answering(&self, key: &Key, answers: impl Fn(usize) -> bool) -> usize {
-        let place = self.cluster.place(key).expect("every key of a run belongs to a keyspace");
-        let replicas = self.cluster.replicas(place.group, place.partition);
-        let count = |homes: Vec<Home>| homes.into_iter().filter(|home| home.counted && answers(index(*home))).count();
-        let old = count(replicas.old_homes().collect());
+    pub(crate) fn available_replica_count(&self, key: &Key, can_answer: impl Fn(usize) -> bool) -> usize {
+        let partition_ref = self.cluster.locate(key).expect("every key of a run belongs to a keyspace");
+        let replicas = self.cluster.replicas(partition_ref.group, partition_ref.partition);
+        let count = |replica_ids: Vec<ReplicaSlot>| {
+            replica_ids.into_iter().filter(|replica| replica.counted && can_answer(index(*replica))).count()
+        };
+        let old = count(replicas.old_replicas().collect());
         match replicas.stage() {
             Stage::Settled => old,
-            Stage::WriteBoth => old.min(count(replicas.new_homes().collect())),
+            Stage::WriteBoth => old.min(count(replicas.new_replicas().collect())),
         }
     }
 
     /// Handles a node's output that concerns the service.
-    pub(crate) fn told(&mut self, cx: &mut Context, said: Said) {
-        match said {
-            Said::AsksIn { node, incarnation } => self.admit(cx, node, incarnation),
-            Said::Configured { node, epoch, cluster } => {
-                self.configured[node as usize] = epoch;
-                if self.is_decided_there() && epoch > self.cluster.epoch() {
-                    self.decided(cx, cluster);
+    pub(crate) fn on_node_output(&mut self, cx: &mut Context, output: NodeOutput) {
+        match output {
+            NodeOutput::JoinRequest { node, incarnation } => self.admit(cx, node, incarnation),
+            NodeOutput::Configured { node, epoch, cluster } => {
+                self.applied_epochs[node as usize] = epoch;
+                if self.is_committed_by_cluster() && epoch > self.cluster.epoch() {
+                    self.on_committed_by_cluster(cx, cluster);
                 }
             }
-            Said::Started { node } => {
+            NodeOutput::Started { node } => {
                 // Any notification scheduled for the previous process is lost.
-                self.telling[node as usize] = false;
-                self.tell_later(cx, node as usize);
+                self.is_notifying[node as usize] = false;
+                self.schedule_notification(cx, node as usize);
             }
-            Said::Answer { .. } | Said::Reset { .. } => unreachable!("these outputs are routed to the clients"),
+            NodeOutput::Reply { .. } | NodeOutput::Reset { .. } => {
+                unreachable!("these outputs are routed to the clients")
+            }
         }
     }
 
@@ -279,33 +297,33 @@ impl Service {
         if self.plan.is_none() || self.cluster.was_admitted(node, incarnation) {
             return;
         }
-        cx.mark("service: a node was admitted");
+        cx.hit_coverage_point("service: a node was admitted");
         let member = member(&cx.plan.shape.cluster, node.0 - 1);
-        self.configured[node.0 as usize - 1] = ClusterState::FOUNDED;
-        self.decide(cx, Change::Admit { member, address: String::new(), incarnation });
+        self.applied_epochs[node.0 as usize - 1] = ClusterState::BOOTSTRAP_EPOCH;
+        self.submit_change(cx, Change::Admit { member, address: String::new(), incarnation });
     }
 
     /// Commits a change immediately, or queues it for proposal if the cluster has its own Raft log.
-    fn decide(&mut self, cx: &mut Context, change: Change) {
-        match self.proposes() {
-            true if self.wanted.contains(&change) => {}
-            true => self.wanted.push(change),
+    fn submit_change(&mut self, cx: &mut Context, change: Change) {
+        match self.is_operator() {
+            true if self.pending_changes.contains(&change) => {}
+            true => self.pending_changes.push(change),
             false => self.commit(cx, change),
         }
     }
 
     /// Adopts the state of the first node that applies a change committed by the cluster.
-    fn decided(&mut self, cx: &mut Context, cluster: ClusterState) {
+    fn on_committed_by_cluster(&mut self, cx: &mut Context, cluster: ClusterState) {
         let before = std::mem::replace(&mut self.cluster, cluster).epoch();
-        self.place_keys(cx, before);
+        self.report_replica_changes(cx, before);
         let next = EntryId { term: Term(0), epoch: self.cluster.epoch().next() };
-        let Self { wanted, cluster, .. } = self;
+        let Self { pending_changes, cluster, .. } = self;
         // Drop the changes that no longer apply: none of them can be applied twice.
-        wanted.retain(|change| cluster.rows_of(next, cluster.epoch(), change).1.is_none());
+        pending_changes.retain(|change| cluster.rows_of(next, cluster.epoch(), change).1.is_none());
     }
 
     /// Returns the interval for proposing no-op changes, if they are currently enabled.
-    fn chores(&self, cx: &Context) -> Option<u64> {
+    fn noop_interval(&self, cx: &Context) -> Option<u64> {
         let every = self.plan.as_ref().map_or(0, |plan| plan.chores);
         (every > 0 && cx.now < cx.plan.shape.phases.heal_at).then_some(every)
     }
@@ -313,205 +331,212 @@ impl Service {
     /// Picks a member to receive the next proposal.
     fn propose(&self, cx: &mut Context, hosts: &Hosts, every: u64) {
         let turn = (cx.now / every) as usize;
-        if let Some(member) = hosts.coordinator(turn % hosts.len()) {
-            cx.at(cx.now + 1, member.0 as usize - 1, Event::Tell { node: member.0 - 1 });
+        if let Some(member) = hosts.next_member(turn % hosts.len()) {
+            cx.schedule_at(cx.now + 1, member.0 as usize - 1, Event::Notify { node: member.0 - 1 });
         }
     }
 
     /// Commits a change. The oracles learn of it immediately, and each node when it is notified.
     fn commit(&mut self, cx: &mut Context, change: Change) {
         let epoch = Epoch(self.cluster.epoch().0 + 1);
-        let (rows, unfit) = self.cluster.rows_of(EntryId { term: Term(0), epoch }, self.cluster.epoch(), &change);
-        assert!(unfit.is_none(), "the service must commit only valid changes: {unfit:?}");
+        let (rows, rejection) = self.cluster.rows_of(EntryId { term: Term(0), epoch }, self.cluster.epoch(), &change);
+        assert!(rejection.is_none(), "the service must commit only valid changes: {rejection:?}");
         rows.into_iter().for_each(|row| self.cluster.learn(row));
         self.changes.push(change);
-        self.place_keys(cx, Epoch(epoch.0 - 1));
-        (0..self.telling.len()).for_each(|node| self.tell_later(cx, node));
+        self.report_replica_changes(cx, Epoch(epoch.0 - 1));
+        (0..self.is_notifying.len()).for_each(|node| self.schedule_notification(cx, node));
     }
 
     /// Reports to the oracles each key whose replica set has changed after epoch `since`.
-    fn place_keys(&self, cx: &mut Context, since: Epoch) {
+    fn report_replica_changes(&self, cx: &mut Context, since: Epoch) {
         for key in 0..cx.keys.len() {
-            let place = self.cluster.place(&cx.keys[key].key).expect("every key of a run belongs to a keyspace");
-            let config = self.cluster.partition_config(place.group, place.partition);
-            if config.epoch > since && config.epoch > ClusterState::FOUNDED {
-                let numbers = |homes: Vec<Home>| homes.into_iter().map(|home| index(home) as u32).collect();
+            let partition_ref =
+                self.cluster.locate(&cx.keys[key].key).expect("every key of a run belongs to a keyspace");
+            let config = self.cluster.partition_config(partition_ref.group, partition_ref.partition);
+            if config.epoch > since && config.epoch > ClusterState::BOOTSTRAP_EPOCH {
+                let numbers =
+                    |replicas: Vec<ReplicaSlot>| replicas.into_iter().map(|replica| index(replica) as u32).collect();
                 let (old, new) = (numbers(config.old), numbers(config.new));
-                cx.see(Seen::Placed { key, old, new });
+                cx.observe(Observation::ReplicasChanged { key, old, new });
             }
         }
     }
 
     /// Returns the latest epoch that `node` may be notified of now.
-    fn last_for(&self, node: usize, hosts: &Hosts) -> Epoch {
+    fn latest_visible_epoch(&self, node: usize, hosts: &Hosts) -> Epoch {
         // Delay only full members: a returning node must learn the membership before it can serve again.
         let is_late = self.plan.as_ref().is_some_and(|plan| plan.late.contains(&NodeId(node as u32 + 1)));
         let is_late = is_late && hosts.is_member(node);
         let moves = self.changes.iter().position(|change| matches!(change, Change::Partitions(_)));
-        match moves.filter(|_| is_late && self.stage != Replacement::Done) {
-            Some(before) => Epoch(ClusterState::FOUNDED.0 + before as u64),
+        match moves.filter(|_| is_late && self.stage != ReplacementStage::Done) {
+            Some(before) => Epoch(ClusterState::BOOTSTRAP_EPOCH.0 + before as u64),
             None => self.cluster.epoch(),
         }
     }
 
-    fn tell_later(&mut self, cx: &mut Context, node: usize) {
+    fn schedule_notification(&mut self, cx: &mut Context, node: usize) {
         let Some(plan) = self.plan.as_ref().filter(|plan| !plan.proposes) else { return };
-        if !self.changes.is_empty() && !std::mem::replace(&mut self.telling[node], true) {
-            cx.at(cx.now + plan.told_after[node], node, Event::Tell { node: node as u32 });
+        if !self.changes.is_empty() && !std::mem::replace(&mut self.is_notifying[node], true) {
+            cx.schedule_at(cx.now + plan.told_after[node], node, Event::Notify { node: node as u32 });
         }
     }
 
     /// Returns the input that notifies `node` of the next change it has not applied, or that proposes a change to it.
     /// Returns `None` if there is nothing to send or the node cannot receive it.
-    pub(crate) fn tell(&mut self, cx: &mut Context, hosts: &Hosts, node: usize) -> Option<Input> {
-        if self.proposes() {
+    pub(crate) fn notify(&mut self, cx: &mut Context, hosts: &Hosts, node: usize) -> Option<Input> {
+        if self.is_operator() {
             hosts.all[node].running()?;
-            let chore = self.chores(cx).map(|_| Change::Nothing);
-            return Some(Input::Propose { change: self.wanted.first().cloned().or(chore)? });
+            let noop = self.noop_interval(cx).map(|_| Change::Nothing);
+            return Some(Input::Propose { change: self.pending_changes.first().cloned().or(noop)? });
         }
-        self.telling[node] = false;
+        self.is_notifying[node] = false;
         // A node that is down or has no cluster state is notified when it next starts.
-        let epoch = hosts.epoch(node).filter(|epoch| *epoch < self.last_for(node, hosts))?;
-        self.telling[node] = true;
-        cx.at(cx.now + TELLS_AGAIN, node, Event::Tell { node: node as u32 });
+        let epoch = hosts.epoch(node).filter(|epoch| *epoch < self.latest_visible_epoch(node, hosts))?;
+        self.is_notifying[node] = true;
+        cx.schedule_at(cx.now + NOTIFY_RETRY_DELAY, node, Event::Notify { node: node as u32 });
         let next = Epoch(epoch.0 + 1);
-        let change = self.changes[(epoch.0 - ClusterState::FOUNDED.0) as usize].clone();
+        let change = self.changes[(epoch.0 - ClusterState::BOOTSTRAP_EPOCH.0) as usize].clone();
         Some(Input::Committed { epoch: next, change })
     }
 
     /// Runs one step of the service, and advances the replacement if possible.
-    pub(crate) fn serve(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts) {
-        if let Some(mending) = &mut self.mending {
-            mending.look(cx, hosts, &self.cluster);
+    pub(crate) fn step(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts) {
+        if let Some(operator) = &mut self.operator {
+            operator.apply_repairs(cx, hosts, &self.cluster);
         }
-        if self.proposes() {
+        if self.is_operator() {
             // Keep stepping, because nodes may ask to join until the end of the run.
-            let chores = self.chores(cx);
-            let waits = self.stage == Replacement::Done || !self.wanted.is_empty();
-            let again = chores.unwrap_or(if waits { PROPOSES_EVERY } else { LOOKS_EVERY });
-            cx.at(cx.now + again, 0, Event::Serve);
-            if chores.is_some() || !self.wanted.is_empty() {
-                self.propose(cx, hosts, again);
+            let noop_interval = self.noop_interval(cx);
+            let is_waiting = self.stage == ReplacementStage::Done || !self.pending_changes.is_empty();
+            let delay = noop_interval.unwrap_or(if is_waiting { PROPOSE_INTERVAL } else { STEP_INTERVAL });
+            cx.schedule_at(cx.now + delay, 0, Event::ServiceStep);
+            if noop_interval.is_some() || !self.pending_changes.is_empty() {
+                self.propose(cx, hosts, delay);
             }
-            if !self.wanted.is_empty() {
+            if !self.pending_changes.is_empty() {
                 return;
             }
-            if self.stage == Replacement::Done {
-                self.dismiss(cx, hosts);
+            if self.stage == ReplacementStage::Done {
+                self.request_leave(cx, hosts);
             }
         }
-        match std::mem::replace(&mut self.stage, Replacement::Done) {
-            Replacement::Waiting => self.begin(cx, hosts),
+        match std::mem::replace(&mut self.stage, ReplacementStage::Done) {
+            ReplacementStage::Waiting => self.start_replacement(cx, hosts),
             // The new replicas fetch their data and report completion themselves.
-            Replacement::Both { moving } if self.proposes() => {
+            ReplacementStage::WritingBoth { moving } if self.is_operator() => {
                 let is_open = |at: &(GroupId, PartitionId)| {
-                    self.cluster.replicas(at.0, at.1).stage() == Stage::WriteBoth && !self.is_hopeless(*at, hosts)
+                    self.cluster.replicas(at.0, at.1).stage() == Stage::WriteBoth
+                        && !self.cannot_complete_move(*at, hosts)
                 };
                 if moving.iter().any(is_open) {
-                    self.stage = Replacement::Both { moving };
+                    self.stage = ReplacementStage::WritingBoth { moving };
                 } else {
-                    cx.mark("service: a replacement is complete");
+                    cx.hit_coverage_point("service: a replacement is complete");
                 }
             }
-            Replacement::Both { moving } => {
-                let is_known = moving.iter().all(|at| self.quorums_act(*at, hosts));
+            ReplacementStage::WritingBoth { moving } => {
+                let is_known = moving.iter().all(|at| self.have_quorums_applied(*at, hosts));
                 let copies = self.plan.as_ref().is_some_and(|plan| plan.copies);
                 self.stage = match (is_known, copies) {
-                    (false, _) => Replacement::Both { moving },
+                    (false, _) => ReplacementStage::WritingBoth { moving },
                     (true, true) => {
-                        let reads = self.copy(cx, clients, hosts, &moving);
-                        Replacement::Copying { moving, reads }
+                        let reads = self.start_copy_reads(cx, clients, hosts, &moving);
+                        ReplacementStage::Copying { moving, reads }
                     }
-                    (true, false) => Replacement::Copying { moving, reads: Vec::new() },
+                    (true, false) => ReplacementStage::Copying { moving, reads: Vec::new() },
                 };
             }
-            Replacement::Copying { moving, reads } => self.complete(cx, clients, hosts, moving, reads),
-            Replacement::Done => return,
+            ReplacementStage::Copying { moving, reads } => self.complete_replacement(cx, clients, hosts, moving, reads),
+            ReplacementStage::Done => return,
         }
-        if self.stage == Replacement::Done {
+        if self.stage == ReplacementStage::Done {
             // Nodes whose notification was held back are notified now.
-            (0..self.telling.len()).for_each(|node| self.tell_later(cx, node));
-        } else if !self.proposes() {
-            cx.at(cx.now + LOOKS_EVERY, 0, Event::Serve);
+            (0..self.is_notifying.len()).for_each(|node| self.schedule_notification(cx, node));
+        } else if !self.is_operator() {
+            cx.schedule_at(cx.now + STEP_INTERVAL, 0, Event::ServiceStep);
         }
     }
 
     /// Starts moving one replica of every partition that has a possible target.
-    fn begin(&mut self, cx: &mut Context, hosts: &Hosts) {
+    fn start_replacement(&mut self, cx: &mut Context, hosts: &Hosts) {
         let joined = (0..hosts.len()).filter(|&node| hosts.all[node].is_created);
-        let all_in = joined.into_iter().all(|node| self.cluster.names(NodeId(node as u32 + 1)));
-        if !hosts.is_founded() || !all_in {
-            self.stage = Replacement::Waiting;
+        let all_admitted = joined.into_iter().all(|node| self.cluster.is_member(NodeId(node as u32 + 1)));
+        if !hosts.is_bootstrapped() || !all_admitted {
+            self.stage = ReplacementStage::Waiting;
             return;
         }
         let members: Vec<NodeId> = self.cluster.members().map(|member| member.id).collect();
-        let sound = |node: &NodeId| !hosts.is_out(node.0 as usize - 1);
+        let is_usable = |node: &NodeId| !hosts.may_be_lost(node.0 as usize - 1);
         let mut steps = Vec::new();
         for (group, _) in self.cluster.groups() {
             for partition in (0..self.cluster.partitions()).map(PartitionId) {
                 let replicas = self.cluster.replicas(group, partition);
                 let old = self.cluster.partition_config(group, partition).old;
-                let free: Vec<NodeId> =
-                    members.iter().copied().filter(|node| replicas.home(*node).is_none() && sound(node)).collect();
+                let free: Vec<NodeId> = members
+                    .iter()
+                    .copied()
+                    .filter(|node| replicas.replica_on(*node).is_none() && is_usable(node))
+                    .collect();
                 // The leader may already be moving the partition, and an invalid proposal would block all later ones.
-                let moves = replicas.stage() != Stage::Settled;
-                if free.is_empty() || moves || self.is_hopeless((group, partition), hosts) {
+                let is_moving = replicas.stage() != Stage::Settled;
+                if free.is_empty() || is_moving || self.cannot_complete_move((group, partition), hosts) {
                     continue;
                 }
                 // Derive the outgoing and incoming replicas from the partition number; any choice would do.
-                let mut homes: Vec<NodeId> = old.iter().map(|home| home.node).collect();
+                let mut replicas: Vec<NodeId> = old.iter().map(|replica| replica.node).collect();
                 let at = usize::from(partition.0);
-                let goes = at % homes.len();
-                homes[goes] = free[at / homes.len() % free.len()];
-                steps.push(PartitionChange { group, partition, step: Step::WriteBoth { homes } });
+                let outgoing = at % replicas.len();
+                replicas[outgoing] = free[at / replicas.len() % free.len()];
+                steps.push(PartitionChange { group, partition, step: Step::WriteBoth { homes: replicas } });
             }
         }
         if steps.is_empty() {
-            self.stage = Replacement::Done;
+            self.stage = ReplacementStage::Done;
             return;
         }
-        cx.mark("service: one replica of every partition starts to move");
+        cx.hit_coverage_point("service: one replica of every partition starts to move");
         let moving = steps.iter().map(|step| (step.group, step.partition)).collect();
-        self.stage = Replacement::Both { moving };
-        self.decide(cx, Change::Partitions(steps));
+        self.stage = ReplacementStage::WritingBoth { moving };
+        self.submit_change(cx, Change::Partitions(steps));
     }
 
     /// Returns whether quorums of both the old and the new replicas have applied the epoch of a move, or the move
     /// cannot complete anyway.
-    fn quorums_act(&self, (group, partition): (GroupId, PartitionId), hosts: &Hosts) -> bool {
+    fn have_quorums_applied(&self, (group, partition): (GroupId, PartitionId), hosts: &Hosts) -> bool {
         let since = self.cluster.partition_epoch(group, partition);
         let config = self.cluster.partition_config(group, partition);
-        let acts = |home: &&Home| self.configured[index(**home)] >= since;
-        let quorum = |homes: &[Home]| homes.iter().filter(acts).count() > homes.len() / 2;
+        let has_applied = |replica: &&ReplicaSlot| self.applied_epochs[index(**replica)] >= since;
+        let quorum = |replicas: &[ReplicaSlot]| replicas.iter().filter(has_applied).count() > replicas.len() / 2;
         let both = quorum(&config.old) && quorum(&config.new);
-        both || self.is_hopeless((group, partition), hosts)
+        both || self.cannot_complete_move((group, partition), hosts)
     }
 
     /// Returns whether no move of a partition can complete, because a replica is permanently unavailable, out of sync
     /// or damaged.
-    fn is_hopeless(&self, (group, partition): (GroupId, PartitionId), hosts: &Hosts) -> bool {
-        let lacks = |home| hosts.lacks(index(home), RowRange::data(group, partition));
-        self.cluster.replicas(group, partition).homes().any(|home| !home.counted || lacks(home))
+    fn cannot_complete_move(&self, (group, partition): (GroupId, PartitionId), hosts: &Hosts) -> bool {
+        let lacks = |replica| hosts.is_partition_incomplete(index(replica), RowRange::data(group, partition));
+        self.cluster.replicas(group, partition).replicas().any(|replica| !replica.counted || lacks(replica))
     }
 
     /// Starts one read of every moving key, so that all replicas of both sets get every version that any of them holds.
-    fn copy(
+    fn start_copy_reads(
         &self,
         cx: &mut Context,
         clients: &mut Clients,
         hosts: &Hosts,
         moving: &[(GroupId, PartitionId)],
     ) -> Vec<(u32, u32)> {
-        let moves = |key: &u32| {
-            let place = self.cluster.place(&cx.keys[*key as usize].key).expect("every key belongs to a keyspace");
-            moving.contains(&(place.group, place.partition))
+        let is_moving = |key: &u32| {
+            let partition_ref =
+                self.cluster.locate(&cx.keys[*key as usize].key).expect("every key belongs to a keyspace");
+            moving.contains(&(partition_ref.group, partition_ref.partition))
         };
-        let keys: Vec<u32> = (0..cx.keys.len() as u32).filter(moves).collect();
-        keys.into_iter().map(|key| (key, read(cx, clients, hosts, key, 0))).collect()
+        let keys: Vec<u32> = (0..cx.keys.len() as u32).filter(is_moving).collect();
+        keys.into_iter().map(|key| (key, start_copy_read(cx, clients, hosts, key, 0))).collect()
     }
 
     /// Retries failed reads. Once all keys are copied, switches to the new replicas.
-    fn complete(
+    fn complete_replacement(
         &mut self,
         cx: &mut Context,
         clients: &mut Clients,
@@ -519,48 +544,49 @@ impl Service {
         moving: Vec<(GroupId, PartitionId)>,
         mut reads: Vec<(u32, u32)>,
     ) {
-        let mut waits = false;
+        let mut is_waiting = false;
         for (key, op) in &mut reads {
-            let place = self.cluster.place(&cx.keys[*key as usize].key).expect("every key belongs to a keyspace");
-            if self.is_hopeless((place.group, place.partition), hosts) {
+            let partition_ref =
+                self.cluster.locate(&cx.keys[*key as usize].key).expect("every key belongs to a keyspace");
+            if self.cannot_complete_move((partition_ref.group, partition_ref.partition), hosts) {
                 continue;
             }
             match clients.ending(*op) {
                 Some(Ending::Ok) => {}
-                None => waits = true,
+                None => is_waiting = true,
                 Some(Ending::Failed | Ending::Unknown) => {
-                    waits = true;
-                    *op = read(cx, clients, hosts, *key, *op as usize + 1);
+                    is_waiting = true;
+                    *op = start_copy_read(cx, clients, hosts, *key, *op as usize + 1);
                 }
             }
         }
         let is_open = |at: &&(GroupId, PartitionId)| self.cluster.replicas(at.0, at.1).stage() == Stage::WriteBoth;
         let step = |&(group, partition): &(GroupId, PartitionId)| {
-            let step = if self.is_hopeless((group, partition), hosts) { Step::Abort } else { Step::UseNew };
+            let step = if self.cannot_complete_move((group, partition), hosts) { Step::Abort } else { Step::UseNew };
             PartitionChange { group, partition, step }
         };
         let steps: Vec<PartitionChange> = moving.iter().filter(is_open).map(step).collect();
-        if waits || !steps.is_empty() {
-            self.stage = Replacement::Copying { moving, reads };
+        if is_waiting || !steps.is_empty() {
+            self.stage = ReplacementStage::Copying { moving, reads };
         }
-        if waits || steps.is_empty() {
+        if is_waiting || steps.is_empty() {
             return;
         }
-        cx.mark("service: a replacement is complete");
+        cx.hit_coverage_point("service: a replacement is complete");
         if steps.iter().any(|change| change.step == Step::Abort) {
-            cx.mark("service: a move was aborted");
+            cx.hit_coverage_point("service: a move was aborted");
         }
-        self.decide(cx, Change::Partitions(steps));
+        self.submit_change(cx, Change::Partitions(steps));
     }
 }
 
 /// Starts a read that writes back what it finds: at ALL of both replica sets, or for a register at the joint quorum.
-fn read(cx: &mut Context, clients: &mut Clients, hosts: &Hosts, key: u32, attempt: usize) -> u32 {
-    let level = if cx.keys[key as usize].register { Level::Keyspace } else { Level::All };
-    let via = hosts.coordinator(key as usize + attempt).unwrap_or(NodeId(1));
-    clients.add(cx, hosts, key, via, level, None)
+fn start_copy_read(cx: &mut Context, clients: &mut Clients, hosts: &Hosts, key: u32, attempt: usize) -> u32 {
+    let level = if cx.keys[key as usize].is_register { Level::Keyspace } else { Level::All };
+    let via = hosts.next_member(key as usize + attempt).unwrap_or(NodeId(1));
+    clients.add_op(cx, hosts, key, via, level, None)
 }
 
-fn index(home: Home) -> usize {
-    home.node.0 as usize - 1
+fn index(replica: ReplicaSlot) -> usize {
+    replica.node.0 as usize - 1
 }

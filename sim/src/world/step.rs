@@ -1,103 +1,109 @@
 //! One step of one node: hands it an input, reports to the oracles, and carries out its effects.
 
-use super::context::{Context, Said};
-use super::event::Heard;
+use super::context::{Context, NodeOutput};
+use super::event::CallResult;
 use super::machine::host::{Host, Process};
 use super::machine::hosts::Hosts;
-use super::machine::storage::{refused, writes_shown};
+use super::machine::storage::{on_store_error, report_completed_writes};
 use super::machine::tree::SimTree;
-use super::machine::votes::Promise;
-use super::probes::merkle::sums_told;
-use crate::action::{Deed, in_full};
+use super::machine::votes::RaftPromise;
+use super::probes::merkle::hashes_in_request;
+use crate::action::{Action, describe_with_variant};
 use crate::digest::content_hash;
-use crate::keys::KeyFacts;
-use crate::oracle::{Seen, Written, tells_of_epochs};
+use crate::keys::KeyInfo;
+use crate::oracle::{KeyWrite, Observation, is_epoch_mismatch};
 use quorate_core::cluster::ClusterState;
 use quorate_core::io::effect::{
     ChainNotice, ClientResponse, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
     MembershipNotice, Notice, Outcome,
 };
 use quorate_core::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
-use quorate_core::io::storage_op::{Done, Step, StoreOp, StoreOutcome};
+use quorate_core::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
 use quorate_core::types::id::{CallId, Key, NodeId, StoreToken};
 
 use quorate_core::types::row::{RowKind, RowValue};
 use quorate_core::types::time::{Instant, Now};
-use quorate_core::types::version::{Actor, Content, Record, Sibling, Stamped, Summary};
-use quorate_core::{Effect, Effects, Input, Standing};
+use quorate_core::types::version::{Actor, Content, Record, Sibling, Summary, VersionedValue};
+use quorate_core::{Effect, Effects, IdentityStatus, Input};
 use quorate_traces::names::Blob;
 use quorate_traces::{FaultKind, NodeTrace};
 use std::collections::VecDeque;
 
-type Ended = VecDeque<(StoreToken, StoreOutcome)>;
+type CompletedOps = VecDeque<(StoreToken, StoreOutcome)>;
 
 impl Hosts {
     /// Hands an input to a node and carries out its effects, including the results of reads that complete immediately.
-    pub(crate) fn feed(&mut self, cx: &mut Context, node: usize, input: Input) {
-        let mut ended = Ended::new();
-        let mut lives = self.turn(cx, node, input, &mut ended);
+    pub(crate) fn feed_input(&mut self, cx: &mut Context, node: usize, input: Input) {
+        let mut completed = CompletedOps::new();
+        let mut is_alive = self.step_node(cx, node, input, &mut completed);
         loop {
-            let Some(running) = self.all[node].running().filter(|_| lives) else { return };
-            let Some((token, outcome)) = ended.pop_front() else { break };
+            let Some(running) = self.all[node].running().filter(|_| is_alive) else { return };
+            let Some((token, outcome)) = completed.pop_front() else { break };
             let synced = running.store.synced();
-            lives = self.turn(cx, node, Input::Stored { token, outcome, synced }, &mut ended);
+            is_alive = self.step_node(cx, node, Input::Stored { token, outcome, synced }, &mut completed);
         }
-        self.seal(cx, node);
-        self.wake_later(cx, node);
-        self.note_reached(cx, node);
+        self.seal_batch(cx, node);
+        self.schedule_wake(cx, node);
+        self.collect_coverage(cx, node);
     }
 
     /// Handles one input. Returns `false` if the node crashed during it, or a property was violated.
-    fn turn(&mut self, cx: &mut Context, node: usize, input: Input, ended: &mut Ended) -> bool {
+    fn step_node(&mut self, cx: &mut Context, node: usize, input: Input, completed: &mut CompletedOps) -> bool {
         let mut effects = std::mem::take(&mut self.effects);
         let read = self.all[node].clock.read(cx.now);
-        let told_of_epochs = tells_of_epochs(&input);
-        let (compared, beat) = (sums_told(&input), beat_told(&input));
-        let told_at = match &input {
+        let is_mismatch_reply = is_epoch_mismatch(&input);
+        let (comparison, heartbeat) = (hashes_in_request(&input), heartbeat_sent_at(&input));
+        let peer_clock = match &input {
             // Messages from a node that has left are refused, so their clock is not adopted.
-            Input::Message { from, message } if !is_about_identity(message) && self.knows(node, *from) => {
+            Input::Message { from, message } if !is_about_identity(message) && self.is_known_member(node, *from) => {
                 Some(message.clock)
             }
             _ => None,
         };
-        self.handle(node, read, input, &mut effects);
-        let fatal = match self.all[node].pending_crash {
-            Some(_) => self.all[node].fatal_effects(effects.as_slice()),
+        self.handle_and_record(node, read, input, &mut effects);
+        let effects_limit = match self.all[node].pending_crash {
+            Some(_) => self.all[node].effects_before_crash(effects.as_slice()),
             None => None,
         };
-        self.watch(cx, node, read);
-        if let Some(clock) = told_at.filter(|_| effects.as_slice().iter().any(is_deed)) {
-            cx.see(Seen::Heard { node, read, clock });
+        self.check_after_input(cx, node, read);
+        if let Some(clock) = peer_clock.filter(|_| effects.as_slice().iter().any(is_real_work)) {
+            cx.observe(Observation::ClockReceived { node, read, clock });
         }
-        let is_set_back =
+        let is_clock_reset =
             |effect: &Effect| matches!(effect, Effect::Notice(Notice::Clock(ClockNotice::SetBack { .. })));
-        if effects.as_slice().iter().any(is_set_back) {
-            cx.see(Seen::SetBack { node, read });
+        if effects.as_slice().iter().any(is_clock_reset) {
+            cx.observe(Observation::ClockReset { node, read });
         }
-        for effect in effects.drain().take(fatal.unwrap_or(usize::MAX)) {
-            if let (true, Effect::Reply { call, response }) = (told_of_epochs, &effect) {
+        for effect in effects.drain().take(effects_limit.unwrap_or(usize::MAX)) {
+            if let (true, Effect::Reply { call, response }) = (is_mismatch_reply, &effect) {
                 let outcome = &response.outcome;
-                cx.see(Seen::AnsweredForEpochs { node, call: call.sequence as usize, outcome });
+                cx.observe(Observation::AnsweredOnEpochMismatch { node, call: call.sequence as usize, outcome });
             }
-            if let (Some((asker, sums)), Effect::Send { message, .. }) = (&compared, &effect)
+            if let (Some((requester, hashes)), Effect::Send { message, .. }) = (&comparison, &effect)
                 && message.body == Body::Repair(RepairMessage::Equal)
             {
-                self.check_equal(cx, node, *asker, sums);
+                self.check_equal(cx, node, *requester, hashes);
             }
-            if let Effect::Send { message: Message { body: Body::ConfigLog(said), .. }, .. } = &effect {
-                cx.see(Seen::Voter { node, at: cx.now, read: read.monotonic, beat, said });
+            if let Effect::Send { message: Message { body: Body::ConfigLog(raft_message), .. }, .. } = &effect {
+                cx.observe(Observation::RaftMessageSent {
+                    node,
+                    at: cx.now,
+                    read: read.monotonic,
+                    beat: heartbeat,
+                    raft_message,
+                });
                 self.check_promise(cx, node, &effect);
             }
-            self.perform(cx, node, effect, ended);
+            self.perform_effect(cx, node, effect, completed);
         }
         self.effects = effects;
-        if fatal.is_some() {
+        if effects_limit.is_some() {
             self.crash_as_planned(cx, node);
         }
-        fatal.is_none() && !cx.is_broken()
+        effects_limit.is_none() && !cx.has_violation()
     }
 
-    fn handle(&mut self, node: usize, read: Now, input: Input, effects: &mut Effects) {
+    fn handle_and_record(&mut self, node: usize, read: Now, input: Input, effects: &mut Effects) {
         let Process::Up(running) = &mut self.all[node].process else {
             unreachable!("only a running node receives inputs")
         };
@@ -112,220 +118,242 @@ impl Hosts {
     }
 
     fn check_promise(&self, cx: &mut Context, node: usize, effect: &Effect) {
-        let Some((promise, running)) = Promise::of(effect).zip(self.all[node].running()) else { return };
-        if let Some(what) = promise.unkept(&running.node, running.store.tree()) {
-            cx.see(Seen::Unkept { node, what });
+        let Some((promise, running)) = RaftPromise::of(effect).zip(self.all[node].running()) else { return };
+        if let Some(what) = promise.describe_if_not_durable(&running.node, running.store.tree()) {
+            cx.observe(Observation::RaftStateNotDurable { node, what });
         }
     }
 
     /// Returns whether `other` is a member in the view of `node`.
-    fn knows(&self, node: usize, other: NodeId) -> bool {
+    fn is_known_member(&self, node: usize, other: NodeId) -> bool {
         let cluster = self.all[node].cluster();
-        cluster.is_some_and(|cluster| cluster.names(other))
+        cluster.is_some_and(|cluster| cluster.is_member(other))
     }
 
     /// Returns whether `node` is a replica of the key in its own view.
-    fn is_home(&self, node: usize, facts: &KeyFacts) -> bool {
+    fn is_replica(&self, node: usize, info: &KeyInfo) -> bool {
         let host = &self.all[node];
         let cluster = host.cluster();
-        cluster.is_some_and(|cluster| cluster.replicas(facts.place.0, facts.place.1).home(host.id).is_some())
+        cluster
+            .is_some_and(|cluster| cluster.replicas(info.partition.0, info.partition.1).replica_on(host.id).is_some())
     }
 
     /// Runs the cheap checks that follow every input.
-    fn watch(&mut self, cx: &mut Context, node: usize, read: Now) {
+    fn check_after_input(&mut self, cx: &mut Context, node: usize, read: Now) {
         let Some(running) = self.all[node].running() else { return };
         let (clock, standing) = (running.node.clock(), running.node.standing());
         if let Some(clock) = clock {
-            cx.see(Seen::Clock { node, at: cx.now, read, clock });
+            cx.observe(Observation::Clock { node, at: cx.now, read, clock });
         }
-        if standing == Standing::Member && !self.all[node].was_member {
+        if standing == IdentityStatus::Member && !self.all[node].was_member {
             self.all[node].was_member = true;
         }
     }
 
-    fn perform(&mut self, cx: &mut Context, node: usize, effect: Effect, ended: &mut Ended) {
+    fn perform_effect(&mut self, cx: &mut Context, node: usize, effect: Effect, completed: &mut CompletedOps) {
         match effect {
             Effect::Send { to, message } => {
-                if let Body::Repair(RepairMessage::Compare { sums }) = &message.body {
-                    self.compares(node, to, sums);
+                if let Body::Repair(RepairMessage::Compare { sums: hashes }) = &message.body {
+                    self.record_sent_hashes(node, to, hashes);
                 }
                 self.send(cx, node, to, &message);
             }
-            Effect::Reply { call, response } => reply(cx, node, self.all[node].cluster(), call, response),
-            Effect::Store { token, op } => self.store(cx, node, token, op, ended),
-            Effect::Notice(notice) => self.notice(cx, node, notice),
+            Effect::Reply { call, response } => on_reply(cx, node, self.all[node].cluster(), call, response),
+            Effect::Store { token, op } => self.submit_store_op(cx, node, token, op, completed),
+            Effect::Notice(notice) => self.on_notice(cx, node, notice),
         }
     }
 
-    fn store(&mut self, cx: &mut Context, node: usize, token: StoreToken, op: StoreOp, ended: &mut Ended) {
+    fn submit_store_op(
+        &mut self,
+        cx: &mut Context,
+        node: usize,
+        token: StoreToken,
+        op: StoreOp,
+        completed: &mut CompletedOps,
+    ) {
         let (mut keys, mut writes, mut read) = (Vec::new(), Vec::new(), None);
         match &op {
             StoreOp::Apply { steps } => {
                 for step in steps.iter() {
                     let written = written_key(cx, step);
                     if let Some((key, _)) =
-                        written.as_ref().filter(|(key, _)| !self.is_home(node, &cx.keys[*key as usize]))
+                        written.as_ref().filter(|(key, _)| !self.is_replica(node, &cx.keys[*key as usize]))
                     {
-                        cx.see(Seen::Strays { node, key: *key as usize });
+                        cx.observe(Observation::StrayRecord { node, key: *key as usize });
                     }
                     keys.push(written.as_ref().map(|(key, _)| *key));
                     writes.extend(written);
-                    writes.extend(kept_keys(cx, step));
-                    writes.extend(lost_keys(cx, self.all[node].tree(), step));
+                    writes.extend(hint_and_drop_writes(cx, step));
+                    writes.extend(written_off_keys(cx, self.all[node].tree(), step));
                 }
             }
             StoreOp::Read { row } => {
-                let key = (row.range.kind == RowKind::Data).then(|| cx.keys.number(&row.key));
+                let key = (row.range.kind == RowKind::Data).then(|| cx.keys.index_of(&row.key));
                 read = key.filter(|key| !cx.keys[*key].is_chained());
             }
             StoreOp::Scan { .. } => {}
         }
-        cx.tell(|keys| {
+        cx.record_action(|keys| {
             let name = |key: usize| keys[key].name.clone();
-            let words = match (&op, read) {
+            let description = match (&op, read) {
                 (StoreOp::Apply { .. }, _) if writes.is_empty() => "writes its metadata".to_owned(),
                 (StoreOp::Apply { .. }, _) => {
-                    let words = |(key, written): &(u32, Written)| match written {
-                        Written::Joined(summary) => format!("merges {} {}", name(*key as usize), summary.newest()),
-                        Written::Minted(version) => format!("assigns a dot for {} {version}", name(*key as usize)),
-                        Written::Kept(summary) => {
+                    let description = |(key, written): &(u32, KeyWrite)| match written {
+                        KeyWrite::Merged(summary) => format!("merges {} {}", name(*key as usize), summary.newest()),
+                        KeyWrite::DotAssigned(version) => {
+                            format!("assigns a dot for {} {version}", name(*key as usize))
+                        }
+                        KeyWrite::HintStored(summary) => {
                             format!("stores a hint for {} {}", name(*key as usize), summary.newest())
                         }
-                        Written::Dropped => format!("deletes its hint for {}", name(*key as usize)),
-                        Written::Vacated => format!("drops its replica of {}", name(*key as usize)),
+                        KeyWrite::HintDeleted => format!("deletes its hint for {}", name(*key as usize)),
+                        KeyWrite::ReplicaDropped => format!("drops its replica of {}", name(*key as usize)),
                     };
-                    writes.iter().map(words).collect::<Vec<_>>().join(", ")
+                    writes.iter().map(description).collect::<Vec<_>>().join(", ")
                 }
                 (StoreOp::Read { .. }, Some(key)) => format!("reads {}", name(key)),
                 (StoreOp::Read { .. } | StoreOp::Scan { .. }, _) => "reads rows".to_owned(),
             };
-            Deed::by(node, words)
+            Action::by_node(node, description)
         });
         let Process::Up(running) = &mut self.all[node].process else { return };
         let outcome = running.store.submit(token, op);
         match &outcome {
             None => {
                 running.keys_waiting.push_back(keys);
-                cx.see(Seen::Logged { node, writes });
+                cx.observe(Observation::Logged { node, writes });
             }
             // An operation that completes before any batch is written is still only in the WAL's memory, unless it
             // changed nothing.
             Some(StoreOutcome::Applied { done, .. }) => {
-                let is_idle = |done: &Done| matches!(done, Done::Merged { old, new } if old == new);
-                if !done.iter().all(is_idle) {
-                    cx.see(Seen::Logged { node, writes });
+                let is_unchanged = |done: &StepOutcome| matches!(done, StepOutcome::Merged { old, new } if old == new);
+                if !done.iter().all(is_unchanged) {
+                    cx.observe(Observation::Logged { node, writes });
                 }
-                writes_shown(cx, node, &keys, done);
+                report_completed_writes(cx, node, &keys, done);
             }
             Some(StoreOutcome::Found { value }) => {
                 if let Some(key) = read {
                     let record = value.as_ref().and_then(RowValue::record);
                     let held = record.map_or(Summary::ABSENT, Record::summary);
-                    cx.see(Seen::Shown { node, key, held: &held });
+                    cx.observe(Observation::VersionsReported { node, key, held: &held });
                 }
             }
             Some(StoreOutcome::Scanned { .. }) => {}
-            Some(StoreOutcome::Failed { error }) => refused(cx, *error),
+            Some(StoreOutcome::Failed { error }) => on_store_error(cx, *error),
         }
-        ended.extend(outcome.map(|outcome| (token, outcome)));
+        completed.extend(outcome.map(|outcome| (token, outcome)));
     }
 
-    fn notice(&mut self, cx: &mut Context, node: usize, notice: Notice) {
+    fn on_notice(&mut self, cx: &mut Context, node: usize, notice: Notice) {
         match notice {
-            Notice::Mark(mark) => cx.mark_by(self.all[node].role(), mark),
+            Notice::Mark(point) => cx.hit_coverage_point_as(self.all[node].role(), point),
             Notice::Identity(notice) => {
                 if notice == IdentityNotice::Ready {
-                    self.counts(cx, node);
+                    self.on_became_member(cx, node);
                 }
-                identity_notice(cx, node, notice);
+                on_identity_notice(cx, node, notice);
             }
-            Notice::Coordinator(notice) => self.coordinator_notice(cx, node, notice),
-            Notice::Configuration(notice) => self.configuration_notice(cx, node, &notice),
+            Notice::Coordinator(notice) => self.on_coordinator_notice(cx, node, notice),
+            Notice::Configuration(notice) => self.on_configuration_notice(cx, node, &notice),
             Notice::ConfigLog(ConfigLogNotice::Leads { term, .. }) => {
-                cx.mark("notice: a leader was elected");
-                cx.see(Seen::Leads { node, generation: self.all[node].generation, term });
+                cx.hit_coverage_point("notice: a leader was elected");
+                cx.observe(Observation::Elected { node, generation: self.all[node].generation, term });
             }
-            Notice::Clock(notice) => clock_notice(cx, &notice),
+            Notice::Clock(notice) => on_clock_notice(cx, &notice),
             // Coverage points report these.
             Notice::Hints(_) | Notice::Membership(MembershipNotice::Suspected { .. }) => {}
             Notice::Membership(
                 found @ (MembershipNotice::Down { node: peer } | MembershipNotice::Alive { node: peer }),
             ) => {
-                let is_gone = matches!(found, MembershipNotice::Down { .. });
-                cx.see(Seen::Finds { at: cx.now, by: node, node: peer.0 as usize - 1, is_gone });
+                let is_dead = matches!(found, MembershipNotice::Down { .. });
+                cx.observe(Observation::MemberStateChanged {
+                    at: cx.now,
+                    by: node,
+                    node: peer.0 as usize - 1,
+                    is_dead,
+                });
             }
             Notice::Chain(ChainNotice::Begun { .. }) => {}
             Notice::Chain(ChainNotice::Ordered { key, version, is_met, .. }) => {
-                let words = if is_met {
+                let description = if is_met {
                     "orders the update at the position"
                 } else {
                     "finds a different value at the position"
                 };
-                cx.tell(|_| Deed::by(node, format!("{words} of {version}, {key:?}")));
+                cx.record_action(|_| Action::by_node(node, format!("{description} of {version}, {key:?}")));
             }
-            Notice::Chain(ChainNotice::Committed { of, up_to }) => self.committed(cx, node, of, up_to),
+            Notice::Chain(ChainNotice::Committed { of, up_to }) => self.check_chain_commit(cx, node, of, up_to),
             Notice::Chain(ChainNotice::AnsweredAlone { of }) => {
-                cx.see(Seen::AnsweredAlone { node, place: (of.group, of.partition) });
+                cx.observe(Observation::LocalChainRead { node, place: (of.group, of.partition) });
             }
-            Notice::Repair(notice) => self.compared(cx, node, notice),
+            Notice::Repair(notice) => self.on_repair_notice(cx, node, notice),
             Notice::ClockRefused { .. } => {
-                cx.mark("notice: a peer's clock was rejected");
-                cx.mattered(FaultKind::ClockSkew);
+                cx.hit_coverage_point("notice: a peer's clock was rejected");
+                cx.fault_had_effect(FaultKind::ClockSkew);
             }
         }
     }
 
-    fn coordinator_notice(&self, cx: &mut Context, node: usize, notice: CoordinatorNotice) {
+    fn on_coordinator_notice(&self, cx: &mut Context, node: usize, notice: CoordinatorNotice) {
         match notice {
             CoordinatorNotice::Begun { call, request } => {
                 let op = cx.oracles.op_of_call(call.sequence as usize);
-                cx.tell(|_| {
+                cx.record_action(|_| {
                     let request = Some(format!("{request:?}"));
-                    Deed { request, op, ..Deed::by(node, "starts coordinating the request".to_owned()) }
+                    Action { request, op, ..Action::by_node(node, "starts coordinating the request".to_owned()) }
                 });
-                cx.see(Seen::Taken { node, call: call.sequence as usize, counter: request.counter });
+                cx.observe(Observation::RequestAccepted {
+                    node,
+                    call: call.sequence as usize,
+                    counter: request.counter,
+                });
             }
             // The call joined an existing request, which already represents its operation.
             CoordinatorNotice::Joined { .. } => {}
             CoordinatorNotice::RepairedInBackground => {
-                cx.mark_by(self.all[node].role(), "notice: a lagging replica is repaired in the background");
+                cx.hit_coverage_point_as(
+                    self.all[node].role(),
+                    "notice: a lagging replica is repaired in the background",
+                );
             }
-            CoordinatorNotice::Forwarded { request, once } => {
+            CoordinatorNotice::Forwarded { request, once: request_id } => {
                 let generation = self.all[node].generation;
-                cx.see(Seen::Forwarded { node, generation, counter: request.counter, once });
+                cx.observe(Observation::Forwarded { node, generation, counter: request.counter, request_id });
             }
-            CoordinatorNotice::TakenOver { once, request } => {
-                cx.see(Seen::TakenOver { node, counter: request.counter, once });
+            CoordinatorNotice::TakenOver { once: request_id, request } => {
+                cx.observe(Observation::ForwardedWriteAccepted { node, counter: request.counter, request_id });
             }
             CoordinatorNotice::Chosen { request, key, version } => {
-                let (generation, key) = (self.all[node].generation, number_of(cx, &key));
-                cx.see(Seen::Chose { node, generation, counter: request.counter, key, version });
+                let (generation, key) = (self.all[node].generation, key_number(cx, &key));
+                cx.observe(Observation::VersionAssigned { node, generation, counter: request.counter, key, version });
             }
             CoordinatorNotice::Withdrawn { request, version } => {
-                cx.see(Seen::Withdrew { node, counter: request.counter, version });
+                cx.observe(Observation::VersionWithdrawn { node, counter: request.counter, version });
             }
-            CoordinatorNotice::PhaseDone { request, key, phase, summary, homes } => {
-                let key = number_of(cx, &key);
-                if cx.keys[key].register {
-                    let repliers = self.lives(&homes);
+            CoordinatorNotice::PhaseDone { request, key, phase, summary, homes: replicas } => {
+                let key = key_number(cx, &key);
+                if cx.keys[key].is_register {
+                    let repliers = self.actors_of(&replicas);
                     let (by, repliers) = ((node, request.counter), &repliers[..]);
-                    cx.see(Seen::PhaseDone { by, key, phase, summary, repliers });
+                    cx.observe(Observation::PhaseDone { by, key, phase, summary, repliers });
                 }
             }
         }
     }
 
-    fn configuration_notice(&self, cx: &mut Context, node: usize, notice: &ConfigurationNotice) {
+    fn on_configuration_notice(&self, cx: &mut Context, node: usize, notice: &ConfigurationNotice) {
         match *notice {
             ConfigurationNotice::Configured { epoch } => {
                 let cluster = self.all[node].cluster();
-                let cluster = cluster.expect("a node that applied a change has a cluster state").settled();
-                cx.see(Seen::Configured { node, cluster: &cluster });
+                let cluster = cluster.expect("a node that applied a change has a cluster state").without_learned();
+                cx.observe(Observation::ConfigApplied { node, cluster: &cluster });
                 if let Some(last) = self.all[node].running().and_then(|running| running.node.last_entry()) {
-                    cx.see(Seen::LogEnds { node, read: cluster.last_read(), last });
+                    cx.observe(Observation::RaftLogEnd { node, read: cluster.last_applied(), last });
                 }
-                self.serves(cx, node, &cluster);
-                cx.said.push(Said::Configured { node: node as u32, epoch, cluster });
+                self.check_chains_served(cx, node, &cluster);
+                cx.outputs.push(NodeOutput::Configured { node: node as u32, epoch, cluster });
             }
             // Information from peers runs ahead of the changes that this node has applied, and the service relies only
             // on those.
@@ -337,28 +365,29 @@ impl Hosts {
     }
 
     /// Handles a node becoming a full member, and checks whether it did so on a rolled-back disk.
-    fn counts(&mut self, cx: &mut Context, node: usize) {
+    fn on_became_member(&mut self, cx: &mut Context, node: usize) {
         let Some(running) = self.all[node].running() else { return };
         let (Some(sender), Some(cluster)) = (running.node.sender(), running.node.cluster()) else { return };
         // Members that have left are not consulted, whatever they remember.
         let has_left = |id: &u32| cluster.member_row(NodeId(*id)).is_some_and(|row| !row.is_member());
         let members = self.all.len() - (1..=self.all.len() as u32).filter(has_left).count();
-        let counted = self.witnesses.as_mut().and_then(|witnesses| witnesses.counts(node, sender.incarnation));
-        if let Some((vouchers, told)) = counted {
+        let rollback =
+            self.rollback_detection.as_mut().and_then(|detection| detection.on_became_member(node, sender.incarnation));
+        if let Some((vouchers, known_epoch)) = rollback {
             // Nor is a member that is unknown both to this node and to all peers that accepted it.
-            let members = if cluster.epoch() >= told { members.min(cluster.members_len()) } else { members };
+            let members = if cluster.epoch() >= known_epoch { members.min(cluster.members_len()) } else { members };
             if 2 * (vouchers + 1) > members {
-                cx.deceived(node);
+                cx.on_undetected_disk_loss(node);
             } else {
-                cx.see(Seen::CountsOnCopy { node, vouchers });
+                cx.observe(Observation::ServingFromStaleDisk { node, vouchers });
             }
         }
     }
 
     /// Returns each of these nodes with the incarnation whose replies count.
-    fn lives(&self, homes: &[NodeId]) -> Vec<Actor> {
-        let life = |&node: &NodeId| Actor { node, incarnation: self.all[node.0 as usize - 1].incarnation };
-        homes.iter().map(life).collect()
+    fn actors_of(&self, replicas: &[NodeId]) -> Vec<Actor> {
+        let actor = |&node: &NodeId| Actor { node, incarnation: self.all[node.0 as usize - 1].incarnation };
+        replicas.iter().map(actor).collect()
     }
 
     pub(crate) fn wake(&mut self, cx: &mut Context, node: usize) {
@@ -367,28 +396,28 @@ impl Hosts {
         if running.wake.is_some_and(|wake| wake <= now) {
             running.wake = None;
         }
-        let due = running.node.next_deadline().is_some_and(|deadline| clock.when(deadline, 0) <= now);
+        let due = running.node.next_deadline().is_some_and(|deadline| clock.real_time_of(deadline, 0) <= now);
         if due {
-            self.feed(cx, node, Input::Tick);
+            self.feed_input(cx, node, Input::Tick);
         } else {
-            self.wake_later(cx, node);
+            self.schedule_wake(cx, node);
         }
     }
 
-    pub(crate) fn wake_later(&mut self, cx: &mut Context, node: usize) {
+    pub(crate) fn schedule_wake(&mut self, cx: &mut Context, node: usize) {
         let generation = self.all[node].generation;
         let Host { process: Process::Up(running), clock, .. } = &mut self.all[node] else { return };
         let Some(deadline) = running.node.next_deadline() else { return };
-        let at = clock.when(deadline, cx.now);
+        let at = clock.real_time_of(deadline, cx.now);
         if running.wake.is_none_or(|wake| at < wake) {
             running.wake = Some(at);
-            cx.at(at, node, super::event::Event::Wake { node: node as u32, generation });
+            cx.schedule_at(at, node, super::event::Event::Wake { node: node as u32, generation });
         }
     }
 }
 
 /// If `input` is a Raft heartbeat, returns its send time on the leader's clock.
-fn beat_told(input: &Input) -> Option<Instant> {
+fn heartbeat_sent_at(input: &Input) -> Option<Instant> {
     let Input::Message { message, .. } = input else { return None };
     let Body::ConfigLog(ConfigLogMessage::Heartbeat { sent, .. }) = message.body else { return None };
     Some(sent)
@@ -399,7 +428,7 @@ fn is_about_identity(message: &Message) -> bool {
 }
 
 /// Returns whether an effect is real work, rather than a notice or part of the identity handshake.
-fn is_deed(effect: &Effect) -> bool {
+fn is_real_work(effect: &Effect) -> bool {
     match effect {
         Effect::Send { message, .. } => !is_about_identity(message),
         Effect::Store { .. } | Effect::Reply { .. } => true,
@@ -408,35 +437,35 @@ fn is_deed(effect: &Effect) -> bool {
 }
 
 /// Returns the key that a step writes and the effect on it, for the oracles.
-fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, Written)> {
+fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, KeyWrite)> {
     let (Step::Merge { row, .. } | Step::Mint { row, .. }) = step else { return None };
     if row.range.kind != RowKind::Data {
         return None;
     }
-    let key = cx.keys.number(&row.key);
+    let key = cx.keys.index_of(&row.key);
     if cx.keys[key].is_chained() {
         return None;
     }
     let written = match step {
         Step::Mint { put, .. } => {
-            cx.see(Seen::Merges { key, version: put.version, content: content_hash(&put.content) });
-            Written::Minted(put.version)
+            cx.observe(Observation::Merging { key, version: put.version, content: content_hash(&put.content) });
+            KeyWrite::DotAssigned(put.version)
         }
         Step::Merge { record, .. } => {
             match record {
                 // The tombstone of an expired value does not count as different content.
-                Record::Stamped(Stamped { content: Content::Tombstone, expiry: Some(_), .. }) => {}
-                Record::Stamped(Stamped { version, content, expiry: _ }) => {
-                    cx.see(Seen::Merges { key, version: *version, content: content_hash(content) });
+                Record::Stamped(VersionedValue { content: Content::Tombstone, expiry: Some(_), .. }) => {}
+                Record::Stamped(VersionedValue { version, content, expiry: _ }) => {
+                    cx.observe(Observation::Merging { key, version: *version, content: content_hash(content) });
                 }
                 Record::Siblings(siblings) => {
                     for Sibling { version, value, ends: _ } in siblings.values() {
                         let content = content_hash(&Content::Value(value.clone()));
-                        cx.see(Seen::Merges { key, version: *version, content });
+                        cx.observe(Observation::Merging { key, version: *version, content });
                     }
                 }
             }
-            Written::Joined(record.summary())
+            KeyWrite::Merged(record.summary())
         }
         Step::Put { .. }
         | Step::Delete { .. }
@@ -450,72 +479,72 @@ fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, Written)> {
 }
 
 /// Returns the effects of a step on hints and on dropped partitions.
-fn kept_keys(cx: &Context, step: &Step) -> Vec<(u32, Written)> {
+fn hint_and_drop_writes(cx: &Context, step: &Step) -> Vec<(u32, KeyWrite)> {
     match step {
         Step::Merge { row, record } if row.range.kind == RowKind::Hint => {
-            vec![(cx.keys.number(&row.key) as u32, Written::Kept(record.summary()))]
+            vec![(cx.keys.index_of(&row.key) as u32, KeyWrite::HintStored(record.summary()))]
         }
         Step::Mint { row, put } if row.range.kind == RowKind::Hint => {
-            vec![(cx.keys.number(&row.key) as u32, Written::Kept(Summary::of_event(put.version)))]
+            vec![(cx.keys.index_of(&row.key) as u32, KeyWrite::HintStored(Summary::of_event(put.version)))]
         }
         Step::DeleteRange { range, .. } if range.kind == RowKind::Hint => {
-            let lies_there = |key: &usize| cx.keys[*key].place == (range.group, range.partition);
-            (0..cx.keys.len()).filter(lies_there).map(|key| (key as u32, Written::Dropped)).collect()
+            let is_in_partition = |key: &usize| cx.keys[*key].partition == (range.group, range.partition);
+            (0..cx.keys.len()).filter(is_in_partition).map(|key| (key as u32, KeyWrite::HintDeleted)).collect()
         }
         // The node is no longer a replica of the partition.
         Step::DeleteRange { range, .. } if range.kind == RowKind::Data => {
-            let lies_there = |key: &usize| cx.keys[*key].place == (range.group, range.partition);
-            (0..cx.keys.len()).filter(lies_there).map(|key| (key as u32, Written::Vacated)).collect()
+            let is_in_partition = |key: &usize| cx.keys[*key].partition == (range.group, range.partition);
+            (0..cx.keys.len()).filter(is_in_partition).map(|key| (key as u32, KeyWrite::ReplicaDropped)).collect()
         }
         _ => Vec::new(),
     }
 }
 
 /// Returns the keys that a node writes off because it cannot read them.
-fn lost_keys(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, Written)> {
+fn written_off_keys(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, KeyWrite)> {
     let Step::WriteOff(off) = step else { return Vec::new() };
-    let keys = (0..cx.keys.len()).filter(|&key| off.partitions.contains(&cx.keys[key].place));
-    keys.filter(|&key| tree.is_damaged(&cx.keys[key].row())).map(|key| (key as u32, Written::Vacated)).collect()
+    let keys = (0..cx.keys.len()).filter(|&key| off.partitions.contains(&cx.keys[key].partition));
+    keys.filter(|&key| tree.is_damaged(&cx.keys[key].row())).map(|key| (key as u32, KeyWrite::ReplicaDropped)).collect()
 }
 
-fn number_of(cx: &Context, key: &Key) -> usize {
-    cx.keys.number(key.bytes())
+fn key_number(cx: &Context, key: &Key) -> usize {
+    cx.keys.index_of(key.bytes())
 }
 
-fn identity_notice(cx: &mut Context, node: usize, notice: IdentityNotice) {
+fn on_identity_notice(cx: &mut Context, node: usize, notice: IdentityNotice) {
     match notice {
-        IdentityNotice::Ready => cx.mark("notice: ready"),
+        IdentityNotice::Ready => cx.hit_coverage_point("notice: ready"),
         IdentityNotice::AsksIn { node, incarnation } => {
-            cx.mark("notice: a node asks to join");
-            cx.said.push(Said::AsksIn { node, incarnation });
+            cx.hit_coverage_point("notice: a node asks to join");
+            cx.outputs.push(NodeOutput::JoinRequest { node, incarnation });
         }
-        IdentityNotice::PeerRefused { .. } => cx.mark("notice: a peer was refused"),
+        IdentityNotice::PeerRefused { .. } => cx.hit_coverage_point("notice: a peer was refused"),
         IdentityNotice::Blank(reason) => {
-            cx.mark("notice: a node is fenced");
-            cx.see(Seen::StaysOut { node, reason });
+            cx.hit_coverage_point("notice: a node is fenced");
+            cx.observe(Observation::Fenced { node, reason });
         }
     }
 }
 
-fn clock_notice(cx: &mut Context, notice: &ClockNotice) {
+fn on_clock_notice(cx: &mut Context, notice: &ClockNotice) {
     if let ClockNotice::Trust { is_trusted: false, .. } = notice {
-        [FaultKind::ClockSkew, FaultKind::ClockStep].into_iter().for_each(|kind| cx.mattered(kind));
+        [FaultKind::ClockSkew, FaultKind::ClockStep].into_iter().for_each(|kind| cx.fault_had_effect(kind));
     }
 }
 
 /// Handles a node's reply to a call.
-fn reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call: CallId, response: ClientResponse) {
+fn on_reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call: CallId, response: ClientResponse) {
     let number = call.sequence as usize;
     let op = cx.oracles.op_of_call(number);
-    cx.tell(|_| {
-        let said = match &response.outcome {
+    cx.record_action(|_| {
+        let parts = match &response.outcome {
             Outcome::Values(values) => values.iter().map(|value| Blob(value.clone()).to_string()).collect(),
-            outcome => vec![in_full(outcome)],
+            outcome => vec![describe_with_variant(outcome)],
         };
-        Deed { op, ..Deed::by(node, format!("answers {}", said.join(", "))) }
+        Action { op, ..Action::by_node(node, format!("answers {}", parts.join(", "))) }
     });
-    cx.see(Seen::Answered { node, call: number, response: &response, cluster });
+    cx.observe(Observation::Answered { node, call: number, response: &response, cluster });
     if op.is_some() {
-        cx.said.push(Said::Answer { call: number as u32, heard: Heard::Response(Box::new(response)) });
+        cx.outputs.push(NodeOutput::Reply { call: number as u32, reply: CallResult::Response(Box::new(response)) });
     }
 }

@@ -93,7 +93,7 @@ pub fn small_options(salt: u64) -> Options {
 }
 
 /// The label and bytes of an appended record.
-type Content = (u32, Bytes);
+type RecordContent = (u32, Bytes);
 
 /// The log under test, its disk, and the model's expected state.
 #[derive(Clone)]
@@ -102,14 +102,14 @@ pub struct World<D> {
     options: Options,
     log: Log,
     batch: Option<Batch>,
-    written: bool,
+    batch_written: bool,
     preparing: Option<Prepare>,
-    records: BTreeMap<u64, Content>,
+    records: BTreeMap<u64, RecordContent>,
     acknowledged: LogPosition,
     /// Records above this position exist only in the log's memory.
     sealed: LogPosition,
     applied: LogPosition,
-    openings: u64,
+    recoveries: u64,
 }
 
 impl<D: TestDisk> World<D> {
@@ -125,13 +125,13 @@ impl<D: TestDisk> World<D> {
             options,
             log,
             batch: None,
-            written: false,
+            batch_written: false,
             preparing: None,
             records: BTreeMap::new(),
             acknowledged: LogPosition::ZERO,
             sealed: LogPosition::ZERO,
             applied: LogPosition::ZERO,
-            openings: 0,
+            recoveries: 0,
         }
     }
 
@@ -142,18 +142,18 @@ impl<D: TestDisk> World<D> {
         }
         self.disk.crash(0);
         let _ = self.reopen();
-        self.still_works();
+        self.check_still_writable();
     }
 
     pub fn step(&mut self, step: &Step) {
         match step {
             Step::Append { label, letter, bytes } => self.append(*label, *letter, *bytes),
             Step::Seal => self.seal(Log::seal),
-            Step::Mark => self.seal(Log::seal_mark),
+            Step::Mark => self.seal(Log::seal_commit_marker),
             Step::Write => self.write(),
             Step::Sync => self.sync(),
             Step::Prepare => self.preparing = self.preparing.take().or_else(|| self.log.prepare()),
-            Step::Prepared => self.prepared(),
+            Step::Prepared => self.finish_prepare(),
             Step::Release { back } => self.release(*back),
             Step::Full(full) => self.disk.set_full(*full),
             Step::Fault(choice) => self.disk.arm(*choice),
@@ -167,7 +167,7 @@ impl<D: TestDisk> World<D> {
             }
             Step::CrashTwice { seed, changes } => {
                 self.disk.crash(*seed);
-                self.open_and_die(*changes);
+                self.recover_with_failure(*changes);
                 self.disk.crash(seed.rotate_left(32));
                 let _ = self.reopen();
             }
@@ -190,27 +190,27 @@ impl<D: TestDisk> World<D> {
             assert!(batch.bytes() <= self.options.batch_bytes_max && batch.records() <= self.options.batch_records_max);
             self.sealed = batch.last();
             self.batch = Some(batch);
-            self.written = false;
+            self.batch_written = false;
         }
     }
 
     fn write(&mut self) {
-        let Some(batch) = self.batch.as_ref().filter(|_| !self.written) else { return };
+        let Some(batch) = self.batch.as_ref().filter(|_| !self.batch_written) else { return };
         match batch.write(&mut self.disk) {
-            Ok(()) => self.written = true,
+            Ok(()) => self.batch_written = true,
             // A later step retries the same write at the same offset.
-            Err(DiskError::Full) if !batch.makes_segment() => {}
-            Err(error) => self.ended(Err(error)),
+            Err(DiskError::Full) if !batch.allocates_segment() => {}
+            Err(error) => self.finish_batch(Err(error)),
         }
     }
 
     fn sync(&mut self) {
-        let Some(batch) = self.batch.as_ref().filter(|_| self.written) else { return };
+        let Some(batch) = self.batch.as_ref().filter(|_| self.batch_written) else { return };
         let result = batch.sync(&mut self.disk);
-        self.ended(result);
+        self.finish_batch(result);
     }
 
-    fn ended(&mut self, result: Result<(), DiskError>) {
+    fn finish_batch(&mut self, result: Result<(), DiskError>) {
         let batch = self.batch.take().expect("a sealed batch is in flight");
         match self.log.committed(batch.id(), result) {
             Committed::Synced(position) => {
@@ -220,29 +220,29 @@ impl<D: TestDisk> World<D> {
             Committed::Refused(position) => {
                 assert_eq!((result, position), (Err(DiskError::Full), self.acknowledged));
                 self.sealed = position;
-                self.forget_above(position);
+                self.discard_above(position);
             }
             Committed::Stopped(position) => {
                 assert_eq!(position, self.acknowledged);
-                assert!(self.log.seal().is_none() && self.log.seal_mark().is_none());
-                self.forget_above(self.sealed);
+                assert!(self.log.seal().is_none() && self.log.seal_commit_marker().is_none());
+                self.discard_above(self.sealed);
             }
         }
     }
 
-    fn forget_above(&mut self, position: LogPosition) {
+    fn discard_above(&mut self, position: LogPosition) {
         self.records.split_off(&(position.0 + 1));
     }
 
-    fn prepared(&mut self) {
+    fn finish_prepare(&mut self) {
         let Some(prepare) = self.preparing.take() else { return };
-        let result = prepare.carry_out(&mut self.disk);
+        let result = prepare.execute(&mut self.disk);
         match self.log.prepared(result) {
             Prepared::Ready => assert_eq!(result, Ok(())),
             Prepared::Full => assert_eq!(result, Err(DiskError::Full)),
             Prepared::Stopped => {
                 self.batch = None;
-                self.forget_above(self.sealed);
+                self.discard_above(self.sealed);
             }
         }
     }
@@ -259,11 +259,11 @@ impl<D: TestDisk> World<D> {
     }
 
     /// Runs a recovery that is interrupted by a disk failure after `changes` modifications.
-    pub fn open_and_die(&mut self, changes: u32) {
-        let mut dying = Dying { disk: &mut self.disk, changes };
+    pub fn recover_with_failure(&mut self, changes: u32) {
+        let mut failing_disk = FailingDisk { disk: &mut self.disk, changes_left: changes };
         let mut options = self.options.clone();
-        options.salt = self.openings + 1_000;
-        match Log::open(&mut dying, options, self.applied, &mut |_| ()) {
+        options.salt = self.recoveries + 1_000;
+        match Log::open(&mut failing_disk, options, self.applied, &mut |_| ()) {
             Ok(_) | Err(OpenError::Disk(_)) => {}
             Err(error @ (OpenError::Format { .. } | OpenError::Mixed { .. } | OpenError::Options(_))) => {
                 panic!("{error}")
@@ -272,8 +272,8 @@ impl<D: TestDisk> World<D> {
     }
 
     pub fn reopen(&mut self) -> Recovered {
-        self.openings += 1;
-        self.options.salt = self.openings + 1;
+        self.recoveries += 1;
+        self.options.salt = self.recoveries + 1;
         self.batch = None;
         self.preparing = None;
         let (log, recovered, found) = loop {
@@ -299,7 +299,7 @@ impl<D: TestDisk> World<D> {
             self.acknowledged
         );
         assert!(recovered.last <= self.sealed, "{recovered:?} contains records that were never sealed");
-        self.forget_above(recovered.last);
+        self.discard_above(recovered.last);
         let expected = self.records.split_off(&(self.applied.0 + 1));
         assert_eq!(found, expected);
         self.records.extend(expected);
@@ -311,7 +311,7 @@ impl<D: TestDisk> World<D> {
     }
 
     /// Checks that the log still accepts a record and keeps it across a crash.
-    fn still_works(&mut self) {
+    fn check_still_writable(&mut self) {
         self.disk.set_full(false);
         for segment in self.log.release(self.acknowledged) {
             self.disk.delete(segment).expect("a released segment exists");
@@ -333,30 +333,30 @@ impl<D: TestDisk> World<D> {
 }
 
 /// A disk wrapper whose modifications all fail after the first `changes`.
-struct Dying<'disk, D> {
+struct FailingDisk<'disk, D> {
     disk: &'disk mut D,
-    changes: u32,
+    changes_left: u32,
 }
 
-impl<D: Disk> Dying<'_, D> {
-    fn change(&mut self) -> Result<&mut D, DiskError> {
-        self.changes = self.changes.checked_sub(1).ok_or(DiskError::Io)?;
+impl<D: Disk> FailingDisk<'_, D> {
+    fn count_change(&mut self) -> Result<&mut D, DiskError> {
+        self.changes_left = self.changes_left.checked_sub(1).ok_or(DiskError::Io)?;
         Ok(self.disk)
     }
 }
 
-impl<D: Disk> Disk for Dying<'_, D> {
+impl<D: Disk> Disk for FailingDisk<'_, D> {
     fn list(&mut self) -> Result<Vec<SegmentId>, DiskError> {
         self.disk.list()
     }
     fn create(&mut self, segment: SegmentId) -> Result<(), DiskError> {
-        self.change()?.create(segment)
+        self.count_change()?.create(segment)
     }
     fn recycle(&mut self, from: SegmentId, to: SegmentId) -> Result<(), DiskError> {
-        self.change()?.recycle(from, to)
+        self.count_change()?.recycle(from, to)
     }
     fn delete(&mut self, segment: SegmentId) -> Result<(), DiskError> {
-        self.change()?.delete(segment)
+        self.count_change()?.delete(segment)
     }
     fn len(&mut self, segment: SegmentId) -> Result<u64, DiskError> {
         self.disk.len(segment)
@@ -365,9 +365,9 @@ impl<D: Disk> Disk for Dying<'_, D> {
         self.disk.read(segment, offset, bytes)
     }
     fn write(&mut self, segment: SegmentId, offset: u64, chunks: &[Bytes]) -> Result<(), DiskError> {
-        self.change()?.write(segment, offset, chunks)
+        self.count_change()?.write(segment, offset, chunks)
     }
     fn sync(&mut self, segment: SegmentId) -> Result<(), DiskError> {
-        self.change()?.sync(segment)
+        self.count_change()?.sync(segment)
     }
 }

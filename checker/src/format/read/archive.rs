@@ -4,8 +4,8 @@ use std::io::{self, Cursor, Read};
 
 use flate2::read::{DeflateDecoder, MultiGzDecoder};
 
-use super::limits::Room;
-use super::{EndedBy, RECOGNISED_BYTES, ReadError, folder, jepsen_store, read_whole};
+use super::limits::ReadLimits;
+use super::{DETECTION_BYTES, Interrupted, ReadError, folder, jepsen_store, read_whole};
 
 /// Maximum number of nested compression and archive layers.
 const LAYERS_MAX: usize = 4;
@@ -14,119 +14,125 @@ type Input<'a> = Box<dyn Read + 'a>;
 
 /// Reads the prefix of an input that is used for format detection.
 pub(crate) fn peek(input: &mut Input<'_>) -> Result<Vec<u8>, ReadError> {
-    let mut begin = Vec::new();
-    input.by_ref().take(RECOGNISED_BYTES as u64).read_to_end(&mut begin)?;
-    Ok(begin)
+    let mut prefix = Vec::new();
+    input.by_ref().take(DETECTION_BYTES as u64).read_to_end(&mut prefix)?;
+    Ok(prefix)
 }
 
 /// Removes all compression and archive layers from `input`, and adds a note for each.
-pub(crate) fn unpacked<'a>(
+pub(crate) fn unpack<'a>(
     mut input: Input<'a>,
     notes: &mut Vec<String>,
-    room: &mut Room,
+    limits: &mut ReadLimits,
 ) -> Result<Input<'a>, ReadError> {
     for _ in 0..LAYERS_MAX {
-        let begin = peek(&mut input)?;
-        let form = Form::of(&begin);
-        let whole: Input<'a> = Box::new(Cursor::new(begin).chain(input));
-        let Some(form) = form else { return Ok(whole) };
-        input = match form {
-            Form::Gzip => Box::new(Unpacking { packed: MultiGzDecoder::new(whole), form: "gzip" }),
-            Form::Zstd => {
-                let decoder = ruzstd::decoding::StreamingDecoder::new(whole);
+        let prefix = peek(&mut input)?;
+        let container = Container::detect(&prefix);
+        let full_input: Input<'a> = Box::new(Cursor::new(prefix).chain(input));
+        let Some(container) = container else { return Ok(full_input) };
+        input = match container {
+            Container::Gzip => Box::new(Decompressor { decoder: MultiGzDecoder::new(full_input), name: "gzip" }),
+            Container::Zstd => {
+                let decoder = ruzstd::decoding::StreamingDecoder::new(full_input);
                 let decoder =
                     decoder.map_err(|error| ReadError::at(0, format!("cannot read the input as zstd: {error}")))?;
-                Box::new(Unpacking { packed: decoder, form: "zstd" })
+                Box::new(Decompressor { decoder, name: "zstd" })
             }
-            Form::Zip | Form::Tar => {
-                let (mut whole, mut bytes) = (whole, Vec::new());
-                bytes.append(&mut read_whole(&mut whole, room)?);
-                let (name, content) = if let Form::Zip = form { from_zip(&bytes, room)? } else { from_tar(&bytes)? };
+            Container::Zip | Container::Tar => {
+                let (mut full_input, mut bytes) = (full_input, Vec::new());
+                bytes.append(&mut read_whole(&mut full_input, limits)?);
+                let (name, content) =
+                    if let Container::Zip = container { from_zip(&bytes, limits)? } else { from_tar(&bytes)? };
                 notes.push(format!("read {name} from the archive"));
                 Box::new(Cursor::new(content))
             }
-            Form::Utf16 { little } => {
-                let mut whole = whole;
-                let bytes = read_whole(&mut whole, room)?;
+            Container::Utf16 { little_endian } => {
+                let mut full_input = full_input;
+                let bytes = read_whole(&mut full_input, limits)?;
                 notes.push("read as UTF-16".to_string());
-                return Ok(Box::new(Cursor::new(from_utf16(&bytes, little)?)));
+                return Ok(Box::new(Cursor::new(from_utf16(&bytes, little_endian)?)));
             }
-            Form::Other(name) => {
+            Container::Unsupported(name) => {
                 return Err(ReadError::at(0, format!("the {name} format is not supported; unpack the file first")));
             }
-            Form::Store => {
-                let mut whole = whole;
-                let bytes = read_whole(&mut whole, room)?;
-                return Ok(Box::new(Cursor::new(jepsen_store::events(&bytes, notes, room)?)));
+            Container::JepsenStore => {
+                let mut full_input = full_input;
+                let bytes = read_whole(&mut full_input, limits)?;
+                return Ok(Box::new(Cursor::new(jepsen_store::events(&bytes, notes, limits)?)));
             }
         };
-        if matches!(form, Form::Gzip | Form::Zstd) {
+        if matches!(container, Container::Gzip | Container::Zstd) {
             notes.push("unpacked".to_string());
         }
     }
     Err(ReadError::at(0, format!("the input has more than {LAYERS_MAX} layers of compression or archiving")))
 }
 
-enum Form {
+enum Container {
     Gzip,
     Zstd,
     Zip,
     Tar,
     Utf16 {
-        little: bool,
+        little_endian: bool,
     },
     /// Jepsen's binary store of a whole test.
-    Store,
-    Other(&'static str),
+    JepsenStore,
+    Unsupported(&'static str),
 }
 
-impl Form {
-    fn of(begin: &[u8]) -> Option<Self> {
-        const OTHERS: [(&[u8], &str); 5] = [
+impl Container {
+    fn detect(prefix: &[u8]) -> Option<Self> {
+        const UNSUPPORTED_MAGIC: [(&[u8], &str); 5] = [
             (b"BZh", "bzip2"),
             (b"\xfd7zXZ\0", "xz"),
             (b"\x04\x22\x4d\x18", "lz4"),
             (b"7z\xbc\xaf\x27\x1c", "7z"),
             (b"Rar!", "rar"),
         ];
-        const TAR_MARK_AT: usize = 257;
+        const TAR_MAGIC_OFFSET: usize = 257;
         let is_text = |byte: u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
-        Some(match begin {
-            [0x1f, 0x8b, ..] => Form::Gzip,
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => Form::Zstd,
-            [b'P', b'K', 3 | 5, 4 | 6, ..] => Form::Zip,
-            [0xff, 0xfe, ..] => Form::Utf16 { little: true },
-            [0xfe, 0xff, ..] => Form::Utf16 { little: false },
+        Some(match prefix {
+            [0x1f, 0x8b, ..] => Container::Gzip,
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Container::Zstd,
+            [b'P', b'K', 3 | 5, 4 | 6, ..] => Container::Zip,
+            [0xff, 0xfe, ..] => Container::Utf16 { little_endian: true },
+            [0xfe, 0xff, ..] => Container::Utf16 { little_endian: false },
             // Without a byte order mark, rely on every format starting with ASCII characters.
-            [first, 0, second, 0, ..] if is_text(*first) && is_text(*second) => Form::Utf16 { little: true },
-            [0, first, 0, second, ..] if is_text(*first) && is_text(*second) => Form::Utf16 { little: false },
-            _ if jepsen_store::is_store(begin) => Form::Store,
-            _ if begin.get(TAR_MARK_AT..).is_some_and(|mark| mark.starts_with(b"ustar")) => Form::Tar,
-            _ => Form::Other(OTHERS.iter().find(|(mark, _)| begin.starts_with(mark))?.1),
+            [first, 0, second, 0, ..] if is_text(*first) && is_text(*second) => {
+                Container::Utf16 { little_endian: true }
+            }
+            [0, first, 0, second, ..] if is_text(*first) && is_text(*second) => {
+                Container::Utf16 { little_endian: false }
+            }
+            _ if jepsen_store::is_store(prefix) => Container::JepsenStore,
+            _ if prefix.get(TAR_MAGIC_OFFSET..).is_some_and(|magic| magic.starts_with(b"ustar")) => Container::Tar,
+            _ => Container::Unsupported(UNSUPPORTED_MAGIC.iter().find(|(magic, _)| prefix.starts_with(magic))?.1),
         })
     }
 }
 
 /// Wraps a decompressor and reports its errors as invalid data, not as I/O failures.
-struct Unpacking<R> {
-    packed: R,
-    form: &'static str,
+struct Decompressor<R> {
+    decoder: R,
+    name: &'static str,
 }
 
-impl<R: Read> Read for Unpacking<R> {
+impl<R: Read> Read for Decompressor<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let damaged = |error: io::Error| match error.kind() {
             io::ErrorKind::Interrupted => error,
-            _ if EndedBy::of(&error).is_some() => error,
-            _ => io::Error::new(io::ErrorKind::InvalidData, format!("damaged {}: {error}", self.form)),
+            _ if Interrupted::from_io_error(&error).is_some() => error,
+            _ => io::Error::new(io::ErrorKind::InvalidData, format!("damaged {}: {error}", self.name)),
         };
-        self.packed.read(into).map_err(damaged)
+        self.decoder.read(into).map_err(damaged)
     }
 }
 
-fn from_utf16(bytes: &[u8], little: bool) -> Result<Vec<u8>, ReadError> {
+fn from_utf16(bytes: &[u8], little_endian: bool) -> Result<Vec<u8>, ReadError> {
     let (pairs, rest) = bytes.as_chunks::<2>();
-    let units = pairs.iter().map(|pair| if little { u16::from_le_bytes(*pair) } else { u16::from_be_bytes(*pair) });
+    let units =
+        pairs.iter().map(|pair| if little_endian { u16::from_le_bytes(*pair) } else { u16::from_be_bytes(*pair) });
     let mut line = 1;
     let mut text = String::with_capacity(bytes.len() / 2);
     for character in char::decode_utf16(units) {
@@ -158,43 +164,50 @@ fn from_tar(bytes: &[u8]) -> Result<(String, Vec<u8>), ReadError> {
         }
         at += BLOCK + size.div_ceil(BLOCK) * BLOCK;
     }
-    let best = folder::best_of(files.iter().map(|(name, _)| name.as_str()))?;
-    let content = files.iter().find(|(name, _)| name == best).expect("the selected file is in the archive").1;
-    Ok((best.to_string(), content.to_vec()))
+    let selected = folder::select_history_file(files.iter().map(|(name, _)| name.as_str()))?;
+    let content = files.iter().find(|(name, _)| name == selected).expect("the selected file is in the archive").1;
+    Ok((selected.to_string(), content.to_vec()))
 }
 
 /// Returns the name and contents of the history file in a zip archive.
-fn from_zip(bytes: &[u8], room: &mut Room) -> Result<(String, Vec<u8>), ReadError> {
+fn from_zip(bytes: &[u8], limits: &mut ReadLimits) -> Result<(String, Vec<u8>), ReadError> {
     const DIRECTORY_END: &[u8] = b"PK\x05\x06";
     let damaged = || ReadError::at(0, "damaged zip archive");
     let number = |at: usize, width: usize| -> Result<usize, ReadError> {
         let digits = bytes.get(at..at + width).ok_or_else(damaged)?;
         Ok(digits.iter().rev().fold(0, |number, digit| number << 8 | usize::from(*digit)))
     };
-    let end = bytes.windows(4).rposition(|mark| mark == DIRECTORY_END).ok_or_else(damaged)?;
+    let end = bytes.windows(4).rposition(|magic| magic == DIRECTORY_END).ok_or_else(damaged)?;
     let (count, mut at) = (number(end + 10, 2)?, number(end + 16, 4)?);
     let mut files = Vec::new();
     for _ in 0..count {
-        let (method, packed, unpacked) = (number(at + 10, 2)?, number(at + 20, 4)?, number(at + 24, 4)?);
+        let (method, compressed_size, uncompressed_size) =
+            (number(at + 10, 2)?, number(at + 20, 4)?, number(at + 24, 4)?);
         let (name, extra, comment) = (number(at + 28, 2)?, number(at + 30, 2)?, number(at + 32, 2)?);
         let local = number(at + 42, 4)?;
         let name_bytes = bytes.get(at + 46..at + 46 + name).ok_or_else(damaged)?;
-        files.push((String::from_utf8_lossy(name_bytes).into_owned(), method, packed, unpacked, local));
+        files.push((
+            String::from_utf8_lossy(name_bytes).into_owned(),
+            method,
+            compressed_size,
+            uncompressed_size,
+            local,
+        ));
         at += 46 + name + extra + comment;
     }
-    let best = folder::best_of(files.iter().map(|file| file.0.as_str()))?.to_string();
-    let (_, method, packed, unpacked, local) =
-        files.iter().find(|file| file.0 == best).expect("the selected file is in the archive");
+    let selected = folder::select_history_file(files.iter().map(|file| file.0.as_str()))?.to_string();
+    let (_, method, compressed_size, uncompressed_size, local) =
+        files.iter().find(|file| file.0 == selected).expect("the selected file is in the archive");
     let begin = local + 30 + number(local + 26, 2)? + number(local + 28, 2)?;
-    let content = bytes.get(begin..begin + packed).ok_or_else(damaged)?;
-    room.take(*unpacked, 0)?;
+    let content = bytes.get(begin..begin + compressed_size).ok_or_else(damaged)?;
+    limits.charge(*uncompressed_size, 0)?;
     match method {
-        0 => Ok((best, content.to_vec())),
+        0 => Ok((selected, content.to_vec())),
         8 => {
-            let mut content = DeflateDecoder::new(content).take(*unpacked as u64 + 1);
+            let mut content = DeflateDecoder::new(content).take(*uncompressed_size as u64 + 1);
             let mut bytes = Vec::new();
             content.read_to_end(&mut bytes).map_err(|_| damaged())?;
-            if bytes.len() == *unpacked { Ok((best, bytes)) } else { Err(damaged()) }
+            if bytes.len() == *uncompressed_size { Ok((selected, bytes)) } else { Err(damaged()) }
         }
         _ => Err(ReadError::at(0, "the zip archive uses an unsupported compression method; unpack it first")),
     }

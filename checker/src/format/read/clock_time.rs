@@ -4,7 +4,7 @@ use crate::history::{Clock, Time};
 
 /// A timestamp as written in the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Moment {
+pub(crate) enum RawTime {
     /// A number in any unit: its digits as an integer, and the number of decimal places.
     Number(i128, u32),
     /// Nanoseconds since the Unix epoch.
@@ -14,33 +14,34 @@ pub(crate) enum Moment {
 /// Maximum number of decimal places. More would exceed the precision of any clock.
 const DECIMALS_MAX: u32 = 12;
 
-impl Moment {
+impl RawTime {
     /// Parses a timestamp. Scientific notation (`1.6E+12`) is rejected, because it means that a spreadsheet rounded the
     /// value.
-    pub(crate) fn read(text: &str, comma: bool) -> Option<Self> {
+    pub(crate) fn parse(text: &str, allows_decimal_comma: bool) -> Option<Self> {
         let text = text.trim();
-        Moment::number(text, comma).or_else(|| Moment::date(text))
+        RawTime::parse_number(text, allows_decimal_comma).or_else(|| RawTime::parse_date(text))
     }
 
-    fn number(text: &str, comma: bool) -> Option<Self> {
-        let (whole, part) = match text.split_once(if comma { ['.', ','] } else { ['.', '.'] }) {
+    fn parse_number(text: &str, allows_decimal_comma: bool) -> Option<Self> {
+        let (integer_part, fraction) = match text.split_once(if allows_decimal_comma { ['.', ','] } else { ['.', '.'] })
+        {
             Some((_, "")) => return None,
-            Some((whole, part)) => (whole, part.trim_end_matches('0')),
+            Some((integer_part, fraction)) => (integer_part, fraction.trim_end_matches('0')),
             None => (text, ""),
         };
         let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-        let digits = whole.strip_prefix(['-', '+']).unwrap_or(whole);
-        let decimals = u32::try_from(part.len()).ok().filter(|decimals| *decimals <= DECIMALS_MAX)?;
-        if digits.is_empty() || !is_digits(digits) || !is_digits(part) {
+        let digits = integer_part.strip_prefix(['-', '+']).unwrap_or(integer_part);
+        let decimals = u32::try_from(fraction.len()).ok().filter(|decimals| *decimals <= DECIMALS_MAX)?;
+        if digits.is_empty() || !is_digits(digits) || !is_digits(fraction) {
             return None;
         }
-        let number = format!("{}{part}", whole.strip_prefix('+').unwrap_or(whole)).parse().ok()?;
-        Some(Moment::Number(number, decimals))
+        let number = format!("{}{fraction}", integer_part.strip_prefix('+').unwrap_or(integer_part)).parse().ok()?;
+        Some(RawTime::Number(number, decimals))
     }
 
     /// Parses a date such as `2024-03-02T09:14:01.120Z`. A space may replace the `T`, and an offset the `Z`. The
     /// default is UTC.
-    fn date(text: &str) -> Option<Self> {
+    fn parse_date(text: &str) -> Option<Self> {
         let number = |from: usize, to: usize| -> Option<i128> {
             let digits = text.get(from..to)?;
             if digits.bytes().all(|byte| byte.is_ascii_digit()) { digits.parse().ok() } else { None }
@@ -54,10 +55,10 @@ impl Moment {
         let valid = (1..=12).contains(&month) && (1..=31).contains(&day) && hour < 24 && minute < 60 && second <= 60;
         let mut rest = &text[19..];
         let mut nanos = 0;
-        if let Some(part) = rest.strip_prefix(['.', ',']) {
-            let digits = &part[..part.bytes().take_while(u8::is_ascii_digit).count()];
+        if let Some(fraction) = rest.strip_prefix(['.', ',']) {
+            let digits = &fraction[..fraction.bytes().take_while(u8::is_ascii_digit).count()];
             nanos = format!("{digits:0<9}").get(..9)?.parse().ok()?;
-            rest = &part[digits.len()..];
+            rest = &fraction[digits.len()..];
         }
         let offset_minutes = match rest.as_bytes() {
             [] | [b'Z'] => 0,
@@ -73,26 +74,26 @@ impl Moment {
         let era_days = shifted_year * 365 + shifted_year / 4 - shifted_year / 100 + shifted_year / 400;
         let days = era_days + (153 * shifted_month + 2) / 5 + day - 1 - 719_468;
         let seconds = ((days * 24 + hour) * 60 + minute - offset_minutes) * 60 + second;
-        valid.then_some(Moment::Date(seconds * 1_000_000_000 + nanos))
+        valid.then_some(RawTime::Date(seconds * 1_000_000_000 + nanos))
     }
 }
 
 /// An exact conversion of timestamps to the times of one clock, so that distinct timestamps stay distinct.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Scale {
+pub(crate) struct TimeScale {
     clock: Clock,
     decimals: u32,
     /// Whether the input contains dates.
-    dates: bool,
+    has_dates: bool,
 }
 
-impl Scale {
-    pub(crate) fn of<'a>(moments: impl Iterator<Item = &'a Moment>, unit: Option<&str>) -> Self {
+impl TimeScale {
+    pub(crate) fn of<'a>(raw_times: impl Iterator<Item = &'a RawTime>, unit: Option<&str>) -> Self {
         let (mut decimals, mut dates) = (0, false);
-        for moment in moments {
-            match moment {
-                Moment::Number(_, behind) => decimals = decimals.max(*behind),
-                Moment::Date(_) => dates = true,
+        for raw_time in raw_times {
+            match raw_time {
+                RawTime::Number(_, places) => decimals = decimals.max(*places),
+                RawTime::Date(_) => dates = true,
             }
         }
         let unit_decimals = match unit {
@@ -103,12 +104,14 @@ impl Scale {
             _ => None,
         };
         match (unit_decimals, unit) {
-            _ if dates => Scale { clock: Clock::Ns, decimals, dates },
-            (Some(_), Some(unit)) if decimals == 0 && unit != "s" => {
-                Scale { clock: Clock::from_name(unit).expect("the unit is a known clock name"), decimals: 0, dates }
-            }
-            (Some(to_ns), _) if decimals <= to_ns => Scale { clock: Clock::Ns, decimals: to_ns, dates },
-            _ => Scale { clock: Clock::Ticks, decimals, dates },
+            _ if dates => TimeScale { clock: Clock::Ns, decimals, has_dates: dates },
+            (Some(_), Some(unit)) if decimals == 0 && unit != "s" => TimeScale {
+                clock: Clock::from_name(unit).expect("the unit is a known clock name"),
+                decimals: 0,
+                has_dates: dates,
+            },
+            (Some(to_ns), _) if decimals <= to_ns => TimeScale { clock: Clock::Ns, decimals: to_ns, has_dates: dates },
+            _ => TimeScale { clock: Clock::Ticks, decimals, has_dates: dates },
         }
     }
 
@@ -117,12 +120,12 @@ impl Scale {
     }
 
     /// Converts a timestamp. Returns `None` on overflow, or for a number in an input that contains dates.
-    pub(crate) fn time(&self, moment: Moment) -> Option<Time> {
-        match moment {
-            Moment::Date(ns) => Time::try_from(ns).ok(),
-            Moment::Number(..) if self.dates => None,
-            Moment::Number(number, behind) => {
-                let factor = 10i128.checked_pow(self.decimals.checked_sub(behind)?)?;
+    pub(crate) fn time(&self, raw_time: RawTime) -> Option<Time> {
+        match raw_time {
+            RawTime::Date(ns) => Time::try_from(ns).ok(),
+            RawTime::Number(..) if self.has_dates => None,
+            RawTime::Number(number, places) => {
+                let factor = 10i128.checked_pow(self.decimals.checked_sub(places)?)?;
                 Time::try_from(number.checked_mul(factor)?).ok()
             }
         }
@@ -134,25 +137,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_exact_or_none() {
-        for (text, comma, expected) in [
-            ("12", false, Some(Moment::Number(12, 0))),
-            ("-1.50", false, Some(Moment::Number(-15, 1))),
-            ("1,5", true, Some(Moment::Number(15, 1))),
+    fn times_are_parsed_exactly_or_rejected() {
+        for (text, allows_decimal_comma, expected) in [
+            ("12", false, Some(RawTime::Number(12, 0))),
+            ("-1.50", false, Some(RawTime::Number(-15, 1))),
+            ("1,5", true, Some(RawTime::Number(15, 1))),
             ("1,5", false, None),
             ("1.6E+12", false, None),
             ("1.", false, None),
             ("", false, None),
-            ("1970-01-01T00:00:01Z", false, Some(Moment::Date(1_000_000_000))),
-            ("2024-03-02 09:14:01,120", false, Some(Moment::Date(1_709_370_841_120_000_000))),
-            ("2024-03-02T10:14:01.12+01:00", false, Some(Moment::Date(1_709_370_841_120_000_000))),
+            ("1970-01-01T00:00:01Z", false, Some(RawTime::Date(1_000_000_000))),
+            ("2024-03-02 09:14:01,120", false, Some(RawTime::Date(1_709_370_841_120_000_000))),
+            ("2024-03-02T10:14:01.12+01:00", false, Some(RawTime::Date(1_709_370_841_120_000_000))),
             ("2024-13-02T10:14:01", false, None),
         ] {
-            assert_eq!(Moment::read(text, comma), expected, "{text}");
+            assert_eq!(RawTime::parse(text, allows_decimal_comma), expected, "{text}");
         }
-        let scale = Scale::of([Moment::Number(15, 1), Moment::Number(2, 0)].iter(), None);
-        assert_eq!((scale.time(Moment::Number(15, 1)), scale.time(Moment::Number(2, 0))), (Some(15), Some(20)));
-        let scale = Scale::of([Moment::Number(15, 1)].iter(), Some("ms"));
-        assert_eq!((scale.clock(), scale.time(Moment::Number(15, 1))), (Clock::Ns, Some(1_500_000)));
+        let scale = TimeScale::of([RawTime::Number(15, 1), RawTime::Number(2, 0)].iter(), None);
+        assert_eq!((scale.time(RawTime::Number(15, 1)), scale.time(RawTime::Number(2, 0))), (Some(15), Some(20)));
+        let scale = TimeScale::of([RawTime::Number(15, 1)].iter(), Some("ms"));
+        assert_eq!((scale.clock(), scale.time(RawTime::Number(15, 1))), (Clock::Ns, Some(1_500_000)));
     }
 }

@@ -10,37 +10,37 @@ use crate::history::{History, Kind, Operation, OperationId, Outcome};
 
 /// Tracks which values and keys the invocations specified, for validation at the end of the history.
 #[derive(Default)]
-pub(crate) struct Told {
+pub(crate) struct ValueTracker {
     /// Invocations that need a value but did not specify one.
-    open: FastSet<OperationId>,
+    missing_value: FastSet<OperationId>,
     /// Invocations that specified their key.
     with_key: FastSet<OperationId>,
     /// Whether some operation got its value only from its completion.
-    late: bool,
+    has_late_values: bool,
     /// Number of completions whose value differs from their invocation's. The next field is the line of the first.
-    other: u64,
-    other_line: u64,
+    mismatches: u64,
+    first_mismatch_line: u64,
 }
 
-impl Told {
+impl ValueTracker {
     /// Stores the value that an invocation specifies in `operation`.
-    pub(crate) fn invoke(&mut self, id: OperationId, operation: &mut Operation, value: Value, has_key: bool) {
+    pub(crate) fn on_invoke(&mut self, id: OperationId, operation: &mut Operation, value: Value, has_key: bool) {
         if has_key {
             self.with_key.insert(id);
         }
         if operation.kind == Kind::Cas {
-            let (old, new) = swap(value);
+            let (old, new) = split_swap_value(value);
             operation.set_expected(old.unwrap_or(Value::Any));
             operation.value = new.unwrap_or(Value::Any);
         } else {
             operation.value = value;
         }
-        let left_open = match operation.kind {
+        let is_value_missing = match operation.kind {
             Kind::Cas => operation.expected() == &Value::Any || operation.value == Value::Any,
             kind => !kind.needs_no_value() && operation.value.is_absent(),
         };
-        if left_open {
-            self.open.insert(id);
+        if is_value_missing {
+            self.missing_value.insert(id);
         }
     }
 
@@ -49,36 +49,36 @@ impl Told {
     }
 
     /// Returns whether a completion's value repeats that of the invocation.
-    pub(crate) fn is_what_was_invoked(&self, operation: &Operation, value: &Value) -> bool {
+    pub(crate) fn matches_invocation(&self, operation: &Operation, value: &Value) -> bool {
         match (operation.kind, value) {
-            (Kind::Cas, Value::List(both)) if both.len() == 2 => {
+            (Kind::Cas, Value::List(items)) if items.len() == 2 => {
                 let old = operation.expected();
-                (*old == both[0] || *old == Value::Any) && operation.value == both[1]
+                (*old == items[0] || *old == Value::Any) && operation.value == items[1]
             }
             _ => operation.value == *value && !value.is_absent(),
         }
     }
 
-    fn differs(&mut self, line: u64) {
-        self.other += 1;
-        if self.other == 1 {
-            self.other_line = line;
+    fn record_mismatch(&mut self, line: u64) {
+        self.mismatches += 1;
+        if self.mismatches == 1 {
+            self.first_mismatch_line = line;
         }
     }
 
     /// Resolves the values that are still unspecified at the end of the history. Fails if one is needed for the
     /// verdict.
-    pub(crate) fn settle(self, history: &mut History, notes: &mut Vec<String>) -> Result<(), ReadError> {
-        if self.other > 0 {
+    pub(crate) fn finish(self, history: &mut History, notes: &mut Vec<String>) -> Result<(), ReadError> {
+        if self.mismatches > 0 {
             notes.push(format!(
                 "{} completions have a different value than their invocations (the first on line {}); the \
                  invocation values are used",
-                self.other, self.other_line
+                self.mismatches, self.first_mismatch_line
             ));
         }
-        let mut open: Vec<OperationId> = self.open.into_iter().collect();
-        open.sort_unstable();
-        for id in open {
+        let mut unresolved: Vec<OperationId> = self.missing_value.into_iter().collect();
+        unresolved.sort_unstable();
+        for id in unresolved {
             let operation = &mut history.operations_mut()[id as usize];
             let line = u64::from(operation.line);
             match (operation.kind, operation.outcome) {
@@ -91,7 +91,7 @@ impl Told {
                 }
                 (Kind::Cas, _) => return Err(ReadError::at(line, "the value of a cas must be a pair [old new]")),
                 // A written nil is an ordinary value, unless this history reports values only in completions.
-                (_, Outcome::Unknown) if self.late => {
+                (_, Outcome::Unknown) if self.has_late_values => {
                     let reason = "an operation with an unknown outcome never reported its value, so it could explain any \
                          result";
                     return Err(ReadError::at(line, reason));
@@ -104,9 +104,9 @@ impl Told {
 }
 
 /// Splits the value of a swap into its old and new value, as far as they are given.
-fn swap(value: Value) -> (Option<Value>, Option<Value>) {
+fn split_swap_value(value: Value) -> (Option<Value>, Option<Value>) {
     match value {
-        Value::List(both) if both.len() == 2 => (Some(both[0].clone()), Some(both[1].clone())),
+        Value::List(items) if items.len() == 2 => (Some(items[0].clone()), Some(items[1].clone())),
         Value::Absent => (None, None),
         new => (None, Some(new)),
     }
@@ -118,29 +118,29 @@ pub(crate) fn complete(
     id: OperationId,
     value: Value,
     nil: NilReads,
-    told: &mut Told,
+    tracker: &mut ValueTracker,
     line: u64,
 ) -> Result<(), ReadError> {
     match (operation.kind, operation.outcome) {
-        (Kind::Cas, _) => return complete_swap(operation, id, value, told, line),
+        (Kind::Cas, _) => return complete_swap(operation, id, value, tracker, line),
         (_, Outcome::Fail) => {}
         (kind, Outcome::Unknown) => {
             // An indeterminate completion may still carry the value. A token in that position is an error name.
-            let is_told = !value.is_absent() && !matches!(value, Value::Token(_));
-            if is_told && !kind.learns_its_value() && told.open.remove(&id) {
+            let has_value = !value.is_absent() && !matches!(value, Value::Token(_));
+            if has_value && !kind.value_comes_from_result() && tracker.missing_value.remove(&id) {
                 operation.value = value;
-                told.late = true;
+                tracker.has_late_values = true;
             }
         }
         (Kind::Read, _) => operation.value = if value.is_absent() { nil.value() } else { value },
         (kind, _) if kind.needs_no_value() && kind != Kind::Release => operation.value = value,
         _ if value.is_absent() => {}
-        (kind, _) if kind.learns_its_value() => operation.value = value,
+        (kind, _) if kind.value_comes_from_result() => operation.value = value,
         _ if operation.value.is_absent() => {
             operation.value = value;
-            told.late |= told.open.remove(&id);
+            tracker.has_late_values |= tracker.missing_value.remove(&id);
         }
-        _ if operation.value != value => told.differs(line),
+        _ if operation.value != value => tracker.record_mismatch(line),
         _ => {}
     }
     Ok(())
@@ -150,11 +150,11 @@ fn complete_swap(
     operation: &mut Operation,
     id: OperationId,
     value: Value,
-    told: &mut Told,
+    tracker: &mut ValueTracker,
     line: u64,
 ) -> Result<(), ReadError> {
     let pair = match &value {
-        Value::List(both) if both.len() == 2 => Some((both[0].clone(), both[1].clone())),
+        Value::List(items) if items.len() == 2 => Some((items[0].clone(), items[1].clone())),
         _ => None,
     };
     match (operation.outcome, pair) {
@@ -166,9 +166,9 @@ fn complete_swap(
             if matches!(operation.expected(), Value::Any | Value::Absent) {
                 operation.set_expected(old.clone());
             }
-            told.open.remove(&id);
+            tracker.missing_value.remove(&id);
             if *operation.expected() != old || operation.value != new {
-                told.differs(line);
+                tracker.record_mismatch(line);
             }
         }
         // Older logs put the error name in the value position.

@@ -12,7 +12,7 @@ use super::ReadError;
 use crate::Value;
 use crate::format::base64::decode_base64;
 use crate::format::print::{BYTES_TAG, FILL_TAG};
-use crate::history::value::plain_decimal;
+use crate::history::value::normalize_decimal;
 
 /// One EDN form.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,7 +25,7 @@ pub(crate) enum Edn<'a> {
     /// Any other single token: a symbol, a number that is not an `i64`, a boolean or a character.
     Token(&'a str),
     /// A list or a vector.
-    Many(Vec<Edn<'a>>),
+    Sequence(Vec<Edn<'a>>),
     /// A set. Its elements are distinct.
     Set(Vec<Edn<'a>>),
     /// A map. Its keys are distinct.
@@ -37,10 +37,10 @@ pub(crate) enum Edn<'a> {
 /// Maximum nesting depth.
 const DEPTH_MAX: usize = 64;
 /// Typical number of fields in a Jepsen event.
-const PAIRS_USUAL: usize = 8;
+const TYPICAL_MAP_LEN: usize = 8;
 
 /// Lookup table of the bytes that end a token.
-const ENDS: [bool; 256] = {
+const IS_TOKEN_END: [bool; 256] = {
     let (mut ends, stops) = ([false; 256], b" \t\r\n\x0b\x0c\x1a\x1c\x1d\x1e\x1f,;\"()[]{}\\");
     let mut at = 0;
     while at < stops.len() {
@@ -52,7 +52,7 @@ const ENDS: [bool; 256] = {
 
 /// Unicode whitespace that editors may leave between forms: no-break space, byte order mark, line and paragraph
 /// separators, and zero-width space.
-const ODD_SPACES: [&[u8]; 5] = [b"\xc2\xa0", b"\xef\xbb\xbf", b"\xe2\x80\xa8", b"\xe2\x80\xa9", b"\xe2\x80\x8b"];
+const UNICODE_SPACES: [&[u8]; 5] = [b"\xc2\xa0", b"\xef\xbb\xbf", b"\xe2\x80\xa8", b"\xe2\x80\xa9", b"\xe2\x80\x8b"];
 
 impl<'a> Edn<'a> {
     /// Converts the form to a history value.
@@ -63,7 +63,7 @@ impl<'a> Edn<'a> {
             Edn::Text(text) => Value::text(text),
             Edn::Keyword(name) => Value::token(&format!(":{name}")),
             Edn::Token(token) => token_value(token),
-            Edn::Many(items) => Value::list(items.iter().map(Edn::value).collect()),
+            Edn::Sequence(items) => Value::list(items.iter().map(Edn::value).collect()),
             Edn::Set(items) => {
                 Value::set(items.iter().map(Edn::value).collect()).expect("the parser rejects duplicates")
             }
@@ -76,7 +76,7 @@ impl<'a> Edn<'a> {
     }
 
     /// Returns the text of a string, keyword or symbol, as used to name an operation, event type or field.
-    pub(crate) fn word(&self) -> Option<&str> {
+    pub(crate) fn as_name(&self) -> Option<&str> {
         match self {
             Edn::Text(text) => Some(text),
             Edn::Keyword(name) => Some(name),
@@ -90,7 +90,7 @@ impl<'a> Edn<'a> {
 fn token_value(token: &str) -> Value {
     match number(token) {
         Some(number) => Value::integer(number),
-        None => Value::token(&plain_decimal(token)),
+        None => Value::token(&normalize_decimal(token)),
     }
 }
 
@@ -137,50 +137,50 @@ fn number(token: &str) -> Option<i128> {
 }
 
 /// A syntax error: its byte offset in the input and its message.
-type Wrong = (usize, String);
-type Read<T> = Result<T, Wrong>;
+type SyntaxError = (usize, String);
+type ParseResult<T> = Result<T, SyntaxError>;
 
 /// Parses a sequence of forms and tracks the line number.
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
-    counted: usize,
+    counted_until: usize,
     lines: u64,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Reader { bytes, at: 0, counted: 0, lines: 1 }
+        Reader { bytes, at: 0, counted_until: 0, lines: 1 }
     }
 
     /// Creates a parser for line `number` of a file, starting at byte `at` of that line.
-    pub(crate) fn of_line(line: &'a [u8], at: usize, number: u64) -> Self {
-        Reader { bytes: line, at, counted: 0, lines: number }
+    pub(crate) fn for_line(line: &'a [u8], at: usize, number: u64) -> Self {
+        Reader { bytes: line, at, counted_until: 0, lines: number }
     }
 
     /// Returns the 1-based line number of the next byte.
     pub(crate) fn line(&mut self) -> u64 {
-        let passed = &self.bytes[self.counted..self.at];
+        let passed = &self.bytes[self.counted_until..self.at];
         self.lines += passed.iter().filter(|byte| **byte == b'\n').count() as u64;
-        self.counted = self.at;
+        self.counted_until = self.at;
         self.lines
     }
 
     /// Converts a syntax error to a `ReadError` with its line and column. The parser must not be used afterwards.
-    fn placed(&mut self, (at, reason): Wrong) -> ReadError {
+    fn locate_error(&mut self, (at, reason): SyntaxError) -> ReadError {
         let at = at.min(self.bytes.len());
         let before = &self.bytes[..at];
-        let line = if at >= self.counted {
+        let line = if at >= self.counted_until {
             self.at = at;
             self.line()
         } else {
             // The error lies before the counted position. This is rare: it happens only for an opening bracket or
             // quote.
-            self.lines - self.bytes[at..self.counted].iter().filter(|byte| **byte == b'\n').count() as u64
+            self.lines - self.bytes[at..self.counted_until].iter().filter(|byte| **byte == b'\n').count() as u64
         };
         let begin = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        let is_first = |byte: &&u8| **byte & 0xc0 != 0x80;
-        let column = before[begin..].iter().filter(is_first).count() + 1;
+        let is_char_start = |byte: &&u8| **byte & 0xc0 != 0x80;
+        let column = before[begin..].iter().filter(is_char_start).count() + 1;
         ReadError::at(line, format!("{reason} (column {column})"))
     }
 
@@ -189,12 +189,12 @@ impl<'a> Reader<'a> {
         loop {
             match self.bytes.get(self.at)? {
                 b' ' | b'\t' | b'\r' | b'\n' | b',' | 0x0b | 0x0c | 0x1a | 0x1c..=0x1f => self.at += 1,
-                b';' => self.pass_line(),
+                b';' => self.skip_line(),
                 // A shebang line, such as `#!/usr/bin/env`.
-                b'#' if self.bytes.get(self.at + 1) == Some(&b'!') => self.pass_line(),
+                b'#' if self.bytes.get(self.at + 1) == Some(&b'!') => self.skip_line(),
                 byte @ (0xc2 | 0xe2 | 0xef) => {
                     let rest = &self.bytes[self.at..];
-                    match ODD_SPACES.iter().find(|space| rest.starts_with(space)) {
+                    match UNICODE_SPACES.iter().find(|space| rest.starts_with(space)) {
                         Some(space) => self.at += space.len(),
                         None => return Some(*byte),
                     }
@@ -204,7 +204,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn pass_line(&mut self) {
+    fn skip_line(&mut self) {
         let rest = &self.bytes[self.at..];
         self.at += rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
     }
@@ -216,36 +216,36 @@ impl<'a> Reader<'a> {
 
     /// Parses the next form. Returns `None` at the end of the input.
     pub(crate) fn form(&mut self) -> Result<Option<Edn<'a>>, ReadError> {
-        self.nested(0).map_err(|wrong| self.placed(wrong))
+        self.parse_form(0).map_err(|error| self.locate_error(error))
     }
 
     /// Parses the next form of a collection. Returns `None` after its closing bracket.
-    pub(crate) fn item_of(&mut self, close: u8, opened: usize) -> Result<Option<Edn<'a>>, ReadError> {
-        self.item(close, opened, 0).map_err(|wrong| self.placed(wrong))
+    pub(crate) fn next_item(&mut self, close: u8, opened: usize) -> Result<Option<Edn<'a>>, ReadError> {
+        self.item(close, opened, 0).map_err(|error| self.locate_error(error))
     }
 
     /// Consumes an opening bracket and returns its offset.
-    pub(crate) fn open(&mut self) -> usize {
+    pub(crate) fn consume_open_bracket(&mut self) -> usize {
         self.at += 1;
         self.at - 1
     }
 
-    fn nested(&mut self, depth: usize) -> Read<Option<Edn<'a>>> {
+    fn parse_form(&mut self, depth: usize) -> ParseResult<Option<Edn<'a>>> {
         let Some(byte) = self.next_byte() else { return Ok(None) };
         if depth > DEPTH_MAX {
             return Err((self.at, format!("forms are nested deeper than {DEPTH_MAX}")));
         }
         Ok(Some(match byte {
             b'"' => Edn::Text(self.text()?),
-            b'(' => Edn::Many(self.many(b')', depth)?),
-            b'[' => Edn::Many(self.many(b']', depth)?),
+            b'(' => Edn::Sequence(self.parse_sequence(b')', depth)?),
+            b'[' => Edn::Sequence(self.parse_sequence(b']', depth)?),
             b'{' => Edn::Map(self.map(None, depth)?),
-            b'#' => return self.dispatched(depth),
+            b'#' => return self.parse_dispatch(depth),
             b'\\' => Edn::Token(self.character()?),
             b'^' => {
                 self.at += 1;
-                self.needed(depth, "metadata is not followed by a form")?;
-                return self.needed(depth, "metadata is not followed by a form").map(Some);
+                self.required_form(depth, "metadata is not followed by a form")?;
+                return self.required_form(depth, "metadata is not followed by a form").map(Some);
             }
             b')' | b']' | b'}' => return Err((self.at, format!("unmatched '{}'", char::from(byte)))),
             _ => self.atom()?,
@@ -253,29 +253,29 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses the next form, and fails with the message `missing` if there is none.
-    fn needed(&mut self, depth: usize, missing: &str) -> Read<Edn<'a>> {
+    fn required_form(&mut self, depth: usize, missing: &str) -> ParseResult<Edn<'a>> {
         let at = self.at;
-        self.nested(depth + 1)?.ok_or_else(|| (at, missing.to_string()))
+        self.parse_form(depth + 1)?.ok_or_else(|| (at, missing.to_string()))
     }
 
     /// Parses a form that begins with `#`.
-    fn dispatched(&mut self, depth: usize) -> Read<Option<Edn<'a>>> {
+    fn parse_dispatch(&mut self, depth: usize) -> ParseResult<Option<Edn<'a>>> {
         let begin = self.at;
         self.at += 1;
         match self.bytes.get(self.at) {
             Some(b'{') => Ok(Some(Edn::Set(self.set(depth)?))),
             Some(b'_') => {
                 self.at += 1;
-                self.needed(depth, "nothing to discard after #_")?;
-                self.nested(depth + 1)
+                self.required_form(depth, "nothing to discard after #_")?;
+                self.parse_form(depth + 1)
             }
-            Some(b'^') => self.nested(depth + 1),
+            Some(b'^') => self.parse_form(depth + 1),
             Some(b'"') => {
-                self.text_end()?;
+                self.skip_string()?;
                 Ok(Some(Edn::Token(self.slice(begin)?)))
             }
             Some(b'<') => {
-                self.unreadable(begin)?;
+                self.skip_unreadable(begin)?;
                 Ok(Some(Edn::Token(self.slice(begin)?)))
             }
             Some(b'#' | b'\'') => {
@@ -296,19 +296,19 @@ impl<'a> Reader<'a> {
                     return Err((begin, "'#' is not followed by a tag or dispatch character".to_string()));
                 }
                 let tag = self.slice(begin)?;
-                let inner = self.needed(depth, "a tag is not followed by a form")?;
+                let inner = self.required_form(depth, "a tag is not followed by a form")?;
                 Ok(Some(if matches!(inner, Edn::Map(_)) { inner } else { Edn::Tagged(tag, Box::new(inner)) }))
             }
         }
     }
 
     /// Returns the input from `begin` to the current position.
-    fn slice(&self, begin: usize) -> Read<&'a str> {
+    fn slice(&self, begin: usize) -> ParseResult<&'a str> {
         std::str::from_utf8(&self.bytes[begin..self.at]).map_err(|_| (begin, "invalid UTF-8".to_string()))
     }
 
     /// Skips to the closing `>` of `#<Object ..>`, which old printers wrote for unreadable objects.
-    fn unreadable(&mut self, begin: usize) -> Read<()> {
+    fn skip_unreadable(&mut self, begin: usize) -> ParseResult<()> {
         let mut open = 0;
         while let Some(byte) = self.bytes.get(self.at) {
             self.at += 1;
@@ -322,37 +322,37 @@ impl<'a> Reader<'a> {
         Err((begin, "'#<' is not closed".to_string()))
     }
 
-    fn set(&mut self, depth: usize) -> Read<Vec<Edn<'a>>> {
+    fn set(&mut self, depth: usize) -> ParseResult<Vec<Edn<'a>>> {
         let begin = self.at;
-        let items = self.many(b'}', depth)?;
+        let items = self.parse_sequence(b'}', depth)?;
         match Value::set(items.iter().map(Edn::value).collect()) {
             Some(_) => Ok(items),
             None => Err((begin, "a set has a duplicate element".to_string())),
         }
     }
 
-    fn map(&mut self, namespace: Option<&str>, depth: usize) -> Read<Vec<(Edn<'a>, Edn<'a>)>> {
+    fn map(&mut self, namespace: Option<&str>, depth: usize) -> ParseResult<Vec<(Edn<'a>, Edn<'a>)>> {
         let begin = self.at;
-        let mut pairs = Vec::with_capacity(PAIRS_USUAL);
+        let mut pairs = Vec::with_capacity(TYPICAL_MAP_LEN);
         self.at += 1;
         while let Some(name) = self.item(b'}', begin, depth)? {
             let value = self.item(b'}', begin, depth)?.ok_or((begin, "a map has a key without a value".to_string()))?;
             let name = match (name, namespace) {
                 (Edn::Keyword(name), Some(_)) if name.starts_with("_/") => Edn::Keyword(name[2..].to_string().into()),
-                (Edn::Keyword(name), Some(space)) if !name.contains('/') => {
-                    Edn::Keyword(format!("{space}/{name}").into())
+                (Edn::Keyword(name), Some(prefix)) if !name.contains('/') => {
+                    Edn::Keyword(format!("{prefix}/{name}").into())
                 }
                 (name, _) => name,
             };
             pairs.push((name, value));
         }
-        if has_one_twice(&pairs) {
+        if has_duplicate_key(&pairs) {
             return Err((begin, "a map has a duplicate key".to_string()));
         }
         Ok(pairs)
     }
 
-    fn many(&mut self, close: u8, depth: usize) -> Read<Vec<Edn<'a>>> {
+    fn parse_sequence(&mut self, close: u8, depth: usize) -> ParseResult<Vec<Edn<'a>>> {
         let begin = self.at;
         self.at += 1;
         let mut items = Vec::new();
@@ -363,7 +363,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses the next form of the collection that begins at offset `opened`. Returns `None` after its closing bracket.
-    fn item(&mut self, close: u8, opened: usize, depth: usize) -> Read<Option<Edn<'a>>> {
+    fn item(&mut self, close: u8, opened: usize, depth: usize) -> ParseResult<Option<Edn<'a>>> {
         loop {
             match self.next_byte() {
                 None => return Err((opened, format!("the closing '{}' is missing", char::from(close)))),
@@ -373,16 +373,16 @@ impl<'a> Reader<'a> {
                 }
                 Some(b'#') if self.bytes.get(self.at + 1) == Some(&b'_') => {
                     self.at += 2;
-                    self.needed(depth, "nothing to discard after #_")?;
+                    self.required_form(depth, "nothing to discard after #_")?;
                 }
-                Some(_) => return self.nested(depth + 1),
+                Some(_) => return self.parse_form(depth + 1),
             }
         }
     }
 
-    fn token(&mut self) -> Read<&'a str> {
+    fn token(&mut self) -> ParseResult<&'a str> {
         let rest = &self.bytes[self.at..];
-        let length = rest.iter().position(|byte| ENDS[usize::from(*byte)]).unwrap_or(rest.len());
+        let length = rest.iter().position(|byte| IS_TOKEN_END[usize::from(*byte)]).unwrap_or(rest.len());
         let token = std::str::from_utf8(&rest[..length]).map_err(|_| (self.at, "invalid UTF-8".to_string()))?;
         self.at += length;
         Ok(token)
@@ -390,7 +390,7 @@ impl<'a> Reader<'a> {
 
     /// Parses a character literal such as `\a`, `\newline` or `\(`: any one character, followed by the rest of its
     /// name.
-    fn character(&mut self) -> Read<&'a str> {
+    fn character(&mut self) -> ParseResult<&'a str> {
         let begin = self.at;
         self.at += 1;
         let first = *self.bytes.get(self.at).ok_or((begin, "a character is missing after '\\'".to_string()))?;
@@ -405,7 +405,7 @@ impl<'a> Reader<'a> {
         self.slice(begin)
     }
 
-    fn atom(&mut self) -> Read<Edn<'a>> {
+    fn atom(&mut self) -> ParseResult<Edn<'a>> {
         let begin = self.at;
         let token = self.token()?;
         if let Some(name) = token.strip_prefix(':') {
@@ -425,7 +425,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips the string literal at the current position, without decoding escapes.
-    fn text_end(&mut self) -> Read<()> {
+    fn skip_string(&mut self) -> ParseResult<()> {
         let begin = self.at;
         self.at += 1;
         loop {
@@ -441,20 +441,20 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn text(&mut self) -> Read<Cow<'a, str>> {
+    fn text(&mut self) -> ParseResult<Cow<'a, str>> {
         let begin = self.at;
-        self.text_end()?;
+        self.skip_string()?;
         let inside = &self.bytes[begin + 1..self.at - 1];
         let text = std::str::from_utf8(inside).map_err(|_| (begin, "a string contains invalid UTF-8".to_string()))?;
         if !text.contains('\\') {
             return Ok(Cow::Borrowed(text));
         }
-        unescaped(text).map(Cow::Owned).map_err(|(at, reason)| (begin + 1 + at, reason.to_string()))
+        unescape(text).map(Cow::Owned).map_err(|(at, reason)| (begin + 1 + at, reason.to_string()))
     }
 }
 
 /// Returns whether a map has a duplicate key. Events have only a few keyword keys, which are compared directly.
-fn has_one_twice(pairs: &[(Edn<'_>, Edn<'_>)]) -> bool {
+fn has_duplicate_key(pairs: &[(Edn<'_>, Edn<'_>)]) -> bool {
     const COMPARED_MAX: usize = 24;
     if pairs.len() <= COMPARED_MAX && pairs.iter().all(|(name, _)| matches!(name, Edn::Keyword(_))) {
         return pairs.iter().enumerate().any(|(at, (name, _))| pairs[..at].iter().any(|(other, _)| other == name));
@@ -463,21 +463,21 @@ fn has_one_twice(pairs: &[(Edn<'_>, Edn<'_>)]) -> bool {
 }
 
 /// Decodes the escapes in a string. An error holds the offset and the message.
-fn unescaped(text: &str) -> Result<String, (usize, &'static str)> {
-    const BAD: &str = "invalid \\u escape";
-    let mut shown = String::with_capacity(text.len());
+fn unescape(text: &str) -> Result<String, (usize, &'static str)> {
+    const INVALID_UNICODE_ESCAPE: &str = "invalid \\u escape";
+    let mut decoded = String::with_capacity(text.len());
     let mut units: Vec<u16> = Vec::new();
     let mut rest = text;
     while let Some(at) = rest.find('\\') {
-        let place = text.len() - rest.len() + at;
+        let offset = text.len() - rest.len() + at;
         if at > 0 || rest.as_bytes().get(1) != Some(&b'u') {
-            shown.push_str(&String::from_utf16(&units).map_err(|_| (place, BAD))?);
+            decoded.push_str(&String::from_utf16(&units).map_err(|_| (offset, INVALID_UNICODE_ESCAPE))?);
             units.clear();
         }
-        shown.push_str(&rest[..at]);
-        let escaped = rest[at + 1..].chars().next().ok_or((place, "a string is not closed"))?;
+        decoded.push_str(&rest[..at]);
+        let escaped = rest[at + 1..].chars().next().ok_or((offset, "a string is not closed"))?;
         rest = &rest[at + 1 + escaped.len_utf8()..];
-        let plain = match escaped {
+        let character_value = match escaped {
             'n' => '\n',
             't' => '\t',
             'r' => '\r',
@@ -486,7 +486,9 @@ fn unescaped(text: &str) -> Result<String, (usize, &'static str)> {
             '"' | '\\' | '/' | '\'' => escaped,
             'u' => {
                 let digits = rest.get(..4).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()));
-                let unit = digits.and_then(|digits| u16::from_str_radix(digits, 16).ok()).ok_or((place, BAD))?;
+                let unit = digits
+                    .and_then(|digits| u16::from_str_radix(digits, 16).ok())
+                    .ok_or((offset, INVALID_UNICODE_ESCAPE))?;
                 // Collect consecutive UTF-16 units, because they may form a surrogate pair.
                 units.push(unit);
                 rest = &rest[4..];
@@ -497,15 +499,15 @@ fn unescaped(text: &str) -> Result<String, (usize, &'static str)> {
                 let digits = format!("{escaped}{}", &rest[..more]);
                 rest = &rest[more..];
                 let code = u32::from_str_radix(&digits, 8).ok().filter(|code| *code <= 0o377);
-                code.and_then(char::from_u32).ok_or((place, "invalid octal escape"))?
+                code.and_then(char::from_u32).ok_or((offset, "invalid octal escape"))?
             }
-            _ => return Err((place, "unknown escape in a string")),
+            _ => return Err((offset, "unknown escape in a string")),
         };
-        shown.push(plain);
+        decoded.push(character_value);
     }
-    shown.push_str(&String::from_utf16(&units).map_err(|_| (text.len(), BAD))?);
-    shown.push_str(rest);
-    Ok(shown)
+    decoded.push_str(&String::from_utf16(&units).map_err(|_| (text.len(), INVALID_UNICODE_ESCAPE))?);
+    decoded.push_str(rest);
+    Ok(decoded)
 }
 
 #[cfg(test)]
@@ -516,16 +518,19 @@ mod tests {
     fn forms_comments_and_discards_are_read() {
         let text = b"; a comment\n{:a 1, :b [nil \"x\\ny\" #{2} #_ignored -3N]} #tag (true)";
         let mut reader = Reader::new(text);
-        let inner = Edn::Many(vec![Edn::Nil, Edn::Text("x\ny".into()), Edn::Set(vec![Edn::Int(2)]), Edn::Int(-3)]);
+        let inner = Edn::Sequence(vec![Edn::Nil, Edn::Text("x\ny".into()), Edn::Set(vec![Edn::Int(2)]), Edn::Int(-3)]);
         let map = Edn::Map(vec![(Edn::Keyword("a".into()), Edn::Int(1)), (Edn::Keyword("b".into()), inner)]);
         assert_eq!(reader.form().unwrap(), Some(map));
         assert_eq!(reader.line(), 2);
-        assert_eq!(reader.form().unwrap(), Some(Edn::Tagged("#tag", Box::new(Edn::Many(vec![Edn::Token("true")])))));
+        assert_eq!(
+            reader.form().unwrap(),
+            Some(Edn::Tagged("#tag", Box::new(Edn::Sequence(vec![Edn::Token("true")]))))
+        );
         assert_eq!(reader.form().unwrap(), None);
     }
 
     #[test]
-    fn what_is_equal_in_clojure_is_one_value_and_what_is_not_is_two() {
+    fn value_equality_matches_clojure() {
         let value = |text: &str| Reader::new(text.as_bytes()).form().expect(text).expect(text).value();
         for (one, other) in [
             ("#{1 2}", "#{2 1}"),
@@ -573,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_has_its_line_and_column() {
+    fn errors_report_line_and_column() {
         for (text, line, column) in
             [("\n {:a", 2, 2), ("[1\n  \"ab", 2, 3), ("{:a \"x\\q\"}", 1, 7), ("[é }]", 1, 4), ("\n\n[1 #{2 2}]", 3, 5)]
         {

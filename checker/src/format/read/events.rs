@@ -8,8 +8,8 @@
 
 use std::borrow::Cow;
 
-use super::completion::{Told, complete};
-use super::limits::Room;
+use super::completion::{ValueTracker, complete};
+use super::limits::ReadLimits;
 use super::{Keys, NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
 use crate::history::value::FastMap;
@@ -19,7 +19,7 @@ use crate::history::{Clock, History, Kind, Meaning, NEVER, Names, Operation, Ope
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Invoke,
-    Ended(Outcome),
+    Completed(Outcome),
 }
 
 impl Phase {
@@ -27,9 +27,9 @@ impl Phase {
     pub(crate) fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "invoke" => Phase::Invoke,
-            "ok" => Phase::Ended(Outcome::Ok),
-            "fail" => Phase::Ended(Outcome::Fail),
-            "info" => Phase::Ended(Outcome::Unknown),
+            "ok" => Phase::Completed(Outcome::Ok),
+            "fail" => Phase::Completed(Outcome::Fail),
+            "info" => Phase::Completed(Outcome::Unknown),
             _ => return None,
         })
     }
@@ -48,12 +48,12 @@ pub(crate) struct Event<'a> {
     pub(crate) time: Option<Time>,
     /// The event's `:index`.
     pub(crate) index: Option<i64>,
-    pub(crate) more: Option<Box<More<'a>>>,
+    pub(crate) extras: Option<Box<EventExtras<'a>>>,
 }
 
 /// Rarely used fields of an event.
 #[derive(Debug, Default)]
-pub(crate) struct More<'a> {
+pub(crate) struct EventExtras<'a> {
     /// The key, if it is a separate field.
     pub(crate) key: Option<Cow<'a, str>>,
     /// The client, if it continues as another process.
@@ -68,18 +68,18 @@ pub(crate) struct More<'a> {
 impl Event<'_> {
     /// Returns the approximate memory use of the event in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let more = |more: &More<'_>| {
-            let error = more.error.as_ref().map_or(0, String::len);
-            size_of::<More<'_>>()
+        let extras_bytes = |extras_bytes: &EventExtras<'_>| {
+            let error = extras_bytes.error.as_ref().map_or(0, String::len);
+            size_of::<EventExtras<'_>>()
                 + error
-                + more.version.iter().chain(&more.seen).map(Value::bytes_behind).sum::<usize>()
+                + extras_bytes.version.iter().chain(&extras_bytes.seen).map(Value::heap_bytes).sum::<usize>()
         };
-        size_of::<Event<'_>>() + self.value.bytes_behind() + self.more.as_deref().map_or(0, more)
+        size_of::<Event<'_>>() + self.value.heap_bytes() + self.extras.as_deref().map_or(0, extras_bytes)
     }
 }
 
 /// The history built from the events.
-pub(crate) struct Joined {
+pub(crate) struct PairedHistory {
     pub(crate) history: History,
     /// Notes for the report on how the events were interpreted.
     pub(crate) notes: Vec<String>,
@@ -88,60 +88,60 @@ pub(crate) struct Joined {
 }
 
 /// The defaults that the input format implies, and the number of nemesis events that its parser skipped.
-pub(crate) struct Form {
+pub(crate) struct FormatDefaults {
     pub(crate) nil: NilReads,
     pub(crate) meaning: Meaning,
-    pub(crate) passed_over: u64,
+    pub(crate) skipped_events: u64,
     pub(crate) order: Order,
 }
 
 /// Pairs invocations with completions and builds the history.
-pub(crate) fn join(
+pub(crate) fn pair_events(
     mut events: Vec<Event<'_>>,
-    form: Form,
+    defaults: FormatDefaults,
     options: &ReadOptions,
-    room: &mut Room,
-) -> Result<Joined, ReadError> {
+    limits: &mut ReadLimits,
+) -> Result<PairedHistory, ReadError> {
     let mut notes = Vec::new();
-    let nil = options.nil.unwrap_or(form.nil);
-    if form.passed_over > 0 {
-        notes.push(format!("skipped {} :nemesis events", form.passed_over));
+    let nil = options.nil.unwrap_or(defaults.nil);
+    if defaults.skipped_events > 0 {
+        notes.push(format!("skipped {} :nemesis events", defaults.skipped_events));
     }
-    let order = options.order.unwrap_or(form.order);
-    let has_keys = events.iter().any(|event| event.more.as_ref().is_some_and(|more| more.key.is_some()));
-    put_in_order(&mut events, order, &mut notes)?;
-    let (clock, times) = times(&events, order, &mut notes)?;
-    room.take(events.len() * size_of::<Time>(), 0)?;
+    let order = options.order.unwrap_or(defaults.order);
+    let has_keys = events.iter().any(|event| event.extras.as_ref().is_some_and(|extras| extras.key.is_some()));
+    sort_events(&mut events, order, &mut notes)?;
+    let (clock, event_times) = assign_times(&events, order, &mut notes)?;
+    limits.charge(events.len() * size_of::<Time>(), 0)?;
     let tuples = !has_keys && are_tuples(&events, options.keys)?;
     if tuples {
         notes.push("keys from [k v] tuples".to_string());
     }
     let mut pairing = Pairing {
-        room,
+        limits,
         history: History::new(),
         open: FastMap::default(),
         processes: Names::default(),
         nil,
         tuples,
-        told: Told::default(),
+        tracker: ValueTracker::default(),
         keys: FastMap::default(),
     };
     pairing.history.set_clock(clock);
-    pairing.history.set_meaning(form.meaning);
-    for (event, time) in events.into_iter().zip(times) {
+    pairing.history.set_meaning(defaults.meaning);
+    for (event, time) in events.into_iter().zip(event_times) {
         match event.phase {
-            Phase::Invoke => pairing.invoke(event, time)?,
-            Phase::Ended(outcome) => pairing.end(event, outcome, time)?,
+            Phase::Invoke => pairing.on_invoke(event, time)?,
+            Phase::Completed(outcome) => pairing.on_completion(event, outcome, time)?,
         }
     }
-    let Pairing { mut history, told, .. } = pairing;
-    told.settle(&mut history, &mut notes)?;
-    names_said(&history, &mut notes);
-    Ok(Joined { history, notes, nil })
+    let Pairing { mut history, tracker, .. } = pairing;
+    tracker.finish(&mut history, &mut notes)?;
+    note_named_processes(&history, &mut notes);
+    Ok(PairedHistory { history, notes, nil })
 }
 
 /// Sorts the events into their authoritative order.
-fn put_in_order(events: &mut [Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<(), ReadError> {
+fn sort_events(events: &mut [Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<(), ReadError> {
     if order == Order::Times {
         if let Some(event) = events.iter().find(|event| event.time.is_none()) {
             return Err(ReadError::at(event.line, "the event has no time, but events are ordered by time"));
@@ -164,7 +164,7 @@ fn put_in_order(events: &mut [Event<'_>], order: Order, notes: &mut Vec<String>)
 }
 
 /// Assigns a time to each event. The times are strictly increasing, unless the events are ordered by time.
-fn times(events: &[Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<(Clock, Vec<Time>), ReadError> {
+fn assign_times(events: &[Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<(Clock, Vec<Time>), ReadError> {
     let usable = |event: &Event<'_>| event.time.filter(|time| (TIME_MIN..NEVER).contains(time));
     let given: Vec<Time> = events.iter().filter_map(usable).collect();
     if order == Order::Times {
@@ -175,10 +175,10 @@ fn times(events: &[Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<
     }
     let positions = || (Clock::Ticks, (0..events.len() as Time).collect());
     if given.len() < events.len() {
-        if let Some(without) = events.iter().find(|event| usable(event).is_none()).filter(|_| !given.is_empty()) {
+        if let Some(untimed) = events.iter().find(|event| usable(event).is_none()).filter(|_| !given.is_empty()) {
             notes.push(format!(
                 "the event on line {} has no usable time, so event positions are used as times",
-                without.line
+                untimed.line
             ));
         }
         return Ok(positions());
@@ -186,35 +186,35 @@ fn times(events: &[Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<
     if given.len() > 1 && given.iter().all(|time| *time == given[0]) {
         return Ok(positions());
     }
-    let (mut latest, mut back, mut by_most) = (TIME_MIN, 0u64, None);
+    let (mut latest, mut backward_count, mut largest_step_back) = (TIME_MIN, 0u64, None);
     for (event, time) in events.iter().zip(&given) {
         if *time < latest {
-            back += 1;
-            let by = latest.saturating_sub(*time);
-            by_most = by_most.max(Some((by, std::cmp::Reverse(event.line))));
+            backward_count += 1;
+            let step_back = latest.saturating_sub(*time);
+            largest_step_back = largest_step_back.max(Some((step_back, std::cmp::Reverse(event.line))));
         }
         latest = latest.max(*time);
     }
-    if let Some((by, std::cmp::Reverse(line))) = by_most {
+    if let Some((step_back, std::cmp::Reverse(line))) = largest_step_back {
         notes.push(format!(
-            "{back} event times contradict the event order, by at most {} (line {line}); the event order is used \
+            "{backward_count} event times contradict the event order, by at most {} (line {line}); the event order is used \
              (pass --order times to use the times)",
-            Clock::Ns.show(by)
+            Clock::Ns.show(step_back)
         ));
     }
     let mut last: Option<Time> = None;
-    let apart = given.into_iter().map(|time| {
+    let distinct_times = given.into_iter().map(|time| {
         let next = last.map_or(Some(time), |last| last.checked_add(1).map(|next| next.max(time)))?;
         last = Some(next);
         (next < NEVER).then_some(next)
     });
-    Ok(match apart.collect::<Option<Vec<Time>>>() {
-        Some(apart) => (Clock::Ns, apart),
+    Ok(match distinct_times.collect::<Option<Vec<Time>>>() {
+        Some(distinct_times) => (Clock::Ns, distinct_times),
         None => positions(),
     })
 }
 
-fn two(value: &Value) -> Option<(&Value, &Value)> {
+fn as_pair(value: &Value) -> Option<(&Value, &Value)> {
     match value {
         Value::List(both) if both.len() == 2 => Some((&both[0], &both[1])),
         _ => None,
@@ -224,9 +224,9 @@ fn two(value: &Value) -> Option<(&Value, &Value)> {
 /// Returns whether the values are `[k v]` tuples. Auto-detection requires every invocation to be one; otherwise there
 /// is a single key.
 fn are_tuples(events: &[Event<'_>], keys: Keys) -> Result<bool, ReadError> {
-    let is_tuple = |event: &Event<'_>| match (event.kind, two(&event.value)) {
+    let is_tuple = |event: &Event<'_>| match (event.kind, as_pair(&event.value)) {
         (Kind::Txn, _) | (_, None) => false,
-        (Kind::Cas, Some((_, value))) => two(value).is_some(),
+        (Kind::Cas, Some((_, value))) => as_pair(value).is_some(),
         (Kind::Read | Kind::Dequeue | Kind::Drain | Kind::Generate, Some((_, value))) => value.is_absent(),
         (_, Some(_)) => true,
     };
@@ -235,7 +235,7 @@ fn are_tuples(events: &[Event<'_>], keys: Keys) -> Result<bool, ReadError> {
         Keys::One => Ok(false),
         Keys::Auto => Ok(invocations.peek().is_some() && invocations.all(is_tuple)),
         // If tuples were requested explicitly, a read or swap may have any inner value.
-        Keys::Tuples => match invocations.find(|event| two(&event.value).is_none()) {
+        Keys::Tuples => match invocations.find(|event| as_pair(&event.value).is_none()) {
             None => Ok(true),
             Some(event) => {
                 Err(ReadError::at(event.line, "the value is not a [k v] tuple, which --keys tuples requires"))
@@ -246,14 +246,14 @@ fn are_tuples(events: &[Event<'_>], keys: Keys) -> Result<bool, ReadError> {
 
 /// The state of pairing invocations with their completions.
 struct Pairing<'r> {
-    room: &'r mut Room,
+    limits: &'r mut ReadLimits,
     history: History,
     /// The open operation of each process. One client may span multiple processes.
     open: FastMap<u32, OperationId>,
     processes: Names,
     nil: NilReads,
     tuples: bool,
-    told: Told,
+    tracker: ValueTracker,
     /// The key value behind each name, to distinguish keys such as `1` and `"1"` that print alike.
     keys: FastMap<String, Value>,
 }
@@ -265,7 +265,7 @@ impl Pairing<'_> {
             Value::Absent => "nil".to_string(),
             key => match key.as_bytes().map(std::str::from_utf8) {
                 Some(Ok(text)) => text.to_string(),
-                _ => super::whole_name(key),
+                _ => super::canonical_name(key),
             },
         };
         if self.keys.get(&name).is_some_and(|known| known != key) {
@@ -277,27 +277,27 @@ impl Pairing<'_> {
         name
     }
 
-    fn invoke(&mut self, event: Event<'_>, time: Time) -> Result<(), ReadError> {
-        let mut more = event.more.unwrap_or_default();
-        let client = self.history.client(more.client.as_deref().unwrap_or(&event.client));
+    fn on_invoke(&mut self, event: Event<'_>, time: Time) -> Result<(), ReadError> {
+        let mut extras = event.extras.unwrap_or_default();
+        let client = self.history.client(extras.client.as_deref().unwrap_or(&event.client));
         let process = self.processes.number(&event.client);
-        let (key, value) = match two(&event.value) {
+        let (key, value) = match as_pair(&event.value) {
             Some((key, value)) if self.tuples => {
                 let name = self.key_name(key);
                 (self.history.key(&name), value.clone())
             }
-            _ => (self.history.key(more.key.as_deref().unwrap_or_default()), event.value),
+            _ => (self.history.key(extras.key.as_deref().unwrap_or_default()), event.value),
         };
         let mut operation = Operation::new(client, key, event.kind, Value::Absent, time, NEVER).unknown();
         operation.line = event.line as u32;
         operation.is_final = event.is_final;
-        operation.level = more.level;
-        operation.set_version(more.version.take());
+        operation.level = extras.level;
+        operation.set_version(extras.version.take());
         let id = self.history.len() as OperationId;
-        let has_key = self.tuples || more.key.is_some();
-        self.told.invoke(id, &mut operation, value, has_key);
-        self.room.take_operation(&operation)?;
-        self.room.take_names(&self.history, event.line)?;
+        let has_key = self.tuples || extras.key.is_some();
+        self.tracker.on_invoke(id, &mut operation, value, has_key);
+        self.limits.charge_operation(&operation)?;
+        self.limits.charge_names(&self.history, event.line)?;
         self.history.push(operation);
         if self.open.insert(process, id).is_some() {
             return Err(ReadError::at(event.line, format!("process {} already has an open operation", event.client)));
@@ -305,68 +305,68 @@ impl Pairing<'_> {
         Ok(())
     }
 
-    fn end(&mut self, event: Event<'_>, outcome: Outcome, time: Time) -> Result<(), ReadError> {
-        let wrong = |reason: String| ReadError::at(event.line, reason);
+    fn on_completion(&mut self, event: Event<'_>, outcome: Outcome, time: Time) -> Result<(), ReadError> {
+        let error_at = |reason: String| ReadError::at(event.line, reason);
         let open = self.processes.find(&event.client).and_then(|process| self.open.remove(&process));
         let Some(id) = open else {
-            return Err(wrong(format!("process {} has no open operation", event.client)));
+            return Err(error_at(format!("process {} has no open operation", event.client)));
         };
-        let more = event.more.unwrap_or_default();
+        let extras = event.extras.unwrap_or_default();
         let (kind, key) = (self.history.operation(id).kind, self.history.operation(id).key);
         if kind != event.kind {
             let (began, ended) = (kind.name(), event.kind.name());
-            return Err(wrong(format!("the completion is a {ended}, but its invocation is a {began}")));
+            return Err(error_at(format!("the completion is a {ended}, but its invocation is a {began}")));
         }
         let mut value = event.value;
         if self.tuples {
-            value = self.untupled(key, value, outcome, id).map_err(wrong)?;
-        } else if let Some(named) = &more.key {
+            value = self.strip_key(key, value, outcome, id).map_err(error_at)?;
+        } else if let Some(named) = &extras.key {
             let known = self.history.key_name(key);
-            if known.is_empty() && !self.told.has_key(id) {
+            if known.is_empty() && !self.tracker.has_key(id) {
                 let key = self.history.key(named);
                 self.history.operations_mut()[id as usize].key = key;
             } else if known != named {
-                return Err(wrong(format!("the completion has key {named}, but its invocation has key {known}")));
+                return Err(error_at(format!("the completion has key {named}, but its invocation has key {known}")));
             }
         }
-        self.room.take(value.bytes_behind() + more.error.as_ref().map_or(0, String::len), event.line)?;
+        self.limits.charge(value.heap_bytes() + extras.error.as_ref().map_or(0, String::len), event.line)?;
         let operation = &mut self.history.operations_mut()[id as usize];
         operation.outcome = outcome;
         if outcome != Outcome::Unknown {
             operation.ret = time;
         }
         operation.is_final |= event.is_final;
-        if more.error.is_some() {
-            operation.set_error(more.error.as_deref());
+        if extras.error.is_some() {
+            operation.set_error(extras.error.as_deref());
         }
-        if more.version.is_some() {
-            operation.set_version(more.version);
+        if extras.version.is_some() {
+            operation.set_version(extras.version);
         }
-        if more.seen.is_some() {
-            operation.set_seen(more.seen);
+        if extras.seen.is_some() {
+            operation.set_seen(extras.seen);
         }
-        if more.level != crate::Level::Unspecified {
-            operation.level = more.level;
+        if extras.level != crate::Level::Unspecified {
+            operation.level = extras.level;
         }
-        complete(operation, id, value, self.nil, &mut self.told, event.line)
+        complete(operation, id, value, self.nil, &mut self.tracker, event.line)
     }
 
     /// Removes the key from the value of a completion whose invocation was a tuple. A completion without a key uses its
     /// invocation's.
-    fn untupled(
+    fn strip_key(
         &mut self,
         key: crate::KeyId,
         value: Value,
         outcome: Outcome,
         id: OperationId,
     ) -> Result<Value, String> {
-        let Some((named, inner)) = two(&value) else { return Ok(value) };
+        let Some((named, inner)) = as_pair(&value) else { return Ok(value) };
         let known = self.history.key_name(key).to_string();
         if self.key_name(named) == known {
             return Ok(inner.clone());
         }
-        let lost_its_key = self.told.is_what_was_invoked(self.history.operation(id), &value);
-        if lost_its_key || outcome != Outcome::Ok {
+        let omits_key = self.tracker.matches_invocation(self.history.operation(id), &value);
+        if omits_key || outcome != Outcome::Ok {
             return Ok(value);
         }
         Err(format!("the completion has key {named}, but its invocation has key {known}"))
@@ -374,17 +374,17 @@ impl Pairing<'_> {
 }
 
 /// Adds a note listing the processes with non-numeric names, which Jepsen's checkers would ignore.
-fn names_said(history: &History, notes: &mut Vec<String>) {
-    const NAMED_MAX: usize = 3;
+fn note_named_processes(history: &History, notes: &mut Vec<String>) {
+    const LISTED_NAMES_MAX: usize = 3;
     let is_named = |name: &&str| name.parse::<i64>().is_err();
     let clients = history.clients();
     let all = (0..clients.len() as u32).map(|number| clients.name(number));
     let named: Vec<&str> = all.filter(is_named).collect();
     if !named.is_empty() {
-        let shown = named[..named.len().min(NAMED_MAX)].join(", ");
-        let more = if named.len() > NAMED_MAX { ", …" } else { "" };
+        let listed = named[..named.len().min(LISTED_NAMES_MAX)].join(", ");
+        let ellipsis = if named.len() > LISTED_NAMES_MAX { ", …" } else { "" };
         notes.push(format!(
-            "{} processes have names instead of numbers and are checked as clients ({shown}{more}); Jepsen's \
+            "{} processes have names instead of numbers and are checked as clients ({listed}{ellipsis}); Jepsen's \
              checkers ignore such processes",
             named.len()
         ));

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::ReadError;
 
 /// History file names in order of preference. EDN keeps everything that the text and log formats omit.
-const NAMES: [&str; 9] = [
+const HISTORY_FILE_NAMES: [&str; 9] = [
     "history.edn",
     "history.edn.gz",
     "history.json",
@@ -21,46 +21,49 @@ const NAMES: [&str; 9] = [
 ];
 
 /// The file names to list in error messages.
-const LOOKED_FOR: &str = "history.edn, history.json, history.jsonl, history.csv, history.txt, jepsen.log, test.jepsen";
+const EXPECTED_NAMES: &str =
+    "history.edn, history.json, history.jsonl, history.csv, history.txt, jepsen.log, test.jepsen";
 
 /// Selects the history file of an archive: the one nearest to the root, then the one in the preferred format.
-pub(crate) fn best_of<'a>(paths: impl Iterator<Item = &'a str>) -> Result<&'a str, ReadError> {
+pub(crate) fn select_history_file<'a>(paths: impl Iterator<Item = &'a str>) -> Result<&'a str, ReadError> {
     let rank = |path: &str| {
         let name = path.rsplit('/').next().unwrap_or(path);
-        NAMES.iter().position(|known| *known == name).map(|rank| (path.matches('/').count(), rank))
+        HISTORY_FILE_NAMES.iter().position(|known| *known == name).map(|rank| (path.matches('/').count(), rank))
     };
     let mut all: Vec<&str> = paths.collect();
     let ranked = all.iter().filter_map(|path| Some((rank(path)?, *path))).min();
     if let Some((best, path)) = ranked {
-        let same = all.iter().filter(|other| rank(other).is_some_and(|rank| rank == best)).count();
-        return if same == 1 { Ok(path) } else { Err(several(same)) };
+        let tie_count = all.iter().filter(|other| rank(other).is_some_and(|rank| rank == best)).count();
+        return if tie_count == 1 { Ok(path) } else { Err(ambiguous_history_error(tie_count)) };
     }
     // If the archive contains a single file, use it whatever its name.
     all.retain(|path| !path.ends_with('/'));
     match all.as_slice() {
         [only] => Ok(only),
-        _ => Err(ReadError::at(0, format!("no history found in this archive; expected one of {LOOKED_FOR}"))),
+        _ => Err(ReadError::at(0, format!("no history found in this archive; expected one of {EXPECTED_NAMES}"))),
     }
 }
 
-fn several(count: usize) -> ReadError {
+fn ambiguous_history_error(count: usize) -> ReadError {
     ReadError::at(0, format!("found {count} histories side by side; specify the one to check"))
 }
 
 /// Returns the history file in a directory. Jepsen links the most recent run of a test as `latest`.
-pub(crate) fn history_in(folder: &Path) -> Result<PathBuf, ReadError> {
+pub(crate) fn find_history_file(folder: &Path) -> Result<PathBuf, ReadError> {
     for folder in [folder.to_path_buf(), folder.join("latest"), folder.join("current")] {
-        let holds_something = |path: &PathBuf| path.metadata().is_ok_and(|about| about.is_file() && about.len() > 0);
-        if let Some(path) = NAMES.iter().map(|name| folder.join(name)).find(holds_something) {
+        let is_non_empty_file =
+            |path: &PathBuf| path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0);
+        if let Some(path) = HISTORY_FILE_NAMES.iter().map(|name| folder.join(name)).find(is_non_empty_file) {
             return Ok(path);
         }
     }
-    let mut inside: Vec<PathBuf> = std::fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.path())).collect();
-    inside.retain(|path| path.is_dir() && NAMES.iter().any(|name| path.join(name).is_file()));
-    inside.sort();
-    match inside.as_slice() {
-        [] => Err(ReadError::at(0, format!("no history found in this directory; expected one of {LOOKED_FOR}"))),
-        [only] => history_in(only),
-        all => Err(several(all.len())),
+    let mut subdirectories: Vec<PathBuf> =
+        std::fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.path())).collect();
+    subdirectories.retain(|path| path.is_dir() && HISTORY_FILE_NAMES.iter().any(|name| path.join(name).is_file()));
+    subdirectories.sort();
+    match subdirectories.as_slice() {
+        [] => Err(ReadError::at(0, format!("no history found in this directory; expected one of {EXPECTED_NAMES}"))),
+        [only] => find_history_file(only),
+        all => Err(ambiguous_history_error(all.len())),
     }
 }

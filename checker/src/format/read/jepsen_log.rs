@@ -11,63 +11,64 @@
 //! names another error.
 
 use super::edn::{Edn, Reader};
-use super::events::{Event, Form, Joined, More, Phase, join};
-use super::jepsen::micro_operations;
-use super::limits::Room;
+use super::events::{Event, EventExtras, FormatDefaults, PairedHistory, Phase, pair_events};
+use super::jepsen::normalize_micro_operations;
+use super::limits::ReadLimits;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::history::value::FastSet;
 use crate::history::{Kind, Meaning};
 
-pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Result<Joined, ReadError> {
-    let (mut events, mut passed_over) = (Vec::new(), 0);
-    let mut begun: FastSet<&str> = FastSet::default();
+pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits) -> Result<PairedHistory, ReadError> {
+    let (mut events, mut skipped_events) = (Vec::new(), 0);
+    let mut seen_processes: FastSet<&str> = FastSet::default();
     // If the lines have no logger prefix, every line must be an event.
     let bare = is_bare(bytes);
-    let mut told_error = false;
+    let mut follows_error = false;
     for (number, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
         let number = number as u64 + 1;
-        match event(line, number, &begun)? {
-            Line::Nothing if bare && !told_error && !line.trim_ascii().is_empty() => {
+        match event(line, number, &seen_processes)? {
+            Line::Other if bare && !follows_error && !line.trim_ascii().is_empty() => {
                 return Err(ReadError::at(number, "the line is not an event (column 1)"));
             }
-            Line::Nothing if is_torn(line, bytes) => {
+            Line::Other if is_truncated_event(line, bytes) => {
                 return Err(ReadError::at(number, "the file ends in the middle of an event"));
             }
             // The lines after an error may be its continuation.
-            Line::Nothing => {}
+            Line::Other => {}
             Line::Nemesis => {
-                told_error = true;
-                passed_over += 1;
+                follows_error = true;
+                skipped_events += 1;
             }
             Line::Event(process, event) => {
-                told_error = event.more.is_some();
-                begun.insert(process);
-                room.take(event.bytes(), number)?;
+                follows_error = event.extras.is_some();
+                seen_processes.insert(process);
+                limits.charge(event.bytes(), number)?;
                 events.push(event);
             }
         }
     }
-    if events.is_empty() && passed_over == 0 && !is_log(bytes) {
+    if events.is_empty() && skipped_events == 0 && !is_log(bytes) {
         return Err(ReadError::at(1, "the log contains no events"));
     }
-    join(
+    pair_events(
         events,
-        Form { nil: NilReads::Absent, meaning: Meaning::default(), passed_over, order: Order::Events },
+        FormatDefaults { nil: NilReads::Absent, meaning: Meaning::default(), skipped_events, order: Order::Events },
         options,
-        room,
+        limits,
     )
 }
 
 /// Returns whether the first line is an event without a logger prefix, as in `history.txt`.
 fn is_bare(text: &[u8]) -> bool {
     let first = text.split(|byte| *byte == b'\n').find(|line| !line.trim_ascii().is_empty()).unwrap_or_default();
-    place(first).is_some_and(|(at, _)| first[..at].iter().filter(|byte| byte.is_ascii_whitespace()).count() == 1)
+    find_event_type(first)
+        .is_some_and(|(at, _)| first[..at].iter().filter(|byte| byte.is_ascii_whitespace()).count() == 1)
 }
 
 /// Returns whether `line` is the last line of `text` and is an event that was truncated after the logger name.
-fn is_torn(line: &[u8], text: &[u8]) -> bool {
+fn is_truncated_event(line: &[u8], text: &[u8]) -> bool {
     let is_last = text.as_ptr_range().end == line.as_ptr_range().end;
-    let is_event = |line: &str| line.split_once("jepsen.util").is_some_and(|(_, behind)| behind.contains('\t'));
+    let is_event = |line: &str| line.split_once("jepsen.util").is_some_and(|(_, after)| after.contains('\t'));
     is_last && std::str::from_utf8(line).is_ok_and(is_event)
 }
 
@@ -81,13 +82,13 @@ pub(crate) fn is_log(text: &[u8]) -> bool {
 
 /// Returns whether some line looks like an event.
 pub(crate) fn has_events(text: &[u8]) -> bool {
-    let begun = FastSet::default();
+    let seen_processes = FastSet::default();
     text.split(|byte| *byte == b'\n')
-        .any(|line| place(line).is_some_and(|_| !matches!(event(line, 1, &begun), Ok(Line::Nothing))))
+        .any(|line| find_event_type(line).is_some_and(|_| !matches!(event(line, 1, &seen_processes), Ok(Line::Other))))
 }
 
 enum Line<'a> {
-    Nothing,
+    Other,
     Nemesis,
     Event(&'a str, Event<'a>),
 }
@@ -96,7 +97,7 @@ enum Line<'a> {
 const TYPES: [&str; 4] = [":invoke", ":ok", ":fail", ":info"];
 
 /// Finds an event type keyword that is a whole word of the line. Returns its offset and the keyword.
-fn place(line: &[u8]) -> Option<(usize, &'static str)> {
+fn find_event_type(line: &[u8]) -> Option<(usize, &'static str)> {
     let mut from = 0;
     while let Some(at) = line[from..].iter().position(|byte| *byte == b':') {
         let at = from + at;
@@ -115,21 +116,21 @@ fn place(line: &[u8]) -> Option<(usize, &'static str)> {
 
 /// Returns the type of a line that is shaped like an event but has an unknown type. The process, type and function are
 /// either tab-separated or follow the name of the event logger.
-fn other_type(line: &[u8]) -> Option<&str> {
+fn unknown_event_type(line: &[u8]) -> Option<&str> {
     let line = std::str::from_utf8(line).ok()?;
     let is_word = |word: &str| word.starts_with(':') && word.len() > 1 && !word.contains(char::is_whitespace);
     let mut fields = line.split('\t');
-    let (process, phase, called) = (fields.next()?, fields.next(), fields.next());
-    if let (Some(phase), Some(called)) = (phase, called)
+    let (process, phase, function) = (fields.next()?, fields.next(), fields.next());
+    if let (Some(phase), Some(function)) = (phase, function)
         && is_word(phase)
-        && is_word(called)
+        && is_word(function)
         && !process.ends_with(":nemesis")
     {
         return Some(phase);
     }
-    let mut words = line.split_once("jepsen.util - ")?.1.split_whitespace();
-    let (process, phase, called) = (words.next()?, words.next()?, words.next()?);
-    (process != ":nemesis" && is_word(phase) && is_word(called)).then_some(phase)
+    let mut tokens = line.split_once("jepsen.util - ")?.1.split_whitespace();
+    let (process, phase, function) = (tokens.next()?, tokens.next()?, tokens.next()?);
+    (process != ":nemesis" && is_word(phase) && is_word(function)).then_some(phase)
 }
 
 /// Parses an event that is printed as a map, at the start of the line or directly after a logger name. Maps elsewhere
@@ -140,68 +141,68 @@ fn event_map<'a>(line: &'a [u8], number: u64) -> Result<Option<Line<'a>>, ReadEr
         return Ok(None);
     }
     let braces = line.iter().enumerate().filter(|(_, byte)| **byte == b'{').map(|(at, _)| at);
-    let Some(at) = braces.into_iter().find(|at| is_own(&String::from_utf8_lossy(&line[..*at]))) else {
+    let Some(at) = braces.into_iter().find(|at| is_top_level(&String::from_utf8_lossy(&line[..*at]))) else {
         return Ok(None);
     };
-    let Some(Edn::Map(pairs)) = Reader::of_line(line, at, number).form()? else { return Ok(None) };
-    let names = |wanted: &str| pairs.iter().any(|(name, _)| matches!(name, Edn::Keyword(name) if name == wanted));
-    if !names("process") || !names("type") {
+    let Some(Edn::Map(pairs)) = Reader::for_line(line, at, number).form()? else { return Ok(None) };
+    let has_field = |wanted: &str| pairs.iter().any(|(name, _)| matches!(name, Edn::Keyword(name) if name == wanted));
+    if !has_field("process") || !has_field("type") {
         return Ok(None);
     }
     Ok(Some(super::jepsen::event(pairs, number)?.map_or(Line::Nemesis, |event| Line::Event("", event))))
 }
 
 /// Returns whether a map that follows the text `before` is a top-level form of its line. Tags are part of the map.
-fn is_own(before: &str) -> bool {
+fn is_top_level(before: &str) -> bool {
     let is_logger = |word: &str| word == "-" || word.contains('.') && !word.starts_with(':');
     let last = before.split_whitespace().rev().find(|word| !word.starts_with('#'));
     before.is_empty() || before.starts_with('#') && last.is_none() || last.is_some_and(is_logger)
 }
 
-fn event<'a>(line: &'a [u8], number: u64, begun: &FastSet<&str>) -> Result<Line<'a>, ReadError> {
+fn event<'a>(line: &'a [u8], number: u64, seen_processes: &FastSet<&str>) -> Result<Line<'a>, ReadError> {
     if let Some(found) = event_map(line, number)? {
         return Ok(found);
     }
-    let Some((at, phase)) = place(line) else {
-        return match other_type(line) {
+    let Some((at, phase)) = find_event_type(line) else {
+        return match unknown_event_type(line) {
             Some(name) => Err(ReadError::at(number, format!("unknown event type {name}"))),
-            None => Ok(Line::Nothing),
+            None => Ok(Line::Other),
         };
     };
-    let wrong = |at: usize, reason: String| {
+    let error_at = |at: usize, reason: String| {
         let column = String::from_utf8_lossy(&line[..at]).chars().count() + 1;
         ReadError::at(number, format!("{reason} (column {column})"))
     };
-    let text = std::str::from_utf8(line).map_err(|error| wrong(error.valid_up_to(), "invalid UTF-8".to_string()))?;
+    let text = std::str::from_utf8(line).map_err(|error| error_at(error.valid_up_to(), "invalid UTF-8".to_string()))?;
     let process = process_before(&text[..at]);
-    let behind = at + phase.len();
-    let called = text[behind..].split_ascii_whitespace().next().unwrap_or_default();
-    let called_at = behind + text[behind..].find(called).unwrap_or(0);
-    let kind = Kind::from_name(called.trim_start_matches(':').trim_matches('"').as_bytes());
-    let begins = phase == ":invoke";
+    let after = at + phase.len();
+    let function = text[after..].split_ascii_whitespace().next().unwrap_or_default();
+    let function_at = after + text[after..].find(function).unwrap_or(0);
+    let kind = Kind::from_name(function.trim_start_matches(':').trim_matches('"').as_bytes());
+    let is_invocation = phase == ":invoke";
     if process == ":nemesis" {
         return Ok(Line::Nemesis);
     }
     // A completion needs an invocation, so other lines that happen to contain a type keyword are not events.
-    let may_be_event = begins || begun.contains(process) || kind.is_some() && called.starts_with(':');
-    if !may_be_event || !begins && kind.is_none() && !called.starts_with([':', '"']) {
-        return Ok(Line::Nothing);
+    let may_be_event = is_invocation || seen_processes.contains(process) || kind.is_some() && function.starts_with(':');
+    if !may_be_event || !is_invocation && kind.is_none() && !function.starts_with([':', '"']) {
+        return Ok(Line::Other);
     }
-    let Some(kind) = kind else { return Err(wrong(called_at, format!("unknown operation {called}"))) };
+    let Some(kind) = kind else { return Err(error_at(function_at, format!("unknown operation {function}"))) };
     if process.is_empty() {
-        return Err(wrong(at, "the event has no process".to_string()));
+        return Err(error_at(at, "the event has no process".to_string()));
     }
-    let mut reader = Reader::of_line(line, called_at + called.len(), number);
+    let mut reader = Reader::for_line(line, function_at + function.len(), number);
     let value = reader.form()?.unwrap_or(Edn::Nil).value();
     let error = std::str::from_utf8(reader.rest()).unwrap_or_default().trim();
-    let value = if kind == Kind::Txn { micro_operations(value) } else { value };
-    let more =
-        (!error.is_empty()).then(|| Box::new(More { error: Some(first_word(error).to_string()), ..More::default() }));
+    let value = if kind == Kind::Txn { normalize_micro_operations(value) } else { value };
+    let extras = (!error.is_empty())
+        .then(|| Box::new(EventExtras { error: Some(first_word(error).to_string()), ..EventExtras::default() }));
     let phase = Phase::from_name(&phase[1..]).expect("the keyword is one of the four event types");
     let client = process.into();
     Ok(Line::Event(
         process,
-        Event { line: number, client, phase, kind, is_final: false, value, time: None, index: None, more },
+        Event { line: number, client, phase, kind, is_final: false, value, time: None, index: None, extras },
     ))
 }
 

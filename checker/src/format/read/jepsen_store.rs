@@ -14,8 +14,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::fressian::{Decoder, Wrong};
-use super::{ReadError, Room};
+use super::fressian::{DecodeError, Decoder};
+use super::{ReadError, ReadLimits};
 use crate::Value;
 
 const MAGIC: &[u8] = b"JEPSEN\0\0\0";
@@ -23,21 +23,21 @@ const MAGIC: &[u8] = b"JEPSEN\0\0\0";
 const INDEX_AT: Range<usize> = 10..18;
 /// Highest supported version, which is the last byte of the version field.
 const VERSION_MAX: u8 = 1;
-const HEAD_BYTES: usize = 28;
+const HEADER_BYTES: usize = 28;
 const CRC_AT: Range<usize> = 8..12;
 
 /// Returns whether a file starts with the magic bytes of `test.jepsen`.
-pub(crate) fn is_store(begin: &[u8]) -> bool {
-    begin.starts_with(MAGIC)
+pub(crate) fn is_store(prefix: &[u8]) -> bool {
+    prefix.starts_with(MAGIC)
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum BlockKind {
     Index,
     /// A single value.
-    One,
+    Single,
     /// Part of a map, with the ID of the block that holds the rest.
-    PartOfMap,
+    PartialMap,
     /// A sequence of values.
     Stream,
     /// The list of blocks that make up a long vector.
@@ -46,31 +46,31 @@ enum Kind {
 
 struct Block<'a> {
     at: usize,
-    kind: Kind,
+    kind: BlockKind,
     data: &'a [u8],
 }
 
 impl Block<'_> {
-    fn wrong(&self, reason: impl std::fmt::Display) -> ReadError {
-        wrong_at(self.at, reason)
+    fn error(&self, reason: impl std::fmt::Display) -> ReadError {
+        block_error(self.at, reason)
     }
 
     fn end(&self) -> usize {
-        self.at + HEAD_BYTES + self.data.len()
+        self.at + HEADER_BYTES + self.data.len()
     }
 }
 
-fn wrong_at(at: usize, reason: impl std::fmt::Display) -> ReadError {
+fn block_error(at: usize, reason: impl std::fmt::Display) -> ReadError {
     ReadError::at(0, format!("test.jepsen, block at byte {at}: {reason}"))
 }
 
-fn number(bytes: &[u8]) -> usize {
-    let number = bytes.iter().fold(0, |number: u64, byte| number << 8 | u64::from(*byte));
-    usize::try_from(number).unwrap_or(usize::MAX)
+fn read_be(bytes: &[u8]) -> usize {
+    let value = bytes.iter().fold(0, |value: u64, byte| value << 8 | u64::from(*byte));
+    usize::try_from(value).unwrap_or(usize::MAX)
 }
 
 /// Converts the events of a stored test to EDN, one per line.
-pub(crate) fn events(file: &[u8], notes: &mut Vec<String>, room: &mut Room) -> Result<Vec<u8>, ReadError> {
+pub(crate) fn events(file: &[u8], notes: &mut Vec<String>, limits: &mut ReadLimits) -> Result<Vec<u8>, ReadError> {
     let version = file.get(INDEX_AT.start - 1).copied().unwrap_or_default();
     if version > VERSION_MAX {
         return Err(ReadError::at(
@@ -78,103 +78,110 @@ pub(crate) fn events(file: &[u8], notes: &mut Vec<String>, room: &mut Room) -> R
             format!("version {version} of test.jepsen is not supported; pass history.edn instead"),
         ));
     }
-    let mut store = Store { file, offsets: BTreeMap::new(), read: BTreeSet::new(), lines: Vec::new(), events: 0, room };
+    let mut store = StoreReader {
+        file,
+        offsets: BTreeMap::new(),
+        visited: BTreeSet::new(),
+        lines: Vec::new(),
+        event_count: 0,
+        limits,
+    };
     notes.push("read a stored test; line numbers are event numbers, as in history.edn".to_string());
-    let index_at = file.get(INDEX_AT).map_or(0, number);
-    let index_is_there = store.is_whole(index_at);
-    let end = if index_is_there {
-        store.indexed(index_at)?
+    let index_at = file.get(INDEX_AT).map_or(0, read_be);
+    let has_index = store.has_complete_block(index_at);
+    let end = if has_index {
+        store.read_indexed(index_at)?
     } else {
         notes.push(
             "the test was interrupted or its file is truncated: there is no index, so the blocks are read \
              sequentially"
                 .to_string(),
         );
-        store.blocks_in_a_row()?
+        store.read_sequentially()?
     };
-    store.unfinished(end, notes)?;
+    store.read_unfinished_block(end, notes)?;
     Ok(store.lines)
 }
 
-struct Store<'a, 'r> {
+struct StoreReader<'a, 'r> {
     file: &'a [u8],
     /// Block offsets by block ID.
     offsets: BTreeMap<usize, usize>,
     /// The history blocks already read, to detect a block that contains itself.
-    read: BTreeSet<usize>,
+    visited: BTreeSet<usize>,
     lines: Vec<u8>,
-    events: usize,
-    room: &'r mut Room,
+    event_count: usize,
+    limits: &'r mut ReadLimits,
 }
 
-impl<'a> Store<'a, '_> {
+impl<'a> StoreReader<'a, '_> {
     /// Returns whether the length field at offset `at` describes a block that fits in the file.
-    fn is_whole(&self, at: usize) -> bool {
+    fn has_complete_block(&self, at: usize) -> bool {
         let rest = self.file.get(at..).unwrap_or_default();
-        at >= INDEX_AT.end && rest.get(..8).is_some_and(|len| (HEAD_BYTES..=rest.len()).contains(&number(len)))
+        at >= INDEX_AT.end && rest.get(..8).is_some_and(|len| (HEADER_BYTES..=rest.len()).contains(&read_be(len)))
     }
 
     fn block(&self, at: usize) -> Result<Block<'a>, ReadError> {
         let rest = self.file.get(at..).unwrap_or_default();
-        let len = rest.get(..8).map_or(0, number);
-        if at < INDEX_AT.end || len < HEAD_BYTES {
-            return Err(wrong_at(at, "there is no block at this offset"));
+        let len = rest.get(..8).map_or(0, read_be);
+        if at < INDEX_AT.end || len < HEADER_BYTES {
+            return Err(block_error(at, "there is no block at this offset"));
         }
-        let whole = rest.get(..len).ok_or_else(|| wrong_at(at, "the file ends inside the block"))?;
-        let (head, data) = whole.split_at(HEAD_BYTES);
+        let bytes = rest.get(..len).ok_or_else(|| block_error(at, "the file ends inside the block"))?;
+        let (head, data) = bytes.split_at(HEADER_BYTES);
         let mut crc = flate2::Crc::new();
         crc.update(data);
         crc.update(&[&head[..CRC_AT.start], &[0; 4], &head[CRC_AT.end..]].concat());
-        if crc.sum() as usize != number(&head[CRC_AT]) {
-            return Err(wrong_at(at, "the block is damaged: checksum mismatch"));
+        if crc.sum() as usize != read_be(&head[CRC_AT]) {
+            return Err(block_error(at, "the block is damaged: checksum mismatch"));
         }
-        let kind = match number(&head[CRC_AT.end..][..2]) {
-            1 => Kind::Index,
-            2 => Kind::One,
-            3 => Kind::PartOfMap,
-            4 => Kind::Stream,
-            5 => Kind::Chunks,
-            other => return Err(wrong_at(at, format!("unknown block type {other}"))),
+        let kind = match read_be(&head[CRC_AT.end..][..2]) {
+            1 => BlockKind::Index,
+            2 => BlockKind::Single,
+            3 => BlockKind::PartialMap,
+            4 => BlockKind::Stream,
+            5 => BlockKind::Chunks,
+            other => return Err(block_error(at, format!("unknown block type {other}"))),
         };
         Ok(Block { at, kind, data })
     }
 
-    fn numbered(&self, id: usize) -> Result<Block<'a>, ReadError> {
+    fn block_by_id(&self, id: usize) -> Result<Block<'a>, ReadError> {
         let at = self.offsets.get(&id);
         self.block(*at.ok_or_else(|| ReadError::at(0, format!("test.jepsen: block {id} is not in the index")))?)
     }
 
     /// Emits the history that the index refers to. Returns the offset at which the index ends.
-    fn indexed(&mut self, index_at: usize) -> Result<usize, ReadError> {
+    fn read_indexed(&mut self, index_at: usize) -> Result<usize, ReadError> {
         const ENTRY_BYTES: usize = 12;
         let index = self.block(index_at)?;
-        if index.kind != Kind::Index || index.data.len() % ENTRY_BYTES != 4 {
-            return Err(index.wrong("expected the index block"));
+        if index.kind != BlockKind::Index || index.data.len() % ENTRY_BYTES != 4 {
+            return Err(index.error("expected the index block"));
         }
         let (root, entries) = index.data.split_at(4);
-        self.room.take(entries.len() * 8, 0)?;
-        let entries = entries.chunks_exact(ENTRY_BYTES).map(|entry| (number(&entry[..4]), number(&entry[4..])));
+        self.limits.charge(entries.len() * 8, 0)?;
+        let entries = entries.chunks_exact(ENTRY_BYTES).map(|entry| (read_be(&entry[..4]), read_be(&entry[4..])));
         self.offsets = entries.collect();
-        if let Some(history) = self.history_of(number(root))? {
-            self.history(history)?;
+        if let Some(history) = self.find_history_block(read_be(root))? {
+            self.read_history_block(history)?;
         }
         Ok(index.end())
     }
 
     /// Returns the ID of the history block of the test in block `root`. An inline history is emitted directly, giving
     /// `None`.
-    fn history_of(&mut self, root: usize) -> Result<Option<usize>, ReadError> {
+    fn find_history_block(&mut self, root: usize) -> Result<Option<usize>, ReadError> {
         let mut id = root;
-        let mut passed = BTreeSet::new();
-        while id != 0 && passed.insert(id) {
-            let block = self.numbered(id)?;
+        let mut seen_ids = BTreeSet::new();
+        while id != 0 && seen_ids.insert(id) {
+            let block = self.block_by_id(id)?;
             let (rest, data) = match block.kind {
-                Kind::One => (0, block.data),
-                Kind::PartOfMap if block.data.len() > 4 => (number(&block.data[..4]), &block.data[4..]),
-                _ => return Err(block.wrong("expected the test block")),
+                BlockKind::Single => (0, block.data),
+                BlockKind::PartialMap if block.data.len() > 4 => (read_be(&block.data[..4]), &block.data[4..]),
+                _ => return Err(block.error("expected the test block")),
             };
             let test = self.value(&block, &mut Decoder::new(data))?;
-            let Some(Value::Map(test)) = test else { return Err(block.wrong("expected the test block")) };
+            let Some(Value::Map(test)) = test else { return Err(block.error("expected the test block")) };
             match test.iter().find(|(name, _)| *name == Value::token(":history")).map(|(_, history)| history) {
                 None => id = rest,
                 Some(Value::Absent) => return Ok(None),
@@ -183,72 +190,72 @@ impl<'a> Store<'a, '_> {
                         return Ok(Some(*id as usize));
                     }
                     events => {
-                        events.iter().try_for_each(|event| self.put(event))?;
+                        events.iter().try_for_each(|event| self.emit(event))?;
                         return Ok(None);
                     }
                 },
-                Some(_) => return Err(block.wrong("the test's :history is not a history")),
+                Some(_) => return Err(block.error("the test's :history is not a history")),
             }
         }
         Ok(None)
     }
 
     /// Emits the events of a block and of the blocks that it refers to.
-    fn history(&mut self, id: usize) -> Result<(), ReadError> {
-        const PLACE_BYTES: usize = 12;
-        if !self.read.insert(id) {
+    fn read_history_block(&mut self, id: usize) -> Result<(), ReadError> {
+        const CHUNK_ENTRY_BYTES: usize = 12;
+        if !self.visited.insert(id) {
             return Err(ReadError::at(0, format!("test.jepsen: block {id} occurs twice in the history")));
         }
-        let block = self.numbered(id)?;
-        let before = self.events;
+        let block = self.block_by_id(id)?;
+        let before = self.event_count;
         match block.kind {
-            Kind::Stream => self.stream(&block),
-            Kind::One => match self.value(&block, &mut Decoder::new(block.data))? {
+            BlockKind::Stream => self.read_stream_block(&block),
+            BlockKind::Single => match self.value(&block, &mut Decoder::new(block.data))? {
                 None | Some(Value::Absent) => Ok(()),
-                Some(Value::List(events)) => events.iter().try_for_each(|event| self.put(event)),
-                Some(_) => Err(block.wrong("expected a history block")),
+                Some(Value::List(events)) => events.iter().try_for_each(|event| self.emit(event)),
+                Some(_) => Err(block.error("expected a history block")),
             },
-            Kind::Chunks if block.data.len() % PLACE_BYTES == 8 => {
+            BlockKind::Chunks if block.data.len() % CHUNK_ENTRY_BYTES == 8 => {
                 let (count, chunks) = block.data.split_at(8);
-                for chunk in chunks.chunks_exact(PLACE_BYTES) {
-                    if number(&chunk[..8]) != self.events - before {
-                        return Err(block.wrong("the chunks of the history are not contiguous"));
+                for chunk in chunks.chunks_exact(CHUNK_ENTRY_BYTES) {
+                    if read_be(&chunk[..8]) != self.event_count - before {
+                        return Err(block.error("the chunks of the history are not contiguous"));
                     }
-                    self.history(number(&chunk[8..]))?;
+                    self.read_history_block(read_be(&chunk[8..]))?;
                 }
-                let (told, found) = (number(count), self.events - before);
-                let reason = || block.wrong(format!("the block declares {told} events, but contains {found}"));
-                if told == found { Ok(()) } else { Err(reason()) }
+                let (declared, found) = (read_be(count), self.event_count - before);
+                let reason = || block.error(format!("the block declares {declared} events, but contains {found}"));
+                if declared == found { Ok(()) } else { Err(reason()) }
             }
-            _ => Err(block.wrong("expected a history block")),
+            _ => Err(block.error("expected a history block")),
         }
     }
 
-    fn stream(&mut self, block: &Block<'_>) -> Result<(), ReadError> {
+    fn read_stream_block(&mut self, block: &Block<'_>) -> Result<(), ReadError> {
         let mut decoder = Decoder::new(block.data);
         while let Some(event) = self.value(block, &mut decoder)? {
-            self.put(&event)?;
+            self.emit(&event)?;
         }
         Ok(())
     }
 
     /// Decodes the next value of a block.
     fn value(&mut self, block: &Block<'_>, decoder: &mut Decoder<'_>) -> Result<Option<Value>, ReadError> {
-        match decoder.next(self.room.left()) {
+        match decoder.next(self.limits.remaining_bytes()) {
             Ok(value) => Ok(value.map(|(value, _)| value)),
-            Err(Wrong::Memory) => Err(self.room.exhausted(0)),
-            Err(Wrong::Ended) => Err(block.wrong("the block ends inside a value")),
-            Err(Wrong::Damaged(reason)) => {
-                Err(block.wrong(format!("{reason} (at byte {} of the block)", decoder.at())))
+            Err(DecodeError::MemoryLimit) => Err(self.limits.memory_error(0)),
+            Err(DecodeError::Truncated) => Err(block.error("the block ends inside a value")),
+            Err(DecodeError::Corrupt(reason)) => {
+                Err(block.error(format!("{reason} (at byte {} of the block)", decoder.at())))
             }
         }
     }
 
     /// Appends an event as a line of EDN.
-    fn put(&mut self, event: &Value) -> Result<(), ReadError> {
+    fn emit(&mut self, event: &Value) -> Result<(), ReadError> {
         let line = crate::format::print::edn(event);
-        self.events += 1;
-        self.room.take(line.len() + 1, self.events as u64)?;
+        self.event_count += 1;
+        self.limits.charge(line.len() + 1, self.event_count as u64)?;
         self.lines.extend_from_slice(line.as_bytes());
         self.lines.push(b'\n');
         Ok(())
@@ -256,16 +263,16 @@ impl<'a> Store<'a, '_> {
 
     /// Emits the events of a file without an index by reading its blocks sequentially. Returns the offset after the
     /// last complete block.
-    fn blocks_in_a_row(&mut self) -> Result<usize, ReadError> {
+    fn read_sequentially(&mut self) -> Result<usize, ReadError> {
         let mut at = INDEX_AT.end;
-        while self.is_whole(at) {
+        while self.has_complete_block(at) {
             let block = self.block(at)?;
             match block.kind {
-                Kind::Stream => self.stream(&block)?,
+                BlockKind::Stream => self.read_stream_block(&block)?,
                 // Older tests store their history as a single value.
-                Kind::One => match self.value(&block, &mut Decoder::new(block.data))? {
+                BlockKind::Single => match self.value(&block, &mut Decoder::new(block.data))? {
                     Some(Value::List(events)) if events.first().is_some_and(is_event) => {
-                        events.iter().try_for_each(|event| self.put(event))?;
+                        events.iter().try_for_each(|event| self.emit(event))?;
                     }
                     _ => {}
                 },
@@ -278,33 +285,33 @@ impl<'a> Store<'a, '_> {
 
     /// Emits the events of the block that was being written when the test or the file ended. That block has no checksum
     /// yet.
-    fn unfinished(&mut self, at: usize, notes: &mut Vec<String>) -> Result<(), ReadError> {
-        if self.is_whole(at) {
+    fn read_unfinished_block(&mut self, at: usize, notes: &mut Vec<String>) -> Result<(), ReadError> {
+        if self.has_complete_block(at) {
             let block = self.block(at)?;
-            if block.kind == Kind::Stream {
+            if block.kind == BlockKind::Stream {
                 notes.push("the test was interrupted: its last block is not in the index".to_string());
-                self.stream(&block)?;
+                self.read_stream_block(&block)?;
             }
             return Ok(());
         }
         let rest = self.file.get(at..).unwrap_or_default();
-        let Some(data) = rest.get(HEAD_BYTES..).filter(|data| !data.is_empty()) else { return Ok(()) };
+        let Some(data) = rest.get(HEADER_BYTES..).filter(|data| !data.is_empty()) else { return Ok(()) };
         let mut decoder = Decoder::new(data);
-        let (before, mut whole) = (self.events, 0);
+        let (before, mut decoded_bytes) = (self.event_count, 0);
         loop {
-            match decoder.next(self.room.left()) {
-                Ok(Some((event, _))) if is_event(&event) => self.put(&event)?,
-                Err(Wrong::Memory) => return Err(self.room.exhausted(0)),
-                Ok(None) | Err(Wrong::Ended) => break,
+            match decoder.next(self.limits.remaining_bytes()) {
+                Ok(Some((event, _))) if is_event(&event) => self.emit(&event)?,
+                Err(DecodeError::MemoryLimit) => return Err(self.limits.memory_error(0)),
+                Ok(None) | Err(DecodeError::Truncated) => break,
                 // The rest was written after the history, or never reached the disk.
-                _ if self.events == before || data[whole..].iter().all(|byte| *byte == 0) => break,
-                _ => return Err(wrong_at(at, format!("expected an event (at byte {whole} of the block)"))),
+                _ if self.event_count == before || data[decoded_bytes..].iter().all(|byte| *byte == 0) => break,
+                _ => return Err(block_error(at, format!("expected an event (at byte {decoded_bytes} of the block)"))),
             }
-            whole = decoder.at();
+            decoded_bytes = decoder.at();
         }
-        let (found, left) = (self.events - before, data.len() - whole);
+        let (found, skipped) = (self.event_count - before, data.len() - decoded_bytes);
         notes.push(format!(
-            "the test was interrupted: read {found} events of an unfinished block and skipped the remaining {left} \
+            "the test was interrupted: read {found} events of an unfinished block and skipped the remaining {skipped} \
              bytes; jepsen.log may contain later events"
         ));
         Ok(())
@@ -313,5 +320,5 @@ impl<'a> Store<'a, '_> {
 
 fn is_event(value: &Value) -> bool {
     let Value::Map(entries) = value else { return false };
-    [":process", ":type", ":f"].into_iter().all(|name| entries.iter().any(|(told, _)| *told == Value::token(name)))
+    [":process", ":type", ":f"].into_iter().all(|name| entries.iter().any(|(field, _)| *field == Value::token(name)))
 }

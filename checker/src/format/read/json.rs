@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use crate::Value;
 use crate::format::base64::decode_base64;
-use crate::history::value::plain_decimal;
+use crate::history::value::normalize_decimal;
 
 /// Maximum nesting depth, so that hostile input cannot overflow the stack.
 const DEPTH_MAX: usize = 16;
@@ -15,21 +15,21 @@ const FILL_BYTES_MAX: i64 = 1 << 30;
 /// Sets the top bit of each byte in `word` that ends a string or needs escaping: quotes, backslashes and control
 /// characters. Only the lowest set bit is reliable.
 #[inline]
-fn stops(word: [u8; 8]) -> u64 {
+fn special_byte_mask(word: [u8; 8]) -> u64 {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
-    const TOPS: u64 = u64::from_le_bytes([0x80; 8]);
+    const HIGH_BITS: u64 = u64::from_le_bytes([0x80; 8]);
     let below = |word: u64, bound: u8| word.wrapping_sub(ONES * u64::from(bound)) & !word;
     let word = u64::from_le_bytes(word);
     let quote = below(word ^ (ONES * u64::from(b'"')), 1);
     let backslash = below(word ^ (ONES * u64::from(b'\\')), 1);
-    (quote | backslash | below(word, b' ')) & TOPS
+    (quote | backslash | below(word, b' ')) & HIGH_BITS
 }
 
-/// Returns the offset of the first byte that [`stops`] would flag.
-fn first_stop(text: &[u8]) -> Option<usize> {
+/// Returns the offset of the first byte that [`special_byte_mask`] would flag.
+fn find_special_byte(text: &[u8]) -> Option<usize> {
     let (words, rest) = text.as_chunks::<8>();
-    if let Some(at) = words.iter().position(|word| stops(*word) != 0) {
-        return Some(at * 8 + stops(words[at]).trailing_zeros() as usize / 8);
+    if let Some(at) = words.iter().position(|word| special_byte_mask(*word) != 0) {
+        return Some(at * 8 + special_byte_mask(words[at]).trailing_zeros() as usize / 8);
     }
     let stop = rest.iter().position(|byte| *byte < b' ' || matches!(byte, b'"' | b'\\'))?;
     Some(words.len() * 8 + stop)
@@ -41,17 +41,17 @@ pub(crate) struct Scanner<'a> {
     rest: &'a [u8],
 }
 
-type Scan<T> = Result<T, String>;
+type ScanResult<T> = Result<T, String>;
 
 /// What the field names of a text's first object imply about its format.
-pub(crate) struct FirstNames {
+pub(crate) struct FirstObject {
     /// Whether it has the fields of a Jepsen event.
     pub(crate) is_event: bool,
 }
 
 /// Classifies the first object of a text that starts with a JSON object or a list of them. Returns `None` for any other
 /// text.
-pub(crate) fn first_names(text: &[u8]) -> Option<FirstNames> {
+pub(crate) fn classify_first_object(text: &[u8]) -> Option<FirstObject> {
     let inside = text.iter().position(|byte| !matches!(byte, b'[' | b' ' | b'\t' | b'\r' | b'\n'))?;
     let object = &text[inside..];
     if object.first() != Some(&b'{') {
@@ -67,14 +67,14 @@ pub(crate) fn first_names(text: &[u8]) -> Option<FirstNames> {
         return None;
     }
     let has = |wanted: &str| names.iter().any(|name| name == wanted.as_bytes());
-    let is_ours = has("inv") || has("invoke") || has("ret") || has("return") || has("quorate_history") || has("p");
+    let is_native = has("inv") || has("invoke") || has("ret") || has("return") || has("quorate_history") || has("p");
     // A truncated or damaged object is still classified.
-    let is_event = !is_ours && (has("type") || has("process") || read.is_err() && has("index"));
-    Some(FirstNames { is_event })
+    let is_event = !is_native && (has("type") || has("process") || read.is_err() && has("index"));
+    Some(FirstObject { is_event })
 }
 
 /// Returns whether the first object describes a whole test, with a `history` field.
-pub(crate) fn holds_history(text: &[u8]) -> bool {
+pub(crate) fn has_history_field(text: &[u8]) -> bool {
     let mut found = false;
     let mut scanner = Scanner::new(text.trim_ascii_start());
     // An object that extends past the inspected prefix fails to parse, but the names seen so far are enough.
@@ -92,9 +92,9 @@ pub(crate) fn unwrap_history(text: &mut [u8]) -> Result<(), String> {
     let mut scanner = Scanner::new(&text[begin..]);
     scanner.object(|scanner, name| {
         scanner.skip_space();
-        let from = scanner.passed();
+        let from = scanner.position();
         scanner.skip_value()?;
-        if name == b"history" && inside.replace(begin + from..begin + scanner.passed()).is_some() {
+        if name == b"history" && inside.replace(begin + from..begin + scanner.position()).is_some() {
             return Err("\"history\" appears twice".to_string());
         }
         Ok(())
@@ -106,20 +106,20 @@ pub(crate) fn unwrap_history(text: &mut [u8]) -> Result<(), String> {
 }
 
 /// Returns whether the inspected prefix appears to have one object per line.
-pub(crate) fn is_one_a_line(begin: &[u8]) -> bool {
-    if begin.contains(&b'\r') && !begin.contains(&b'\n') {
+pub(crate) fn is_one_object_per_line(prefix: &[u8]) -> bool {
+    if prefix.contains(&b'\r') && !prefix.contains(&b'\n') {
         return false;
     }
     let is_data = |line: &&[u8]| !line.is_empty() && line[0] != b'#' && !line.starts_with(b"//");
-    let first = begin.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).find(is_data);
+    let first = prefix.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).find(is_data);
     match first {
-        Some(line) if line.len() < begin.len() || begin.len() < super::RECOGNISED_BYTES => {
+        Some(line) if line.len() < prefix.len() || prefix.len() < super::DETECTION_BYTES => {
             let mut scanner = Scanner::new(line);
             let read = scanner.object(|scanner, _| scanner.skip_value());
             // Treat an invalid line as a line of its own, so that the error names it, unless the object continues on
             // the next line.
             read.is_ok()
-                || line.first() == Some(&b'{') && (line.ends_with(b"}") || !begin.trim_ascii().contains(&b'\n'))
+                || line.first() == Some(&b'{') && (line.ends_with(b"}") || !prefix.trim_ascii().contains(&b'\n'))
         }
         // A single line that is longer than the inspected prefix.
         first => first.is_some_and(|line| line.first() == Some(&b'{')),
@@ -132,14 +132,14 @@ impl<'a> Scanner<'a> {
     }
 
     /// Returns the number of bytes consumed.
-    pub(crate) fn passed(&self) -> usize {
+    pub(crate) fn position(&self) -> usize {
         self.line_bytes - self.rest.len()
     }
 
     /// Appends the current column to `reason`, unless it already names one.
     #[cold]
-    pub(crate) fn placed(&self, reason: String) -> String {
-        if reason.contains(" column ") { reason } else { format!("{reason} (near column {})", self.passed() + 1) }
+    pub(crate) fn with_column(&self, reason: String) -> String {
+        if reason.contains(" column ") { reason } else { format!("{reason} (near column {})", self.position() + 1) }
     }
 
     /// Returns the next byte, or 0 at the end.
@@ -149,7 +149,7 @@ impl<'a> Scanner<'a> {
     }
 
     #[inline]
-    fn pass(&mut self, bytes: usize) {
+    fn advance(&mut self, bytes: usize) {
         self.rest = &self.rest[bytes..];
     }
 
@@ -168,30 +168,30 @@ impl<'a> Scanner<'a> {
     }
 
     #[inline]
-    pub(crate) fn expect(&mut self, byte: u8) -> Scan<()> {
+    pub(crate) fn expect(&mut self, byte: u8) -> ScanResult<()> {
         match self.rest {
             [first, rest @ ..] if *first == byte => {
                 self.rest = rest;
                 Ok(())
             }
-            _ => self.expect_behind_space(byte),
+            _ => self.expect_after_space(byte),
         }
     }
 
     #[cold]
-    fn expect_behind_space(&mut self, byte: u8) -> Scan<()> {
+    fn expect_after_space(&mut self, byte: u8) -> ScanResult<()> {
         self.skip_space();
         match self.rest {
             [first, rest @ ..] if *first == byte => {
                 self.rest = rest;
                 Ok(())
             }
-            _ => Err(self.wrong(&format!("'{}'", char::from(byte)))),
+            _ => Err(self.expected_error(&format!("'{}'", char::from(byte)))),
         }
     }
 
     #[cold]
-    fn wrong(&self, wanted: &str) -> String {
+    fn expected_error(&self, wanted: &str) -> String {
         let column = self.line_bytes - self.rest.len() + 1;
         match self.rest.first() {
             Some(byte) => format!("expected {wanted} at column {column}, found '{}'", byte.escape_ascii()),
@@ -201,29 +201,29 @@ impl<'a> Scanner<'a> {
 
     /// Parses an object, calling `field` with each field's name. The callback must consume the value.
     #[inline(always)]
-    pub(crate) fn object(&mut self, mut field: impl FnMut(&mut Self, &[u8]) -> Scan<()>) -> Scan<()> {
+    pub(crate) fn object(&mut self, mut field: impl FnMut(&mut Self, &[u8]) -> ScanResult<()>) -> ScanResult<()> {
         self.expect(b'{')?;
         self.skip_space();
         if self.peek() == b'}' {
-            self.pass(1);
+            self.advance(1);
             return Ok(());
         }
         loop {
-            let longer;
+            let long_name;
             let name = match self.rest {
                 // Fast path: most names have one or three letters.
-                [b'"', b'a'..=b'z', b'"', b':', ..] => self.skipped(1),
-                [b'"', b'a'..=b'z', b'a'..=b'z', b'a'..=b'z', b'"', b':', ..] => self.skipped(3),
+                [b'"', b'a'..=b'z', b'"', b':', ..] => self.take_short_name(1),
+                [b'"', b'a'..=b'z', b'a'..=b'z', b'a'..=b'z', b'"', b':', ..] => self.take_short_name(3),
                 _ => {
                     self.skip_space();
                     // Accept a trailing comma after the last field.
                     if self.peek() == b'}' {
-                        self.pass(1);
+                        self.advance(1);
                         return Ok(());
                     }
-                    longer = self.string()?;
+                    long_name = self.string()?;
                     self.expect(b':')?;
-                    &longer
+                    &long_name
                 }
             };
             field(self, name)?;
@@ -234,84 +234,84 @@ impl<'a> Scanner<'a> {
                     self.rest = rest;
                     return Ok(());
                 }
-                _ => return Err(self.wrong("',' or '}'")),
+                _ => return Err(self.expected_error("',' or '}'")),
             }
         }
     }
 
-    /// Consumes a field name of `letters` letters, with its quotes and colon, and returns the name.
+    /// Consumes a field name of `length` letters, with its quotes and colon, and returns the name.
     #[inline]
-    fn skipped(&mut self, letters: usize) -> &'a [u8] {
-        let (name, rest) = self.rest.split_at(letters + 3);
+    fn take_short_name(&mut self, length: usize) -> &'a [u8] {
+        let (name, rest) = self.rest.split_at(length + 3);
         self.rest = rest;
-        &name[1..=letters]
+        &name[1..=length]
     }
 
-    pub(crate) fn end(&mut self) -> Scan<()> {
+    pub(crate) fn end(&mut self) -> ScanResult<()> {
         self.skip_space();
         // Accept a trailing comma, as in a list whose brackets are on lines of their own.
         if self.peek() == b',' {
-            self.pass(1);
+            self.advance(1);
             self.skip_space();
         }
-        if self.rest.is_empty() { Ok(()) } else { Err(self.wrong("the end of the line")) }
+        if self.rest.is_empty() { Ok(()) } else { Err(self.expected_error("the end of the line")) }
     }
 
     #[inline(always)]
-    pub(crate) fn string(&mut self) -> Scan<Cow<'a, [u8]>> {
+    pub(crate) fn string(&mut self) -> ScanResult<Cow<'a, [u8]>> {
         // Fast path: most strings are shorter than a machine word.
         if let [b'"', text @ ..] = self.rest
             && let Some(word) = text.first_chunk()
         {
-            let stop = stops(*word).trailing_zeros() as usize / 8;
+            let stop = special_byte_mask(*word).trailing_zeros() as usize / 8;
             if let Some((text, [b'"', rest @ ..])) = text.split_at_checked(stop) {
                 self.rest = rest;
                 return Ok(Cow::Borrowed(text));
             }
         }
-        self.string_longer()
+        self.string_slow()
     }
 
     #[inline(never)]
-    fn string_longer(&mut self) -> Scan<Cow<'a, [u8]>> {
+    fn string_slow(&mut self) -> ScanResult<Cow<'a, [u8]>> {
         self.expect(b'"')?;
-        match first_stop(self.rest) {
+        match find_special_byte(self.rest) {
             Some(stop) if self.rest[stop] == b'"' => {
                 let text = &self.rest[..stop];
-                self.pass(stop + 1);
+                self.advance(stop + 1);
                 Ok(Cow::Borrowed(text))
             }
-            Some(_) => self.escaped().map(Cow::Owned),
+            Some(_) => self.escaped_string().map(Cow::Owned),
             None => Err("a string is not closed".to_string()),
         }
     }
 
     /// Parses the rest of a string that contains escapes.
     #[cold]
-    fn escaped(&mut self) -> Scan<Vec<u8>> {
+    fn escaped_string(&mut self) -> ScanResult<Vec<u8>> {
         let mut bytes = Vec::new();
         loop {
             match self.peek() {
                 b'"' => {
-                    self.pass(1);
+                    self.advance(1);
                     return Ok(bytes);
                 }
                 b'\\' => self.escape(&mut bytes)?,
-                0..b' ' => return Err(self.wrong("a closing '\"'")),
+                0..b' ' => return Err(self.expected_error("a closing '\"'")),
                 byte => {
                     bytes.push(byte);
-                    self.pass(1);
+                    self.advance(1);
                 }
             }
         }
     }
 
-    fn escape(&mut self, bytes: &mut Vec<u8>) -> Scan<()> {
-        let [_, escaped, rest @ ..] = self.rest else { return Err("a string is not closed".to_string()) };
-        let escaped = *escaped;
+    fn escape(&mut self, bytes: &mut Vec<u8>) -> ScanResult<()> {
+        let [_, code_byte, rest @ ..] = self.rest else { return Err("a string is not closed".to_string()) };
+        let code_byte = *code_byte;
         self.rest = rest;
-        let plain = match escaped {
-            b'"' | b'\\' | b'/' => escaped,
+        let plain = match code_byte {
+            b'"' | b'\\' | b'/' => code_byte,
             b'n' => b'\n',
             b't' => b'\t',
             b'r' => b'\r',
@@ -320,7 +320,7 @@ impl<'a> Scanner<'a> {
             b'u' => {
                 let mut code = self.hex4()?;
                 if (0xd800..0xdc00).contains(&code) && self.rest.starts_with(b"\\u") {
-                    self.pass(2);
+                    self.advance(2);
                     let low = self.hex4()?;
                     code = 0x10000 + ((code - 0xd800) << 10) + (low.wrapping_sub(0xdc00) & 0x3ff);
                 }
@@ -334,15 +334,15 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    fn hex4(&mut self) -> Scan<u32> {
+    fn hex4(&mut self) -> ScanResult<u32> {
         let digits = self.rest.get(..4).and_then(|digits| std::str::from_utf8(digits).ok());
         let code = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("invalid \\u escape")?;
-        self.pass(4);
+        self.advance(4);
         Ok(code)
     }
 
     #[inline]
-    pub(crate) fn integer(&mut self) -> Scan<i64> {
+    pub(crate) fn integer(&mut self) -> ScanResult<i64> {
         /// Any number with at most this many digits fits in an `i64`.
         const DIGITS_SAFE: usize = 18;
         self.skip_space();
@@ -353,7 +353,7 @@ impl<'a> Scanner<'a> {
             at += 1;
         }
         if at == sign || matches!(self.rest.get(at), Some(b'.' | b'e' | b'E')) {
-            return Err(self.wrong("an integer"));
+            return Err(self.expected_error("an integer"));
         }
         let (text, rest) = self.rest.split_at(at);
         if at - sign > DIGITS_SAFE {
@@ -373,7 +373,7 @@ impl<'a> Scanner<'a> {
     pub(crate) fn is_null(&mut self) -> bool {
         self.skip_space();
         let null = self.rest.starts_with(b"null");
-        self.pass(if null { 4 } else { 0 });
+        self.advance(if null { 4 } else { 0 });
         null
     }
 
@@ -382,11 +382,11 @@ impl<'a> Scanner<'a> {
     /// Some objects are special: `{"b64":..}` and `{"fill":..,"len":..}` are byte strings, `{"set":[..]}` is a set,
     /// `{"map":[[name,value],..]}` is a map with arbitrary keys, `{"edn":".."}` is a token that JSON cannot express,
     /// and `{"any":1}` is a read that did not report its value.
-    pub(crate) fn value(&mut self) -> Scan<Value> {
+    pub(crate) fn value(&mut self) -> ScanResult<Value> {
         self.nested_value(0)
     }
 
-    fn nested_value(&mut self, depth: usize) -> Scan<Value> {
+    fn nested_value(&mut self, depth: usize) -> ScanResult<Value> {
         if depth > DEPTH_MAX {
             return Err(format!("values are nested deeper than {DEPTH_MAX}"));
         }
@@ -415,8 +415,8 @@ impl<'a> Scanner<'a> {
     }
 
     /// Parses a list, calling `each` to consume every element.
-    fn list(&mut self, mut each: impl FnMut(&mut Self) -> Scan<()>) -> Scan<()> {
-        self.pass(1);
+    fn list(&mut self, mut each: impl FnMut(&mut Self) -> ScanResult<()>) -> ScanResult<()> {
+        self.advance(1);
         self.skip_space();
         // A trailing comma after the last element is accepted.
         while self.peek() != b']' {
@@ -425,20 +425,20 @@ impl<'a> Scanner<'a> {
             match self.rest {
                 [b',', rest @ ..] => self.rest = rest,
                 [b']', ..] => {}
-                _ => return Err(self.wrong("',' or ']'")),
+                _ => return Err(self.expected_error("',' or ']'")),
             }
             self.skip_space();
         }
-        self.pass(1);
+        self.advance(1);
         Ok(())
     }
 
     /// Skips any JSON value.
-    pub(crate) fn skip_value(&mut self) -> Scan<()> {
+    pub(crate) fn skip_value(&mut self) -> ScanResult<()> {
         self.skip_nested(0)
     }
 
-    fn skip_nested(&mut self, depth: usize) -> Scan<()> {
+    fn skip_nested(&mut self, depth: usize) -> ScanResult<()> {
         if depth > DEPTH_MAX {
             return Err(format!("values are nested deeper than {DEPTH_MAX}"));
         }
@@ -453,24 +453,24 @@ impl<'a> Scanner<'a> {
     }
 
     /// Parses `true`, `false`, or a number that is not an `i64`.
-    fn token(&mut self) -> Scan<Value> {
+    fn token(&mut self) -> ScanResult<Value> {
         let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
         let token = &self.rest[..self.rest.iter().position(|byte| !is_part(byte)).unwrap_or(self.rest.len())];
         let text = std::str::from_utf8(token).expect("the token is ASCII");
         let number =
             text.starts_with(|first: char| first.is_ascii_digit() || first == '-') && text.parse::<f64>().is_ok();
         if !number && !matches!(text, "true" | "false") {
-            return Err(self.wrong("a value"));
+            return Err(self.expected_error("a value"));
         }
         self.rest = &self.rest[token.len()..];
         // JSON has only one number type, so 1.0 equals 1.
-        let plain = plain_decimal(text);
+        let plain = normalize_decimal(text);
         let whole = plain.strip_suffix(".0").and_then(|whole| whole.parse().ok());
         Ok(whole.map_or_else(|| Value::token(&plain), Value::integer))
     }
 
     /// Parses an object as a map, or as one of the special encodings of values that JSON cannot express.
-    fn object_value(&mut self, depth: usize) -> Scan<Value> {
+    fn object_value(&mut self, depth: usize) -> ScanResult<Value> {
         let mut entries = Vec::new();
         self.object(|scanner, name| {
             let value = scanner.nested_value(depth + 1)?;
@@ -507,7 +507,7 @@ impl<'a> Scanner<'a> {
 }
 
 /// Converts the pairs of a `"map"` encoding, whose keys need not be strings, to map entries.
-fn entries_of(pairs: &[Value]) -> Scan<Vec<(Value, Value)>> {
+fn entries_of(pairs: &[Value]) -> ScanResult<Vec<(Value, Value)>> {
     let pair = |pair: &Value| match pair {
         Value::List(both) if both.len() == 2 => Ok((both[0].clone(), both[1].clone())),
         _ => Err("\"map\" must be a list of pairs".to_string()),
@@ -520,14 +520,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_string_ends_at_its_quote_wherever_that_lies() {
+    fn string_end_is_found_at_every_offset() {
         for length in 0..40 {
             for special in [b'"', b'\\', b'\n', 0x1f, b' ', b'!', b'#', b'[', 0x7f, 0x80, 0xa2, 0xff] {
                 for at in 0..length {
                     let mut text = vec![b'a'; length];
                     text[at] = special;
                     let naive = text.iter().position(|byte| *byte < b' ' || matches!(byte, b'"' | b'\\'));
-                    assert_eq!(first_stop(&text), naive, "{special} at {at} of {length}");
+                    assert_eq!(find_special_byte(&text), naive, "{special} at {at} of {length}");
                     let line = [b"\"".as_slice(), &text, b"\"  "].concat();
                     let read = Scanner::new(&line).string();
                     match special {
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_are_read_up_to_their_bounds_and_no_further() {
+    fn integers_outside_i64_are_rejected() {
         let read = |text: &str| Scanner::new(text.as_bytes()).integer().ok();
         for number in [0, 7, -7, 999_999_999_999_999_999, i64::MAX - 1, i64::MAX, i64::MIN + 1, i64::MIN] {
             assert_eq!(read(&number.to_string()), Some(number));

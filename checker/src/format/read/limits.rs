@@ -12,90 +12,90 @@ use crate::options::{Budget, Options};
 
 /// Memory that the zones algorithm needs per operation: its entry in the key index, its read group, and its share of
 /// tables and zones.
-const JUDGED_BYTES: usize = 48;
+const CHECKER_BYTES_PER_OPERATION: usize = 48;
 
 /// Bytes charged between two checks of the clock. Reading this much takes a few milliseconds.
-const LOOK_BYTES: usize = 1 << 20;
+const CLOCK_CHECK_INTERVAL_BYTES: usize = 1 << 20;
 
 /// Tracks memory use and elapsed time against the budget while a history is read.
 #[derive(Clone, Debug)]
-pub(crate) struct Room {
+pub(crate) struct ReadLimits {
     clock: Clock,
-    taken: usize,
+    used_bytes: usize,
     /// The usage above which the clock and the memory limit are checked next.
-    looked: usize,
+    next_check_at: usize,
     /// The part of the usage that is due to names.
-    names: usize,
+    name_bytes: usize,
 }
 
-impl Room {
+impl ReadLimits {
     /// Creates limits from the budget in `options`. The time limit starts now.
     pub(crate) fn new(options: &Options) -> Self {
-        Room { clock: Clock::of(options), taken: 0, looked: 0, names: 0 }
+        ReadLimits { clock: Clock::from_options(options), used_bytes: 0, next_check_at: 0, name_bytes: 0 }
     }
 
     /// Creates limits that are never exceeded.
-    pub(crate) fn endless() -> Self {
+    pub(crate) fn unlimited() -> Self {
         let budget = Budget { states: u64::MAX, bytes: usize::MAX, time: None };
-        Room { clock: Clock::start(budget), taken: 0, looked: usize::MAX, names: 0 }
+        ReadLimits { clock: Clock::start(budget), used_bytes: 0, next_check_at: usize::MAX, name_bytes: 0 }
     }
 
     /// Returns the remaining memory in bytes.
-    pub(crate) fn left(&self) -> usize {
-        self.clock.budget.bytes - self.taken.min(self.clock.budget.bytes)
+    pub(crate) fn remaining_bytes(&self) -> usize {
+        self.clock.budget.bytes - self.used_bytes.min(self.clock.budget.bytes)
     }
 
     /// Charges `bytes` of memory for input line `line`. Fails if a limit is exceeded.
     #[inline]
-    pub(crate) fn take(&mut self, bytes: usize, line: u64) -> Result<(), ReadError> {
-        self.taken = self.taken.saturating_add(bytes);
-        if self.taken <= self.looked { Ok(()) } else { self.look(line) }
+    pub(crate) fn charge(&mut self, bytes: usize, line: u64) -> Result<(), ReadError> {
+        self.used_bytes = self.used_bytes.saturating_add(bytes);
+        if self.used_bytes <= self.next_check_at { Ok(()) } else { self.check_limits(line) }
     }
 
     #[cold]
-    fn look(&mut self, line: u64) -> Result<(), ReadError> {
+    fn check_limits(&mut self, line: u64) -> Result<(), ReadError> {
         let bytes_max = self.clock.budget.bytes;
-        if self.taken > bytes_max {
-            return Err(self.exhausted(line));
+        if self.used_bytes > bytes_max {
+            return Err(self.memory_error(line));
         }
-        self.looked = self.taken.saturating_add(LOOK_BYTES).min(bytes_max);
-        self.clock.ended(0, 0).map_or(Ok(()), |by| Err(ReadError::Ended(by)))
+        self.next_check_at = self.used_bytes.saturating_add(CLOCK_CHECK_INTERVAL_BYTES).min(bytes_max);
+        self.clock.exhausted_limit(0, 0).map_or(Ok(()), |cause| Err(ReadError::Ended(cause)))
     }
 
     /// Charges the memory of one operation.
     #[inline]
-    pub(crate) fn take_operation(&mut self, operation: &Operation) -> Result<(), ReadError> {
-        let bytes = size_of::<Operation>() + JUDGED_BYTES + operation.bytes_behind();
-        self.take(bytes, u64::from(operation.line))
+    pub(crate) fn charge_operation(&mut self, operation: &Operation) -> Result<(), ReadError> {
+        let bytes = size_of::<Operation>() + CHECKER_BYTES_PER_OPERATION + operation.heap_bytes();
+        self.charge(bytes, u64::from(operation.line))
     }
 
     /// Returns the approximate memory use of a history.
-    pub(crate) fn bytes_of(history: &History) -> usize {
-        let each = |operation: &Operation| size_of::<Operation>() + operation.bytes_behind();
+    pub(crate) fn history_bytes(history: &History) -> usize {
+        let each = |operation: &Operation| size_of::<Operation>() + operation.heap_bytes();
         history.operations().iter().map(each).sum::<usize>() + history.clients().bytes() + history.keys().bytes()
     }
 
     /// Charges the memory of the names that were added since the last call.
-    pub(crate) fn take_names(&mut self, history: &History, line: u64) -> Result<(), ReadError> {
-        let before = std::mem::replace(&mut self.names, history.clients().bytes() + history.keys().bytes());
-        self.take(self.names - before, line)
+    pub(crate) fn charge_names(&mut self, history: &History, line: u64) -> Result<(), ReadError> {
+        let before = std::mem::replace(&mut self.name_bytes, history.clients().bytes() + history.keys().bytes());
+        self.charge(self.name_bytes - before, line)
     }
 
-    /// Returns how many chunks of `piece_bytes` may be in flight before they are charged: enough for a sixteenth of the
+    /// Returns how many chunks of `chunk_bytes` may be in flight before they are charged: enough for a sixteenth of the
     /// remaining memory.
-    pub(crate) fn in_work(&self, piece_bytes: usize) -> usize {
-        (self.left() / 16 / piece_bytes).max(1)
+    pub(crate) fn max_chunks_in_flight(&self, chunk_bytes: usize) -> usize {
+        (self.remaining_bytes() / 16 / chunk_bytes).max(1)
     }
 
     #[cold]
-    pub(crate) fn exhausted(&self, line: u64) -> ReadError {
+    pub(crate) fn memory_error(&self, line: u64) -> ReadError {
         ReadError::Memory { line, bytes_max: self.clock.budget.bytes }
     }
 }
 
 /// Drops a large value on a background thread. An interrupted run must respond immediately, and freeing millions of
 /// values takes time.
-pub(crate) fn give_back_aside<T: Send + 'static>(large: T) {
+pub(crate) fn drop_in_background<T: Send + 'static>(large: T) {
     // If no thread can be spawned, the value is dropped here.
     let _ = std::thread::Builder::new().spawn(move || drop(large));
 }

@@ -25,17 +25,17 @@ mod text;
 use std::io::{self, Read};
 
 use crate::Value;
-use crate::history::{History, Kind, Micro, Operation, Outcome, Time, micro};
+use crate::history::{History, Kind, MicroOpKind, Operation, Outcome, Time, parse_micro_op};
 use crate::options::Options;
-pub(crate) use folder::history_in;
-pub(crate) use limits::{Room, give_back_aside};
+pub(crate) use folder::find_history_file;
+pub(crate) use limits::{ReadLimits, drop_in_background};
 pub use stream::{StreamReport, check_stream};
 
 /// The reason a history could not be read. None of it was checked.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// A line is not valid in this format.
-    #[error("{}{reason}", place(*line))]
+    #[error("{}{reason}", line_prefix(*line))]
     Line {
         /// The 1-based line number, or 0 if the error has no particular line.
         line: u64,
@@ -43,7 +43,7 @@ pub enum ReadError {
         reason: String,
     },
     /// The history exceeds the memory budget. There is no verdict.
-    #[error("{}the history exceeds the memory budget of {bytes_max} bytes", place(*line))]
+    #[error("{}the history exceeds the memory budget of {bytes_max} bytes", line_prefix(*line))]
     Memory {
         /// The 1-based line at which the budget was exceeded, or 0 if it is unknown.
         line: u64,
@@ -61,22 +61,22 @@ pub enum ReadError {
 /// An interruption, wrapped in an I/O error so that it can pass through the decompressors.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("reading was stopped by {0}")]
-pub(crate) struct EndedBy(pub(crate) &'static str);
+pub(crate) struct Interrupted(pub(crate) &'static str);
 
-impl EndedBy {
+impl Interrupted {
     /// Returns the interruption inside `error`, if there is one.
-    fn of(error: &io::Error) -> Option<Self> {
+    fn from_io_error(error: &io::Error) -> Option<Self> {
         error.get_ref()?.downcast_ref().copied()
     }
 }
 
 impl From<io::Error> for ReadError {
     fn from(error: io::Error) -> Self {
-        EndedBy::of(&error).map_or(ReadError::Io(error), |EndedBy(what)| ReadError::Ended(what))
+        Interrupted::from_io_error(&error).map_or(ReadError::Io(error), |Interrupted(cause)| ReadError::Ended(cause))
     }
 }
 
-fn place(line: u64) -> String {
+fn line_prefix(line: u64) -> String {
     if line == 0 { String::new() } else { format!("line {line}: ") }
 }
 
@@ -125,11 +125,11 @@ impl Format {
     }
 
     /// Detects the format from the first bytes of a file.
-    pub fn recognise(begin: &[u8]) -> Option<Self> {
-        let text = text::data_begin(begin);
+    pub fn recognise(prefix: &[u8]) -> Option<Self> {
+        let text = text::skip_preamble(prefix);
         match text.first()? {
             b'[' if jepsen_log::has_events(text.split(|byte| *byte == b'\n').next()?) => Some(Format::JepsenLog),
-            b'{' | b'[' | b'(' | b';' | b'#' | b'^' => Some(match json::first_names(text) {
+            b'{' | b'[' | b'(' | b';' | b'#' | b'^' => Some(match json::classify_first_object(text) {
                 Some(names) if names.is_event => Format::JepsenJson,
                 Some(_) => Format::Jsonl,
                 None if text.windows(4).any(|window| window == b":key") => Format::PorcupineKv,
@@ -170,7 +170,7 @@ impl NilReads {
     }
 
     /// Returns the interpretation as text for the report.
-    pub(crate) fn words(self) -> &'static str {
+    pub(crate) fn describe(self) -> &'static str {
         match self {
             NilReads::Any => "any value",
             NilReads::Absent => "absent",
@@ -239,17 +239,18 @@ impl Recorded {
 
     /// Returns the number of reads that returned nil.
     pub(crate) fn nil_reads(&self) -> usize {
-        let Some(taken) = self.nil.map(NilReads::value) else { return 0 };
-        let of_steps = |txn: &Operation| steps(txn).iter().filter(|step| shows(step, &taken)).count();
-        let count = |call: &Operation| usize::from(is_ok_read(call) && call.value == taken) + of_steps(call);
+        let Some(nil_value) = self.nil.map(NilReads::value) else { return 0 };
+        let count_in_steps =
+            |txn: &Operation| committed_steps(txn).iter().filter(|step| is_read_of(step, &nil_value)).count();
+        let count = |call: &Operation| usize::from(is_ok_read(call) && call.value == nil_value) + count_in_steps(call);
         self.history.operations().iter().map(count).sum()
     }
 
     /// Applies the format's interpretation of nil to reads inside transactions. The isolation level checks do not use
     /// this, because they treat nil as the initial value.
-    pub(crate) fn take_nil_of_steps(&mut self) {
+    pub(crate) fn reinterpret_nil_in_transactions(&mut self) {
         if self.nil == Some(NilReads::Any) {
-            take_nil(&mut self.history, NilReads::Absent, NilReads::Any);
+            reinterpret_nil(&mut self.history, NilReads::Absent, NilReads::Any);
         }
     }
 
@@ -257,48 +258,48 @@ impl Recorded {
     pub(crate) fn with_nil_as(&self, to: NilReads) -> History {
         let mut history = self.history.clone();
         if let Some(from) = self.nil {
-            take_nil(&mut history, from, to);
+            reinterpret_nil(&mut history, from, to);
         }
         history
     }
 }
 
 /// Returns the micro-operations of a committed transaction, or nothing for any other operation.
-fn steps(call: &Operation) -> &[Value] {
+fn committed_steps(call: &Operation) -> &[Value] {
     if call.kind == Kind::Txn && call.outcome == Outcome::Ok { call.value.items().unwrap_or_default() } else { &[] }
 }
 
-fn shows(step: &Value, value: &Value) -> bool {
-    matches!(micro(step), Some((Micro::Read, _, shown)) if shown == value)
+fn is_read_of(step: &Value, value: &Value) -> bool {
+    matches!(parse_micro_op(step), Some((MicroOpKind::Read, _, observed)) if observed == value)
 }
 
 fn is_ok_read(operation: &Operation) -> bool {
     operation.kind == Kind::Read && operation.outcome == Outcome::Ok
 }
 
-fn take_nil(history: &mut History, from: NilReads, to: NilReads) {
+fn reinterpret_nil(history: &mut History, from: NilReads, to: NilReads) {
     for call in history.operations_mut() {
         if is_ok_read(call) && call.value == from.value() {
             call.value = to.value();
-        } else if steps(call).iter().any(|step| shows(step, &from.value())) {
-            let taken = |step: &Value| match step.items() {
-                Some([name, register, ..]) if shows(step, &from.value()) => {
+        } else if committed_steps(call).iter().any(|step| is_read_of(step, &from.value())) {
+            let convert = |step: &Value| match step.items() {
+                Some([name, register, ..]) if is_read_of(step, &from.value()) => {
                     Value::list(vec![name.clone(), register.clone(), to.value()])
                 }
                 _ => step.clone(),
             };
-            call.value = Value::list(steps(call).iter().map(taken).collect());
+            call.value = Value::list(committed_steps(call).iter().map(convert).collect());
         }
     }
 }
 
 /// Returns a complete and unambiguous name for a value that is not a string.
-pub(crate) fn whole_name(value: &Value) -> String {
+pub(crate) fn canonical_name(value: &Value) -> String {
     crate::format::print::edn(value)
 }
 
 /// Number of leading bytes used to detect the format.
-const RECOGNISED_BYTES: usize = 64 << 10;
+const DETECTION_BYTES: usize = 64 << 10;
 
 /// Reads a history. If `format` or `columns` (for CSV) is `None`, it is detected from the content.
 pub fn read(input: impl Read, format: Option<Format>, columns: Option<&str>) -> Result<Recorded, ReadError> {
@@ -307,24 +308,28 @@ pub fn read(input: impl Read, format: Option<Format>, columns: Option<&str>) -> 
 
 /// Reads a history with the given options.
 pub fn read_with(input: impl Read, options: &ReadOptions) -> Result<Recorded, ReadError> {
-    read_within(input, options, &mut Room::endless())
+    read_within(input, options, &mut ReadLimits::unlimited())
 }
 
 /// Like `read_with`, but fails if the history exceeds the given limits.
-pub(crate) fn read_within(input: impl Read, options: &ReadOptions, room: &mut Room) -> Result<Recorded, ReadError> {
+pub(crate) fn read_within(
+    input: impl Read,
+    options: &ReadOptions,
+    limits: &mut ReadLimits,
+) -> Result<Recorded, ReadError> {
     let mut notes = Vec::new();
-    let mut input = archive::unpacked(Box::new(input), &mut notes, room)?;
-    let begin = archive::peek(&mut input)?;
+    let mut input = archive::unpack(Box::new(input), &mut notes, limits)?;
+    let prefix = archive::peek(&mut input)?;
     let csv = options.columns.as_ref().map(|_| Format::Csv);
-    let recognised = options.format.or(csv).or_else(|| Format::recognise(&begin));
-    let mut input = io::Cursor::new(&begin).chain(input);
-    let is_test = json::holds_history(&begin);
-    if !is_test && recognised == Some(Format::Jsonl) && json::is_one_a_line(&begin) {
-        let mut read = jsonl::read(input, options.order.unwrap_or_default(), room)?;
+    let recognised = options.format.or(csv).or_else(|| Format::recognise(&prefix));
+    let mut input = io::Cursor::new(&prefix).chain(input);
+    let is_test = json::has_history_field(&prefix);
+    if !is_test && recognised == Some(Format::Jsonl) && json::is_one_object_per_line(&prefix) {
+        let mut read = jsonl::read(input, options.order.unwrap_or_default(), limits)?;
         notes.append(&mut read.notes);
-        return Ok(finished(read.history, Format::Jsonl, notes, options));
+        return Ok(finish(read.history, Format::Jsonl, notes, options));
     }
-    let mut bytes = read_whole(&mut input, room)?;
+    let mut bytes = read_whole(&mut input, limits)?;
     let recognised = if is_test {
         json::unwrap_history(&mut bytes).map_err(|reason| ReadError::at(1, reason))?;
         notes.push("read the \"history\" field of a test".to_string());
@@ -334,54 +339,54 @@ pub(crate) fn read_within(input: impl Read, options: &ReadOptions, room: &mut Ro
     };
     // The text before the data may be longer than the prefix used for detection.
     let format = recognised.or_else(|| Format::recognise(&bytes));
-    if format.is_none() && text::data_begin(&bytes).is_empty() {
-        return Ok(finished(History::new(), Format::Jsonl, notes, options));
+    if format.is_none() && text::skip_preamble(&bytes).is_empty() {
+        return Ok(finish(History::new(), Format::Jsonl, notes, options));
     }
     let format = format.ok_or_else(|| ReadError::at(1, "the input is not a history in any supported format"))?;
-    let bytes = text::data(&bytes, format, &mut notes)?;
+    let bytes = text::strip_noise(&bytes, format, &mut notes)?;
     let (joined, format) = match format {
         Format::Jsonl => {
-            let mut read = jsonl::read_objects(&bytes, options.order.unwrap_or_default(), room)?;
+            let mut read = jsonl::read_objects(&bytes, options.order.unwrap_or_default(), limits)?;
             notes.append(&mut read.notes);
-            return Ok(finished(read.history, Format::Jsonl, notes, options));
+            return Ok(finish(read.history, Format::Jsonl, notes, options));
         }
         Format::Csv => {
-            let mut read = csv::read(&bytes, options, room)?;
+            let mut read = csv::read(&bytes, options, limits)?;
             notes.append(&mut read.notes);
-            return Ok(finished(read.history, Format::Csv, notes, options));
+            return Ok(finish(read.history, Format::Csv, notes, options));
         }
         Format::JepsenEdn | Format::PorcupineKv => {
-            let (joined, has_keys) = jepsen::read(&bytes, options, room)?;
+            let (joined, has_keys) = jepsen::read(&bytes, options, limits)?;
             (joined, if has_keys { Format::PorcupineKv } else { Format::JepsenEdn })
         }
-        Format::JepsenJson => (jepsen_json::read(&bytes, options, room)?, Format::JepsenJson),
-        Format::JepsenLog => (jepsen_log::read(&bytes, options, room)?, Format::JepsenLog),
+        Format::JepsenJson => (jepsen_json::read(&bytes, options, limits)?, Format::JepsenJson),
+        Format::JepsenLog => (jepsen_log::read(&bytes, options, limits)?, Format::JepsenLog),
     };
     notes.extend(joined.notes);
     Ok(Recorded { history: joined.history, format, notes, nil: Some(joined.nil) })
 }
 
 /// Completes a history whose format has an explicit representation of an absent value.
-fn finished(mut history: History, format: Format, notes: Vec<String>, options: &ReadOptions) -> Recorded {
+fn finish(mut history: History, format: Format, notes: Vec<String>, options: &ReadOptions) -> Recorded {
     if options.nil == Some(NilReads::Any) {
-        take_nil(&mut history, NilReads::Absent, NilReads::Any);
+        reinterpret_nil(&mut history, NilReads::Absent, NilReads::Any);
     }
     Recorded { history, format, notes, nil: options.nil }
 }
 
 /// Reads a history in the native format, one JSON object per line.
 pub fn read_jsonl(input: impl Read) -> Result<History, ReadError> {
-    jsonl::read(input, Order::Events, &mut Room::endless()).map(|read| read.history)
+    jsonl::read(input, Order::Events, &mut ReadLimits::unlimited()).map(|read| read.history)
 }
 
 /// The result of parsing a format that has whole operations, not only events.
-pub(crate) struct Plain {
+pub(crate) struct ParsedHistory {
     pub(crate) history: History,
     pub(crate) notes: Vec<String>,
 }
 
 /// Reads the whole input into memory, for formats that are not parsed incrementally.
-pub(crate) fn read_whole(input: &mut dyn Read, room: &mut Room) -> Result<Vec<u8>, ReadError> {
+pub(crate) fn read_whole(input: &mut dyn Read, limits: &mut ReadLimits) -> Result<Vec<u8>, ReadError> {
     const STEP_BYTES: u64 = 1 << 20;
     let mut bytes = Vec::new();
     loop {
@@ -389,12 +394,12 @@ pub(crate) fn read_whole(input: &mut dyn Read, room: &mut Room) -> Result<Vec<u8
         if read == 0 {
             return Ok(bytes);
         }
-        room.take(read, 0)?;
+        limits.charge(read, 0)?;
     }
 }
 
 /// Parses one line of a replica dump into its optional time, replica, key and values.
-pub(crate) fn json_dump_line(line: &[u8]) -> Result<(Option<Time>, String, String, Vec<Value>), String> {
+pub(crate) fn parse_dump_line(line: &[u8]) -> Result<(Option<Time>, String, String, Vec<Value>), String> {
     let (mut at, mut replica, mut key, mut values) = (None, None, None, Vec::new());
     let mut scanner = json::Scanner::new(line.trim_ascii());
     scanner.object(|scanner, name| {

@@ -5,18 +5,18 @@ use super::ReadError;
 use super::json::Scanner;
 
 /// A cursor over the top-level objects of a text.
-pub(crate) struct Objects<'a> {
+pub(crate) struct ObjectSplitter<'a> {
     bytes: &'a [u8],
     at: usize,
     line: u64,
     line_begin: usize,
     comments: u64,
-    open: Vec<(u64, usize)>,
+    open_lists: Vec<(u64, usize)>,
 }
 
-impl<'a> Objects<'a> {
+impl<'a> ObjectSplitter<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Objects { bytes, at: 0, line: 1, line_begin: 0, comments: 0, open: Vec::new() }
+        ObjectSplitter { bytes, at: 0, line: 1, line_begin: 0, comments: 0, open_lists: Vec::new() }
     }
 
     /// Returns a note for the report if comments were skipped.
@@ -24,22 +24,22 @@ impl<'a> Objects<'a> {
         (self.comments > 0).then(|| format!("skipped {} comment lines", self.comments))
     }
 
-    fn wrong(&self, reason: &str) -> ReadError {
+    fn error_here(&self, reason: &str) -> ReadError {
         let column = column(&self.bytes[self.line_begin..self.at]);
         ReadError::at(self.line, format!("{reason} (column {column})"))
     }
 
     /// Builds the error for an object that began on `line`, located at the scanner's position within it.
-    pub(crate) fn placed(&self, line: u64, object: &[u8], scanner: &Scanner<'_>, reason: &str) -> ReadError {
-        let done = &object[..scanner.passed().min(object.len())];
-        let lines = done.iter().filter(|byte| **byte == b'\n').count() as u64;
-        let column = match done.iter().rposition(|byte| *byte == b'\n') {
-            Some(at) => column(&done[at + 1..]),
+    pub(crate) fn locate_error(&self, line: u64, object: &[u8], scanner: &Scanner<'_>, reason: &str) -> ReadError {
+        let consumed = &object[..scanner.position().min(object.len())];
+        let lines = consumed.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let column = match consumed.iter().rposition(|byte| *byte == b'\n') {
+            Some(at) => column(&consumed[at + 1..]),
             None => {
                 // The object may not start at the beginning of its line.
                 let begin = self.at - object.len();
                 let line_begin = self.bytes[..begin].iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-                column(&self.bytes[line_begin..begin + done.len()])
+                column(&self.bytes[line_begin..begin + consumed.len()])
             }
         };
         let reason = reason.split(" at column ").next().unwrap_or(reason);
@@ -55,23 +55,23 @@ impl<'a> Objects<'a> {
                     self.line_begin = self.at + 1;
                 }
                 b' ' | b'\t' | b'\r' | b',' | 0x0c | 0x1e => {}
-                b'[' => self.open.push((self.line, self.at)),
-                b']' if self.open.pop().is_some() => {}
-                b'#' => self.pass_comment(),
-                b'/' if self.bytes.get(self.at + 1) == Some(&b'/') => self.pass_comment(),
+                b'[' => self.open_lists.push((self.line, self.at)),
+                b']' if self.open_lists.pop().is_some() => {}
+                b'#' => self.skip_comment(),
+                b'/' if self.bytes.get(self.at + 1) == Some(&b'/') => self.skip_comment(),
                 0xef if self.bytes[self.at..].starts_with(b"\xef\xbb\xbf") => self.at += 2,
                 b'{' => return self.object().map(Some),
-                _ => return Err(self.wrong("expected the start of an object")),
+                _ => return Err(self.error_here("expected the start of an object")),
             }
             self.at += 1;
         }
-        match self.open.pop() {
+        match self.open_lists.pop() {
             None => Ok(None),
             Some((line, _)) => Err(ReadError::at(line, "the closing ']' is missing")),
         }
     }
 
-    fn pass_comment(&mut self) {
+    fn skip_comment(&mut self) {
         self.comments += 1;
         let rest = &self.bytes[self.at..];
         self.at += rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len()) - 1;
@@ -79,18 +79,18 @@ impl<'a> Objects<'a> {
 
     fn object(&mut self) -> Result<(u64, &'a [u8]), ReadError> {
         let (begin, line) = (self.at, self.line);
-        let (mut depth, mut inside) = (0u32, false);
+        let (mut depth, mut in_string) = (0u32, false);
         while let Some(byte) = self.bytes.get(self.at) {
             self.at += 1;
             match byte {
-                b'\\' if inside => self.at += 1,
-                b'"' => inside = !inside,
+                b'\\' if in_string => self.at += 1,
+                b'"' => in_string = !in_string,
                 b'\n' => {
                     self.line += 1;
                     self.line_begin = self.at;
                 }
-                b'{' if !inside => depth += 1,
-                b'}' if !inside => {
+                b'{' if !in_string => depth += 1,
+                b'}' if !in_string => {
                     depth -= 1;
                     if depth == 0 {
                         return Ok((line, &self.bytes[begin..self.at]));
@@ -99,8 +99,8 @@ impl<'a> Objects<'a> {
                 _ => {}
             }
         }
-        let what = if inside { "a string or an object is not closed" } else { "an object is not closed" };
-        Err(ReadError::at(line, what))
+        let reason = if in_string { "a string or an object is not closed" } else { "an object is not closed" };
+        Err(ReadError::at(line, reason))
     }
 }
 

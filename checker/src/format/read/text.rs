@@ -11,10 +11,10 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const PADDING: [u8; 2] = [0x1a, 0];
 
 /// Returns the text from where its data begins, after any whitespace, fences, prompts and comments.
-pub(crate) fn data_begin(text: &[u8]) -> &[u8] {
+pub(crate) fn skip_preamble(text: &[u8]) -> &[u8] {
     let mut rest = text;
     loop {
-        rest = trimmed(rest);
+        rest = trim_leading_noise(rest);
         let line = rest.split(|byte| *byte == b'\n' || *byte == b'\r').next().unwrap_or_default();
         if line.is_empty() || !(is_fence(line) || is_prompt(line) || is_comment(line)) {
             return rest;
@@ -23,7 +23,7 @@ pub(crate) fn data_begin(text: &[u8]) -> &[u8] {
     }
 }
 
-fn trimmed(text: &[u8]) -> &[u8] {
+fn trim_leading_noise(text: &[u8]) -> &[u8] {
     let mut rest = text;
     loop {
         let before = rest.len();
@@ -31,7 +31,7 @@ fn trimmed(text: &[u8]) -> &[u8] {
         for space in [BYTE_ORDER_MARK, b"\xc2\xa0", b"\xe2\x80\x8b"] {
             rest = rest.strip_prefix(space).unwrap_or(rest);
         }
-        if let Some((sequence, _)) = escape(rest) {
+        if let Some((sequence, _)) = split_escape_sequence(rest) {
             rest = &rest[sequence..];
         }
         if rest.len() == before {
@@ -41,10 +41,10 @@ fn trimmed(text: &[u8]) -> &[u8] {
 }
 
 /// If `text` starts with a terminal escape sequence, returns its length and the text after it.
-fn escape(text: &[u8]) -> Option<(usize, &[u8])> {
+fn split_escape_sequence(text: &[u8]) -> Option<(usize, &[u8])> {
     let inside = text.strip_prefix(b"\x1b[")?;
-    let letter = inside.iter().position(u8::is_ascii_alphabetic)?;
-    Some((letter + 3, &inside[letter + 1..]))
+    let final_byte = inside.iter().position(u8::is_ascii_alphabetic)?;
+    Some((final_byte + 3, &inside[final_byte + 1..]))
 }
 
 /// Returns whether the line is a Markdown code fence.
@@ -67,16 +67,22 @@ fn is_prompt(line: &[u8]) -> bool {
     if line.contains(['{', '}', '[', '(', '"', '\t', ',']) {
         return false;
     }
-    let ends = |mark: char| {
-        let (before, typed) = line.split_once(mark)?;
+    let prefix_before = |prompt_char: char| {
+        let (before, typed) = line.split_once(prompt_char)?;
         (typed.is_empty() || typed.starts_with(' ')).then(|| before.to_string())
     };
-    let is_place = |before: String| before.is_empty() || before.contains(['@', '~']) && before.split(' ').count() < 4;
-    line.starts_with("PS ") && line.contains('>') || ['$', '%', '#'].into_iter().filter_map(ends).any(is_place)
+    let is_prompt_prefix =
+        |before: String| before.is_empty() || before.contains(['@', '~']) && before.split(' ').count() < 4;
+    line.starts_with("PS ") && line.contains('>')
+        || ['$', '%', '#'].into_iter().filter_map(prefix_before).any(is_prompt_prefix)
 }
 
 /// Returns the text with its noise removed.
-pub(crate) fn data<'a>(bytes: &'a [u8], format: Format, notes: &mut Vec<String>) -> Result<Cow<'a, [u8]>, ReadError> {
+pub(crate) fn strip_noise<'a>(
+    bytes: &'a [u8],
+    format: Format,
+    notes: &mut Vec<String>,
+) -> Result<Cow<'a, [u8]>, ReadError> {
     let mut text = Cow::Borrowed(bytes);
     let end = bytes.iter().rposition(|byte| !PADDING.contains(byte)).map_or(0, |at| at + 1);
     if bytes.len() - end > 1 {
@@ -86,7 +92,7 @@ pub(crate) fn data<'a>(bytes: &'a [u8], format: Format, notes: &mut Vec<String>)
         Cow::Borrowed(bytes) => &bytes[..end],
         Cow::Owned(_) => unreachable!("the text has not been copied yet"),
     });
-    if text.windows(2).any(|two| two == b"\x1b[") {
+    if text.windows(2).any(|pair| pair == b"\x1b[") {
         notes.push("skipped terminal colour codes".to_string());
         text = Cow::Owned(without_escapes(&text));
     }
@@ -100,7 +106,7 @@ pub(crate) fn data<'a>(bytes: &'a [u8], format: Format, notes: &mut Vec<String>)
             text = Cow::Owned(text[BYTE_ORDER_MARK.len()..].to_vec());
         }
     } else {
-        unwrap(&mut text, notes)?;
+        blank_wrapping(&mut text, notes)?;
     }
     Ok(text)
 }
@@ -109,8 +115,8 @@ fn without_escapes(text: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some(byte) = rest.first() {
-        match escape(rest) {
-            Some((_, behind)) => rest = behind,
+        match split_escape_sequence(rest) {
+            Some((_, after)) => rest = after,
             None => {
                 plain.push(*byte);
                 rest = &rest[1..];
@@ -121,24 +127,24 @@ fn without_escapes(text: &[u8]) -> Vec<u8> {
 }
 
 /// Replaces prompts and fences around the data with spaces, which preserves line and column numbers.
-fn unwrap(text: &mut Cow<'_, [u8]>, notes: &mut Vec<String>) -> Result<(), ReadError> {
-    let begin = text.len() - data_begin(text).len();
+fn blank_wrapping(text: &mut Cow<'_, [u8]>, notes: &mut Vec<String>) -> Result<(), ReadError> {
+    let begin = text.len() - skip_preamble(text).len();
     let head = &text[..begin];
     let is_wrapping = |line: &&[u8]| is_fence(line.trim_ascii()) || is_prompt(line.trim_ascii());
     let fenced = head.split(|byte| *byte == b'\n').any(|line| is_fence(line.trim_ascii()));
-    let mut passed = head.split(|byte| *byte == b'\n').filter(is_wrapping).count();
+    let mut skipped = head.split(|byte| *byte == b'\n').filter(is_wrapping).count();
     let before = 0..begin;
     let mut blanks = vec![before];
     let (mut at, mut line_number, mut closed) =
         (begin, 1 + head.iter().filter(|byte| **byte == b'\n').count() as u64, false);
     for line in text[begin..].split(|byte| *byte == b'\n') {
-        let shown = line.trim_ascii();
-        if closed && !shown.is_empty() && !is_prompt(shown) && !is_comment(shown) {
+        let content = line.trim_ascii();
+        if closed && !content.is_empty() && !is_prompt(content) && !is_comment(content) {
             return Err(ReadError::at(line_number, "unexpected text after the code fence that closes the history"));
         }
-        closed |= fenced && is_fence(shown);
-        if closed && !shown.is_empty() {
-            passed += 1;
+        closed |= fenced && is_fence(content);
+        if closed && !content.is_empty() {
+            skipped += 1;
             blanks.push(at..at + line.len());
         }
         at += line.len() + 1;
@@ -146,11 +152,11 @@ fn unwrap(text: &mut Cow<'_, [u8]>, notes: &mut Vec<String>) -> Result<(), ReadE
     }
     let last_begin = text.trim_ascii_end().iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
     if last_begin > begin && !closed && is_prompt(text[last_begin..].trim_ascii()) {
-        passed += 1;
+        skipped += 1;
         blanks.push(last_begin..text.len());
     }
-    if passed > 0 {
-        notes.push(format!("skipped {passed} lines of shell prompts or code fences around the history"));
+    if skipped > 0 {
+        notes.push(format!("skipped {skipped} lines of shell prompts or code fences around the history"));
     }
     let is_needed = |blank: &std::ops::Range<usize>| text[blank.clone()].iter().any(|byte| !byte.is_ascii_whitespace());
     for blank in blanks.into_iter().filter(|blank| is_needed(blank)).collect::<Vec<_>>() {

@@ -8,8 +8,8 @@
 //!
 //! Precondition: each client's operations are sequential. Otherwise releases cannot be matched with acquires.
 
-use super::elements::NOBODY;
-use super::{Broken, Key, Ruling, Stopped};
+use super::elements::NO_OPERATION;
+use super::{Counterexample, DirectOutcome, EarlyExit, KeyContext};
 use crate::explain;
 use crate::history::value::FastMap;
 use crate::history::{ClientId, Kind, NEVER, OperationId, Outcome, Time};
@@ -27,53 +27,53 @@ struct Section {
 }
 
 /// Checks one lock.
-pub(super) fn judge(key: &Key<'_>) -> Result<Ruling, Stopped> {
+pub(super) fn check(key: &KeyContext<'_>) -> Result<DirectOutcome, EarlyExit> {
     let sections = sections(key, false)?;
-    let order = by_time(key, sections)?;
-    Ok(found(&order))
+    let order = sort_by_time(key, sections)?;
+    Ok(witness_of(&order))
 }
 
 /// Checks one fenced lock.
-pub(super) fn judge_fenced(key: &Key<'_>) -> Result<Ruling, Stopped> {
-    let mut sections = by_time(key, sections(key, true)?)?;
-    let untold = sections.iter().any(|section| section.token.is_none());
-    let mut told: Vec<Section> = sections.iter().copied().filter(|section| section.token.is_some()).collect();
-    told.sort_by_key(|section| section.token);
+pub(super) fn check_fenced(key: &KeyContext<'_>) -> Result<DirectOutcome, EarlyExit> {
+    let mut sections = sort_by_time(key, sections(key, true)?)?;
+    let has_missing_token = sections.iter().any(|section| section.token.is_none());
+    let mut with_tokens: Vec<Section> = sections.iter().copied().filter(|section| section.token.is_some()).collect();
+    with_tokens.sort_by_key(|section| section.token);
     // Among the sections with smaller tokens, the one that definitely held the lock latest.
     let mut latest: Option<Section> = None;
-    for section in &told {
+    for section in &with_tokens {
         if let Some(before) = latest
             && (section.from < before.until || before.token == section.token)
         {
-            return Err(broken(key, Anomaly::TokenBack, &before, section));
+            return Err(violation(key, Anomaly::TokenBack, &before, section));
         }
         latest = latest.filter(|known| known.until >= section.until).or(Some(*section));
     }
-    if let Some(pair) = told.windows(2).find(|pair| pair[0].token == pair[1].token) {
-        return Err(broken(key, Anomaly::TokenBack, &pair[0], &pair[1]));
+    if let Some(pair) = with_tokens.windows(2).find(|pair| pair[0].token == pair[1].token) {
+        return Err(violation(key, Anomaly::TokenBack, &pair[0], &pair[1]));
     }
-    if untold {
-        return Err(Stopped::Open("an acquire did not report its token"));
+    if has_missing_token {
+        return Err(EarlyExit::Inconclusive("an acquire did not report its token"));
     }
     sections.sort_by_key(|section| section.token);
-    Ok(found(&sections))
+    Ok(witness_of(&sections))
 }
 
-fn found(sections: &[Section]) -> Ruling {
+fn witness_of(sections: &[Section]) -> DirectOutcome {
     let calls = sections.iter().flat_map(|section| [section.acquire, section.release]);
-    Ruling::Order(calls.filter(|id| *id != NOBODY).collect())
+    DirectOutcome::Witness(calls.filter(|id| *id != NO_OPERATION).collect())
 }
 
 /// Pairs each client's acquires and releases into sections.
-fn sections(key: &Key<'_>, fenced: bool) -> Result<Vec<Section>, Stopped> {
-    let mut of_client: FastMap<u32, Vec<OperationId>> = FastMap::default();
+fn sections(key: &KeyContext<'_>, fenced: bool) -> Result<Vec<Section>, EarlyExit> {
+    let mut by_client: FastMap<u32, Vec<OperationId>> = FastMap::default();
     let mut clients: Vec<ClientId> = Vec::new();
     for id in key.ids {
         let operation = key.history.operation(*id);
         if operation.outcome == Outcome::Fail {
             continue;
         }
-        let calls = of_client.entry(operation.client.0).or_default();
+        let calls = by_client.entry(operation.client.0).or_default();
         if calls.is_empty() {
             clients.push(operation.client);
         }
@@ -81,10 +81,10 @@ fn sections(key: &Key<'_>, fenced: bool) -> Result<Vec<Section>, Stopped> {
     }
     let (mut sections, mut steps) = (Vec::with_capacity(key.ids.len() / 2 + 1), 0);
     for client in clients {
-        let calls = of_client.get_mut(&client.0).expect("every listed client has operations");
+        let calls = by_client.get_mut(&client.0).expect("every listed client has operations");
         calls.sort_by_key(|id| (key.start(*id), *id));
         if calls.windows(2).any(|pair| key.start(pair[1]) <= key.end(pair[0])) {
-            return Err(Stopped::Open("a client has overlapping operations"));
+            return Err(EarlyExit::Inconclusive("a client has overlapping operations"));
         }
         let mut held: Option<Section> = None;
         for (at, id) in calls.iter().enumerate() {
@@ -95,13 +95,13 @@ fn sections(key: &Key<'_>, fenced: bool) -> Result<Vec<Section>, Stopped> {
                 (Kind::Acquire, Some(earlier)) => {
                     let next = calls.get(at + 1).copied();
                     let next = next.filter(|next| key.history.operation(*next).kind == Kind::Release);
-                    let again = Section { acquire: *id, release: next.unwrap_or(NOBODY), ..earlier };
-                    return Err(broken(key, Anomaly::HeldTwice, &earlier, &again));
+                    let second_acquire = Section { acquire: *id, release: next.unwrap_or(NO_OPERATION), ..earlier };
+                    return Err(violation(key, Anomaly::HeldTwice, &earlier, &second_acquire));
                 }
                 (Kind::Acquire, None) => {
                     let token = operation.value.as_integer().filter(|_| fenced);
                     let from = key.end(*id);
-                    held = Some(Section { acquire: *id, release: NOBODY, from, until: NEVER, token });
+                    held = Some(Section { acquire: *id, release: NO_OPERATION, from, until: NEVER, token });
                 }
                 (Kind::Release, Some(section)) => {
                     sections.push(Section { release: *id, until: key.start(*id), ..section });
@@ -109,12 +109,17 @@ fn sections(key: &Key<'_>, fenced: bool) -> Result<Vec<Section>, Stopped> {
                 }
                 (Kind::Release, None) if operation.outcome == Outcome::Unknown => {}
                 (Kind::Release, None) => {
-                    let words = explain::not_held(key.history, *id);
+                    let explanation = explain::not_held(key.history, *id);
                     let operations = vec![*id];
                     let about = Vec::new();
-                    return Err(Stopped::Broken(Broken { anomaly: Anomaly::NotHeld, operations, about, words }));
+                    return Err(EarlyExit::Violation(Counterexample {
+                        anomaly: Anomaly::NotHeld,
+                        operations,
+                        elements: about,
+                        explanation,
+                    }));
                 }
-                _ => return Err(Stopped::Open("an operation is not supported by the model")),
+                _ => return Err(EarlyExit::Inconclusive("an operation is not supported by the model")),
             }
         }
         sections.extend(held);
@@ -123,22 +128,22 @@ fn sections(key: &Key<'_>, fenced: bool) -> Result<Vec<Section>, Stopped> {
 }
 
 /// Sorts the sections by time and checks that their spans do not overlap.
-fn by_time(key: &Key<'_>, mut sections: Vec<Section>) -> Result<Vec<Section>, Stopped> {
+fn sort_by_time(key: &KeyContext<'_>, mut sections: Vec<Section>) -> Result<Vec<Section>, EarlyExit> {
     sections.sort_by_key(|section| (section.from, section.acquire));
     match sections.windows(2).find(|pair| pair[1].from < pair[0].until) {
-        Some(pair) => Err(broken(key, Anomaly::HeldTwice, &pair[0], &pair[1])),
+        Some(pair) => Err(violation(key, Anomaly::HeldTwice, &pair[0], &pair[1])),
         None => Ok(sections),
     }
 }
 
-fn broken(key: &Key<'_>, anomaly: Anomaly, one: &Section, other: &Section) -> Stopped {
+fn violation(key: &KeyContext<'_>, anomaly: Anomaly, one: &Section, other: &Section) -> EarlyExit {
     let calls = [other.acquire, one.acquire, one.release, other.release];
     let mut operations: Vec<OperationId> = Vec::new();
-    for id in calls.into_iter().filter(|id| *id != NOBODY) {
+    for id in calls.into_iter().filter(|id| *id != NO_OPERATION) {
         if !operations.contains(&id) {
             operations.push(id);
         }
     }
-    let words = explain::held(key.history, anomaly, [one.acquire, one.release], other.acquire);
-    Stopped::Broken(Broken { anomaly, operations, about: Vec::new(), words })
+    let explanation = explain::lock_conflict(key.history, anomaly, [one.acquire, one.release], other.acquire);
+    EarlyExit::Violation(Counterexample { anomaly, operations, elements: Vec::new(), explanation })
 }

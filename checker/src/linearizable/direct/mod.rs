@@ -25,79 +25,79 @@ use crate::report::Anomaly;
 
 /// The outcome of a direct method.
 #[derive(Debug)]
-pub(crate) enum Ruling {
+pub(crate) enum DirectOutcome {
     /// A witness: an order that explains every result.
-    Order(Vec<OperationId>),
+    Witness(Vec<OperationId>),
     /// A counterexample: operations that have no valid order.
-    Broken(Broken),
+    Violation(Counterexample),
     /// The given precondition does not hold and no violation was found. A search must decide.
-    Open(&'static str),
+    Inconclusive(&'static str),
     /// The given budget was exhausted.
-    Ended(&'static str),
+    Exhausted(&'static str),
 }
 
 /// A violation found by a direct method.
 #[derive(Debug)]
-pub(crate) struct Broken {
+pub(crate) struct Counterexample {
     pub(crate) anomaly: Anomaly,
     /// The operations that show it, most relevant first.
     pub(crate) operations: Vec<OperationId>,
     /// The elements that the violation is restricted to.
-    pub(crate) about: Vec<Value>,
+    pub(crate) elements: Vec<Value>,
     /// A one-sentence explanation.
-    pub(crate) words: String,
+    pub(crate) explanation: String,
 }
 
 /// Upper bound on a method's memory per operation: its position and times in an order, twice over while sorting.
 const OPERATION_BYTES: usize = 160;
 
 /// Checks one key. Returns `None` if its model has no direct method.
-pub(crate) fn judge(
+pub(crate) fn check(
     history: &History,
     ids: &[OperationId],
     rules: &Rules,
     model: ModelKind,
     clock: &Clock,
-) -> Option<Ruling> {
+) -> Option<DirectOutcome> {
     let method = match model {
-        ModelKind::Set => set::judge,
-        ModelKind::Queue => queue::judge,
-        ModelKind::UnorderedQueue => queue::judge_unordered,
-        ModelKind::Mutex => lock::judge,
-        ModelKind::FencedLock => lock::judge_fenced,
-        ModelKind::Counter => counter::judge,
+        ModelKind::Set => set::check,
+        ModelKind::Queue => queue::check,
+        ModelKind::UnorderedQueue => queue::check_unordered,
+        ModelKind::Mutex => lock::check,
+        ModelKind::FencedLock => lock::check_fenced,
+        ModelKind::Counter => counter::check,
         ModelKind::Auto | ModelKind::Register | ModelKind::Kv | ModelKind::TotalQueue => return None,
         ModelKind::MultiRegister => return None,
         ModelKind::SetFull | ModelKind::Broadcast | ModelKind::UniqueIds | ModelKind::Kafka => return None,
     };
     let bytes = ids.len().saturating_mul(OPERATION_BYTES);
-    if let Some(ended) = clock.ended(0, bytes) {
-        return Some(Ruling::Ended(ended));
+    if let Some(exhausted) = clock.exhausted_limit(0, bytes) {
+        return Some(DirectOutcome::Exhausted(exhausted));
     }
-    let key = Key { history, ids, rules, clock };
-    Some(method(&key).unwrap_or_else(|stopped| match stopped {
-        Stopped::Broken(broken) => Ruling::Broken(broken),
-        Stopped::Open(premise) => Ruling::Open(premise),
-        Stopped::Ended(budget) => Ruling::Ended(budget),
+    let key = KeyContext { history, ids, rules, clock };
+    Some(method(&key).unwrap_or_else(|exit| match exit {
+        EarlyExit::Violation(counterexample) => DirectOutcome::Violation(counterexample),
+        EarlyExit::Inconclusive(premise) => DirectOutcome::Inconclusive(premise),
+        EarlyExit::Exhausted(budget) => DirectOutcome::Exhausted(budget),
     }))
 }
 
 /// The reason a method stopped without a witness.
-enum Stopped {
-    Broken(Broken),
-    Open(&'static str),
-    Ended(&'static str),
+enum EarlyExit {
+    Violation(Counterexample),
+    Inconclusive(&'static str),
+    Exhausted(&'static str),
 }
 
 /// The inputs that a direct method needs for one key.
-struct Key<'a> {
+struct KeyContext<'a> {
     history: &'a History,
     ids: &'a [OperationId],
     rules: &'a Rules,
     clock: &'a Clock,
 }
 
-impl Key<'_> {
+impl KeyContext<'_> {
     fn start(&self, id: OperationId) -> Time {
         interval(self.history, id).0
     }
@@ -107,18 +107,18 @@ impl Key<'_> {
     }
 
     /// Counts a step and periodically checks the time budget. It is cheap enough to call for every element.
-    fn tick(&self, steps: &mut usize) -> Result<(), Stopped> {
-        const STEPS_A_LOOK: usize = 1 << 16;
+    fn tick(&self, steps: &mut usize) -> Result<(), EarlyExit> {
+        const STEPS_PER_BUDGET_CHECK: usize = 1 << 16;
         *steps += 1;
-        match steps.is_multiple_of(STEPS_A_LOOK).then(|| self.clock.ended(0, 0)).flatten() {
-            Some(budget) => Err(Stopped::Ended(budget)),
+        match steps.is_multiple_of(STEPS_PER_BUDGET_CHECK).then(|| self.clock.exhausted_limit(0, 0)).flatten() {
+            Some(budget) => Err(EarlyExit::Exhausted(budget)),
             None => Ok(()),
         }
     }
 
     /// Returns the operations sorted by position, with ties broken by start time so that none comes after an operation
     /// that started after it ended.
-    fn in_order<P: Ord + Copy>(&self, mut placed: Vec<(P, Time, OperationId)>) -> Vec<OperationId> {
+    fn sort_by_position<P: Ord + Copy>(&self, mut placed: Vec<(P, Time, OperationId)>) -> Vec<OperationId> {
         placed.sort_unstable();
         placed.into_iter().map(|(.., id)| id).collect()
     }

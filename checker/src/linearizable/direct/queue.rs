@@ -19,99 +19,99 @@
 //! See Henzinger, Sezgin and Vafeiadis, *Aspect-oriented linearizability proofs* (CONCUR 2013), and Bouajjani, Emmi,
 //! Enea and Hamza, *On reducing linearizability to state reachability* (ICALP 2015).
 
-use super::elements::{Elements, NOBODY};
-use super::{Broken, Key, Ruling, Stopped};
+use super::elements::{Elements, NO_OPERATION};
+use super::{Counterexample, DirectOutcome, EarlyExit, KeyContext};
 use crate::history::{Kind, NEVER, OperationId, Outcome, Time};
 use crate::report::Anomaly;
 use crate::{Value, explain};
 
 /// The enqueue and dequeue of one element, with their time bounds.
 #[derive(Clone, Copy, Debug)]
-struct Way {
-    put: OperationId,
+struct ElementSpan {
+    enqueue: OperationId,
     /// `NO_OPERATION` if the element is never dequeued.
-    taken: OperationId,
+    dequeue: OperationId,
     /// The earliest and latest time of the enqueue. The latest is no later than the end of the dequeue.
-    put_from: Time,
-    put_until: Time,
+    enqueue_start: Time,
+    enqueue_end: Time,
     /// The earliest and latest time of the dequeue, or `NEVER` if there is none. The earliest is no earlier than the
     /// start of the enqueue.
-    taken_from: Time,
-    taken_until: Time,
+    dequeue_start: Time,
+    dequeue_end: Time,
 }
 
 /// The state of a queue check.
-struct Queue<'a> {
-    key: &'a Key<'a>,
+struct QueueCheck<'a> {
+    key: &'a KeyContext<'a>,
     is_ordered: bool,
     elements: Elements<'a>,
     /// For each element, the operation that dequeued it.
-    taken: Vec<OperationId>,
-    empty: Vec<OperationId>,
+    dequeued_by: Vec<OperationId>,
+    empty_dequeues: Vec<OperationId>,
     /// Whether a dequeue has an unknown outcome, and so may have taken an element that no other dequeue returned.
-    unknown_takes: bool,
+    has_unknown_dequeue: bool,
     premise: Option<&'static str>,
     steps: usize,
 }
 
 /// Checks one FIFO queue.
-pub(super) fn judge(key: &Key<'_>) -> Result<Ruling, Stopped> {
-    judge_as(key, true)
+pub(super) fn check(key: &KeyContext<'_>) -> Result<DirectOutcome, EarlyExit> {
+    check_queue(key, true)
 }
 
 /// Checks one unordered queue.
-pub(super) fn judge_unordered(key: &Key<'_>) -> Result<Ruling, Stopped> {
-    judge_as(key, false)
+pub(super) fn check_unordered(key: &KeyContext<'_>) -> Result<DirectOutcome, EarlyExit> {
+    check_queue(key, false)
 }
 
-fn judge_as(key: &Key<'_>, is_ordered: bool) -> Result<Ruling, Stopped> {
-    let mut queue = Queue::of(key, is_ordered)?;
-    queue.take()?;
-    let ways = queue.ways()?;
+fn check_queue(key: &KeyContext<'_>, is_ordered: bool) -> Result<DirectOutcome, EarlyExit> {
+    let mut queue = QueueCheck::new(key, is_ordered)?;
+    queue.match_dequeues()?;
+    let spans = queue.element_spans()?;
     if queue.is_ordered {
-        queue.check_order(&ways)?;
+        queue.check_order(&spans)?;
     }
-    let moments = queue.moments(&ways)?;
+    let empty_points = queue.find_empty_points(&spans)?;
     match queue.premise {
-        Some(premise) => Err(Stopped::Open(premise)),
-        None => queue.order(&ways, &moments),
+        Some(premise) => Err(EarlyExit::Inconclusive(premise)),
+        None => queue.build_witness(&spans, &empty_points),
     }
 }
 
-impl<'a> Queue<'a> {
-    fn of(key: &'a Key<'a>, is_ordered: bool) -> Result<Self, Stopped> {
-        let mut queue = Queue {
+impl<'a> QueueCheck<'a> {
+    fn new(key: &'a KeyContext<'a>, is_ordered: bool) -> Result<Self, EarlyExit> {
+        let mut queue = QueueCheck {
             key,
             is_ordered,
             elements: Elements::default(),
-            taken: Vec::new(),
-            empty: Vec::new(),
-            unknown_takes: false,
+            dequeued_by: Vec::new(),
+            empty_dequeues: Vec::new(),
+            has_unknown_dequeue: false,
             premise: None,
             steps: 0,
         };
-        let holds_at_first = key.rules.init.items().is_some_and(|items| !items.is_empty());
-        if holds_at_first {
-            return Err(Stopped::Open("the queue is not initially empty"));
+        let has_initial_items = key.rules.init.items().is_some_and(|items| !items.is_empty());
+        if has_initial_items {
+            return Err(EarlyExit::Inconclusive("the queue is not initially empty"));
         }
         for id in key.ids {
             key.tick(&mut queue.steps)?;
             let operation = key.history.operation(*id);
             if operation.kind == Kind::Enqueue && operation.outcome != Outcome::Fail {
                 if operation.value.is_absent() {
-                    return Err(Stopped::Open("an absent value was enqueued"));
+                    return Err(EarlyExit::Inconclusive("an absent value was enqueued"));
                 }
-                if !queue.elements.put(&operation.value, *id) {
+                if !queue.elements.insert(&operation.value, *id) {
                     queue.premise = Some("an element was enqueued more than once");
                 }
             }
         }
-        queue.taken = vec![NOBODY; queue.elements.all.len()];
+        queue.dequeued_by = vec![NO_OPERATION; queue.elements.all.len()];
         Ok(queue)
     }
 
     /// Matches each dequeue with its element.
-    fn take(&mut self) -> Result<(), Stopped> {
+    fn match_dequeues(&mut self) -> Result<(), EarlyExit> {
         let key = self.key;
         for id in key.ids {
             key.tick(&mut self.steps)?;
@@ -125,244 +125,274 @@ impl<'a> Queue<'a> {
                     continue;
                 }
                 (Kind::Dequeue, Outcome::Unknown) => {
-                    self.unknown_takes = true;
+                    self.has_unknown_dequeue = true;
                     continue;
                 }
                 (Kind::Dequeue, Outcome::Ok) => {}
-                (Kind::Drain, _) => return Err(Stopped::Open("the history contains a drain")),
-                _ => return Err(Stopped::Open("an operation is not supported by the model")),
+                (Kind::Drain, _) => return Err(EarlyExit::Inconclusive("the history contains a drain")),
+                _ => return Err(EarlyExit::Inconclusive("an operation is not supported by the model")),
             }
             match &operation.value {
-                Value::Absent => self.empty.push(*id),
-                value => self.take_one(*id, value)?,
+                Value::Absent => self.empty_dequeues.push(*id),
+                value => self.match_dequeue(*id, value)?,
             }
         }
         Ok(())
     }
 
-    fn take_one(&mut self, id: OperationId, value: &Value) -> Result<(), Stopped> {
+    fn match_dequeue(&mut self, id: OperationId, value: &Value) -> Result<(), EarlyExit> {
         let Some(number) = self.elements.find(value) else {
-            return Err(Stopped::Broken(Elements::never_put(self.key, id, value)));
+            return Err(EarlyExit::Violation(Elements::never_inserted(self.key, id, value)));
         };
         let element = self.elements.all[number as usize];
-        if !element.is_single {
+        if !element.is_unique {
             return Ok(());
         }
-        let (history, about) = (self.key.history, vec![value.clone()]);
-        let other = std::mem::replace(&mut self.taken[number as usize], id);
-        if other != NOBODY {
-            let words = explain::taken_twice(history, other, id, value);
-            let operations = vec![other, id, element.putter];
-            return Err(Stopped::Broken(Broken { anomaly: Anomaly::TakenTwice, operations, about, words }));
+        let (history, elements) = (self.key.history, vec![value.clone()]);
+        let other = std::mem::replace(&mut self.dequeued_by[number as usize], id);
+        if other != NO_OPERATION {
+            let explanation = explain::taken_twice(history, other, id, value);
+            let operations = vec![other, id, element.inserted_by];
+            return Err(EarlyExit::Violation(Counterexample {
+                anomaly: Anomaly::TakenTwice,
+                operations,
+                elements,
+                explanation,
+            }));
         }
         Ok(())
     }
 
     /// Returns the spans of all unique elements that were definitely in the queue.
-    fn ways(&mut self) -> Result<Vec<Way>, Stopped> {
+    fn element_spans(&mut self) -> Result<Vec<ElementSpan>, EarlyExit> {
         let key = self.key;
-        let mut ways = Vec::with_capacity(self.elements.all.len());
-        for (element, taken) in self.elements.all.iter().zip(&self.taken) {
+        let mut spans = Vec::with_capacity(self.elements.all.len());
+        for (element, taken) in self.elements.all.iter().zip(&self.dequeued_by) {
             key.tick(&mut self.steps)?;
-            let (put_from, put_until) = (key.start(element.putter), key.end(element.putter));
+            let (enqueue_start, enqueue_end) = (key.start(element.inserted_by), key.end(element.inserted_by));
             // An element whose enqueue has an unknown outcome and that was never dequeued need not have been in the
             // queue.
-            if !element.is_single || *taken == NOBODY && put_until == NEVER {
+            if !element.is_unique || *taken == NO_OPERATION && enqueue_end == NEVER {
                 continue;
             }
-            if *taken == NOBODY {
-                if self.unknown_takes {
+            if *taken == NO_OPERATION {
+                if self.has_unknown_dequeue {
                     self.premise = Some(
                         "a dequeue with an unknown outcome may have taken an element that no other dequeue returned",
                     );
                     continue;
                 }
-                let (taken_from, taken_until) = (NEVER, NEVER);
-                ways.push(Way { put: element.putter, taken: NOBODY, put_from, put_until, taken_from, taken_until });
+                let (dequeue_start, dequeue_end) = (NEVER, NEVER);
+                spans.push(ElementSpan {
+                    enqueue: element.inserted_by,
+                    dequeue: NO_OPERATION,
+                    enqueue_start,
+                    enqueue_end,
+                    dequeue_start,
+                    dequeue_end,
+                });
                 continue;
             }
-            let (taken_from, taken_until) = (key.start(*taken), key.end(*taken));
-            if taken_until < put_from {
-                let value = &key.history.operation(element.putter).value;
-                let words = explain::too_early(key.history, *taken, element.putter, value);
-                let (operations, about) = (vec![*taken, element.putter], vec![value.clone()]);
-                return Err(Stopped::Broken(Broken { anomaly: Anomaly::Torn, operations, about, words }));
+            let (dequeue_start, dequeue_end) = (key.start(*taken), key.end(*taken));
+            if dequeue_end < enqueue_start {
+                let value = &key.history.operation(element.inserted_by).value;
+                let explanation = explain::too_early(key.history, *taken, element.inserted_by, value);
+                let (operations, elements) = (vec![*taken, element.inserted_by], vec![value.clone()]);
+                return Err(EarlyExit::Violation(Counterexample {
+                    anomaly: Anomaly::Torn,
+                    operations,
+                    elements,
+                    explanation,
+                }));
             }
-            ways.push(Way {
-                put: element.putter,
-                taken: *taken,
-                put_from,
-                put_until: put_until.min(taken_until),
-                taken_from: taken_from.max(put_from),
-                taken_until,
+            spans.push(ElementSpan {
+                enqueue: element.inserted_by,
+                dequeue: *taken,
+                enqueue_start,
+                enqueue_end: enqueue_end.min(dequeue_end),
+                dequeue_start: dequeue_start.max(enqueue_start),
+                dequeue_end,
             });
         }
-        Ok(ways)
+        Ok(spans)
     }
 
     /// Checks FIFO order: no element overtakes another.
-    fn check_order(&mut self, ways: &[Way]) -> Result<(), Stopped> {
-        let mut by_start: Vec<&Way> = ways.iter().collect();
-        by_start.sort_unstable_by_key(|way| way.put_from);
+    fn check_order(&mut self, spans: &[ElementSpan]) -> Result<(), EarlyExit> {
+        let mut by_start: Vec<&ElementSpan> = spans.iter().collect();
+        by_start.sort_unstable_by_key(|span| span.enqueue_start);
         let mut by_end = by_start.clone();
-        by_end.sort_unstable_by_key(|way| way.put_until);
+        by_end.sort_unstable_by_key(|span| span.enqueue_end);
         // Among the elements that were definitely enqueued earlier, the one that was dequeued last.
-        let (mut last, mut next) = (None::<&Way>, 0);
-        for way in by_start {
+        let (mut last, mut next) = (None::<&ElementSpan>, 0);
+        for span in by_start {
             self.key.tick(&mut self.steps)?;
-            while by_end[next].put_until < way.put_from {
-                last = last.filter(|known| known.taken_from >= by_end[next].taken_from).or(Some(by_end[next]));
+            while by_end[next].enqueue_end < span.enqueue_start {
+                last = last.filter(|known| known.dequeue_start >= by_end[next].dequeue_start).or(Some(by_end[next]));
                 next += 1;
             }
             if let Some(first) = last
-                && way.taken_until < first.taken_from
+                && span.dequeue_end < first.dequeue_start
             {
-                return Err(self.overtaken(first, way));
+                return Err(self.overtaking_violation(first, span));
             }
         }
         Ok(())
     }
 
-    fn value(&self, way: &Way) -> Value {
-        self.key.history.operation(way.put).value.clone()
+    fn value(&self, span: &ElementSpan) -> Value {
+        self.key.history.operation(span.enqueue).value.clone()
     }
 
-    fn overtaken(&self, first: &Way, second: &Way) -> Stopped {
-        let about = vec![self.value(first), self.value(second)];
-        let operations = [second.taken, first.put, second.put, first.taken];
-        let operations: Vec<OperationId> = operations.into_iter().filter(|id| *id != NOBODY).collect();
-        let words = explain::overtaken(self.key.history, &operations, &about);
-        Stopped::Broken(Broken { anomaly: Anomaly::OutOfOrder, operations, about, words })
+    fn overtaking_violation(&self, first: &ElementSpan, second: &ElementSpan) -> EarlyExit {
+        let elements = vec![self.value(first), self.value(second)];
+        let operations = [second.dequeue, first.enqueue, second.enqueue, first.dequeue];
+        let operations: Vec<OperationId> = operations.into_iter().filter(|id| *id != NO_OPERATION).collect();
+        let explanation = explain::overtaken(self.key.history, &operations, &elements);
+        EarlyExit::Violation(Counterexample { anomaly: Anomaly::OutOfOrder, operations, elements, explanation })
     }
 
     /// Returns, for each empty dequeue, a time at which no element was definitely in the queue. The result is sorted by
     /// time.
-    fn moments(&mut self, ways: &[Way]) -> Result<Vec<(Time, OperationId)>, Stopped> {
+    fn find_empty_points(&mut self, spans: &[ElementSpan]) -> Result<Vec<(Time, OperationId)>, EarlyExit> {
         let key = self.key;
-        let mut inside: Vec<&Way> = ways.iter().filter(|way| way.put_until < way.taken_from).collect();
-        inside.sort_unstable_by_key(|way| way.put_until);
+        let mut inside: Vec<&ElementSpan> = spans.iter().filter(|span| span.enqueue_end < span.dequeue_start).collect();
+        inside.sort_unstable_by_key(|span| span.enqueue_end);
         // Merge the spans into maximal intervals without gaps. At the two ends of an interval, none of its elements is
         // definitely in the queue.
-        let mut stretches: Vec<(Time, Time, usize)> = Vec::new();
-        for (at, way) in inside.iter().enumerate() {
+        let mut intervals: Vec<(Time, Time, usize)> = Vec::new();
+        for (at, span) in inside.iter().enumerate() {
             key.tick(&mut self.steps)?;
-            match stretches.last_mut() {
-                Some((_, until, _)) if way.put_until < *until => *until = way.taken_from.max(*until),
-                _ => stretches.push((way.put_until, way.taken_from, at)),
+            match intervals.last_mut() {
+                Some((_, until, _)) if span.enqueue_end < *until => *until = span.dequeue_start.max(*until),
+                _ => intervals.push((span.enqueue_end, span.dequeue_start, at)),
             }
         }
-        let mut moments = Vec::with_capacity(self.empty.len());
-        for id in &self.empty {
+        let mut empty_points = Vec::with_capacity(self.empty_dequeues.len());
+        for id in &self.empty_dequeues {
             let (start, end) = (key.start(*id), key.end(*id));
-            let stretch = stretches.partition_point(|(from, ..)| *from < start).checked_sub(1).map(|at| stretches[at]);
-            match stretch {
+            let interval = intervals.partition_point(|(from, ..)| *from < start).checked_sub(1).map(|at| intervals[at]);
+            match interval {
                 Some((_, until, first)) if start < until => {
                     if end < until {
-                        return Err(self.never_empty(*id, &inside[first..]));
+                        return Err(self.never_empty_violation(*id, &inside[first..]));
                     }
-                    moments.push((until, *id));
+                    empty_points.push((until, *id));
                 }
-                _ => moments.push((start, *id)),
+                _ => empty_points.push((start, *id)),
             }
         }
-        moments.sort_unstable();
-        Ok(moments)
+        empty_points.sort_unstable();
+        Ok(empty_points)
     }
 
     /// Builds the counterexample for an empty dequeue: a few elements that cover its interval, each time choosing the
     /// one that stays longest.
-    fn never_empty(&self, id: OperationId, inside: &[&Way]) -> Stopped {
+    fn never_empty_violation(&self, id: OperationId, inside: &[&ElementSpan]) -> EarlyExit {
         let (start, end) = (self.key.start(id), self.key.end(id));
         let (mut cover, mut next, mut covered) = (Vec::new(), 0, start);
         while covered <= end {
-            let mut longest: Option<&Way> = None;
-            while next < inside.len() && inside[next].put_until < covered {
-                longest = longest.filter(|known| known.taken_from >= inside[next].taken_from).or(Some(inside[next]));
+            let mut longest: Option<&ElementSpan> = None;
+            while next < inside.len() && inside[next].enqueue_end < covered {
+                longest =
+                    longest.filter(|known| known.dequeue_start >= inside[next].dequeue_start).or(Some(inside[next]));
                 next += 1;
             }
-            let longest = longest.filter(|way| way.taken_from > covered).expect("a merged interval has no gap");
-            covered = longest.taken_from;
+            let longest = longest.filter(|span| span.dequeue_start > covered).expect("a merged interval has no gap");
+            covered = longest.dequeue_start;
             cover.push(longest);
         }
-        let about: Vec<Value> = cover.iter().map(|way| self.value(way)).collect();
-        let calls = cover.iter().flat_map(|way| [way.put, way.taken]).filter(|id| *id != NOBODY);
+        let elements: Vec<Value> = cover.iter().map(|span| self.value(span)).collect();
+        let calls = cover.iter().flat_map(|span| [span.enqueue, span.dequeue]).filter(|id| *id != NO_OPERATION);
         let operations: Vec<OperationId> = [id].into_iter().chain(calls).collect();
-        let words = explain::never_empty(self.key.history, &operations, &about);
-        Stopped::Broken(Broken { anomaly: Anomaly::NotEmpty, operations, about, words })
+        let explanation = explain::never_empty(self.key.history, &operations, &elements);
+        EarlyExit::Violation(Counterexample { anomaly: Anomaly::NotEmpty, operations, elements, explanation })
     }
 
     /// Builds the witness: operations are sorted by segment, then by a time at which they may have taken effect.
-    fn order(&mut self, ways: &[Way], moments: &[(Time, OperationId)]) -> Result<Ruling, Stopped> {
+    fn build_witness(
+        &mut self,
+        spans: &[ElementSpan],
+        empty_points: &[(Time, OperationId)],
+    ) -> Result<DirectOutcome, EarlyExit> {
         let key = self.key;
-        let mut line: Vec<u32> = (0..ways.len() as u32).collect();
+        let mut sequence: Vec<u32> = (0..spans.len() as u32).collect();
         if self.is_ordered {
-            line = in_line(ways);
+            sequence = topological_order(spans);
         }
-        let mut placed: Vec<(Place, OperationId)> = Vec::with_capacity(ways.len() * 2 + moments.len());
+        let mut placed: Vec<(Position, OperationId)> = Vec::with_capacity(spans.len() * 2 + empty_points.len());
         // For each segment, the time of the latest enqueue and the latest dequeue placed so far.
-        let mut reached = vec![(Time::MIN, Time::MIN); moments.len() + 1];
-        for (rank, number) in line.into_iter().enumerate() {
+        let mut reached = vec![(Time::MIN, Time::MIN); empty_points.len() + 1];
+        for (rank, number) in sequence.into_iter().enumerate() {
             key.tick(&mut self.steps)?;
-            let way = &ways[number as usize];
-            let segment = moments.partition_point(|(moment, _)| *moment < way.taken_from);
-            let (put_at, taken_at) = &mut reached[segment];
+            let span = &spans[number as usize];
+            let segment = empty_points.partition_point(|(point, _)| *point < span.dequeue_start);
+            let (enqueue_at, dequeue_at) = &mut reached[segment];
             if !self.is_ordered {
-                (*put_at, *taken_at) = (Time::MIN, Time::MIN);
+                (*enqueue_at, *dequeue_at) = (Time::MIN, Time::MIN);
             }
-            *put_at = way.put_from.max(*put_at);
-            *taken_at = way.taken_from.max(*taken_at).max(*put_at);
-            placed.push((Place { segment, is_empty: false, at: *put_at, is_taken: false, rank }, way.put));
-            if way.taken != NOBODY {
-                placed.push((Place { segment, is_empty: false, at: *taken_at, is_taken: true, rank }, way.taken));
+            *enqueue_at = span.enqueue_start.max(*enqueue_at);
+            *dequeue_at = span.dequeue_start.max(*dequeue_at).max(*enqueue_at);
+            placed.push((
+                Position { segment, is_empty_dequeue: false, at: *enqueue_at, is_dequeue: false, rank },
+                span.enqueue,
+            ));
+            if span.dequeue != NO_OPERATION {
+                placed.push((
+                    Position { segment, is_empty_dequeue: false, at: *dequeue_at, is_dequeue: true, rank },
+                    span.dequeue,
+                ));
             }
         }
-        for (segment, (_, id)) in moments.iter().enumerate() {
-            let place = Place { segment, is_empty: true, at: 0, is_taken: false, rank: 0 };
-            placed.push((place, *id));
+        for (segment, (_, id)) in empty_points.iter().enumerate() {
+            let position = Position { segment, is_empty_dequeue: true, at: 0, is_dequeue: false, rank: 0 };
+            placed.push((position, *id));
         }
         placed.sort_unstable();
-        Ok(Ruling::Order(placed.into_iter().map(|(_, id)| id).collect()))
+        Ok(DirectOutcome::Witness(placed.into_iter().map(|(_, id)| id).collect()))
     }
 }
 
 /// The position of an operation in the witness, compared field by field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct Position {
     segment: usize,
     /// Whether this is the empty dequeue that ends the segment.
-    is_empty: bool,
+    is_empty_dequeue: bool,
     at: Time,
     /// Whether this is a dequeue. At equal times, enqueues come first.
-    is_taken: bool,
+    is_dequeue: bool,
     rank: usize,
 }
 
 /// Returns the elements in a topological order of "definitely enqueued before" and "definitely dequeued before".
-fn in_line(ways: &[Way]) -> Vec<u32> {
-    let sorted = |time: fn(&Way) -> Time| {
-        let mut numbers: Vec<u32> = (0..ways.len() as u32).collect();
-        numbers.sort_unstable_by_key(|number| time(&ways[*number as usize]));
+fn topological_order(spans: &[ElementSpan]) -> Vec<u32> {
+    let sorted = |time: fn(&ElementSpan) -> Time| {
+        let mut numbers: Vec<u32> = (0..spans.len() as u32).collect();
+        numbers.sort_unstable_by_key(|number| time(&spans[*number as usize]));
         numbers
     };
-    let starts = [sorted(|way| way.put_from), sorted(|way| way.taken_from)];
-    let ends = [sorted(|way| way.put_until), sorted(|way| way.taken_until)];
-    let from: [fn(&Way) -> Time; 2] = [|way| way.put_from, |way| way.taken_from];
-    let until: [fn(&Way) -> Time; 2] = [|way| way.put_until, |way| way.taken_until];
-    let (mut begun, mut over) = ([0, 0], [0, 0]);
-    let mut waits_for = vec![2u8; ways.len()];
-    let mut is_placed = vec![false; ways.len()];
-    let (mut ready, mut line) = (Vec::new(), Vec::with_capacity(ways.len()));
-    while line.len() < ways.len() {
+    let starts = [sorted(|span| span.enqueue_start), sorted(|span| span.dequeue_start)];
+    let ends = [sorted(|span| span.enqueue_end), sorted(|span| span.dequeue_end)];
+    let from: [fn(&ElementSpan) -> Time; 2] = [|span| span.enqueue_start, |span| span.dequeue_start];
+    let until: [fn(&ElementSpan) -> Time; 2] = [|span| span.enqueue_end, |span| span.dequeue_end];
+    let (mut next_start, mut next_end) = ([0, 0], [0, 0]);
+    let mut waits_for = vec![2u8; spans.len()];
+    let mut is_placed = vec![false; spans.len()];
+    let (mut ready, mut sequence) = (Vec::new(), Vec::with_capacity(spans.len()));
+    while sequence.len() < spans.len() {
         // An element that began before the earliest end among the unordered elements has no predecessor left in that
         // relation.
         for side in 0..2 {
-            while over[side] < ways.len() && is_placed[ends[side][over[side]] as usize] {
-                over[side] += 1;
+            while next_end[side] < spans.len() && is_placed[ends[side][next_end[side]] as usize] {
+                next_end[side] += 1;
             }
-            let first_end = until[side](&ways[ends[side][over[side]] as usize]);
-            while begun[side] < ways.len() && from[side](&ways[starts[side][begun[side]] as usize]) <= first_end {
-                let number = starts[side][begun[side]];
-                begun[side] += 1;
+            let first_end = until[side](&spans[ends[side][next_end[side]] as usize]);
+            while next_start[side] < spans.len()
+                && from[side](&spans[starts[side][next_start[side]] as usize]) <= first_end
+            {
+                let number = starts[side][next_start[side]];
+                next_start[side] += 1;
                 waits_for[number as usize] -= 1;
                 if waits_for[number as usize] == 0 {
                     ready.push(number);
@@ -371,7 +401,7 @@ fn in_line(ways: &[Way]) -> Vec<u32> {
         }
         let number = ready.pop().expect("no element overtakes another, so the two orders form no cycle");
         is_placed[number as usize] = true;
-        line.push(number);
+        sequence.push(number);
     }
-    line
+    sequence
 }

@@ -14,7 +14,7 @@ use crate::history::{KeyId, Operation, Time};
 use crate::model::rules::FailedCas;
 use crate::options::Options;
 use crate::report::{Anomaly, Verdict};
-pub(crate) use key::{Answer, Confirmed, OnlineKey, Stop};
+pub(crate) use key::{ConfirmedWrite, Contradiction, OnlineKey, ReturnOutcome};
 
 /// A caller-chosen identifier of an operation.
 pub type CallId = u64;
@@ -36,7 +36,7 @@ pub struct Illegal {
 
 /// The status of an online check so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct OnlineStatus {
     /// Number of keys without a verdict, because a result could have come from more than one write.
     pub undecided_keys: usize,
     /// Number of failed compare-and-sets that were not checked, because they only imply what the value was not.
@@ -47,7 +47,7 @@ pub struct Standing {
     pub held: usize,
 }
 
-impl Standing {
+impl OnlineStatus {
     /// Returns the verdict so far. It is `Ok` only if every operation was checked.
     pub fn verdict(&self) -> Verdict {
         if self.illegal > 0 {
@@ -68,7 +68,7 @@ pub struct Online {
     keys: FastMap<KeyId, OnlineKey>,
     /// The version that reads of the initial value carry, if all versions are announced in advance.
     init_version: Option<Value>,
-    unjudged_calls: u64,
+    unchecked_calls: u64,
     illegal: u64,
 }
 
@@ -80,7 +80,7 @@ impl Online {
             failed_cas: options.failed_cas,
             keys: FastMap::default(),
             init_version: None,
-            unjudged_calls: 0,
+            unchecked_calls: 0,
             illegal: 0,
         }
     }
@@ -89,7 +89,7 @@ impl Online {
     /// that reads of the initial value carry the version `init`. A result is then never attributed to a write whose
     /// version is still unknown. Applies to keys first seen after this call.
     #[must_use]
-    pub fn with_versions_told(mut self, init: Value) -> Self {
+    pub fn with_announced_versions(mut self, init: Value) -> Self {
         self.init_version = Some(init);
         self
     }
@@ -121,12 +121,12 @@ impl Online {
     pub fn on_return(&mut self, id: CallId, call: &Operation) -> Result<(), Illegal> {
         let key = self.keys.get_mut(&call.key).expect("an operation is invoked before it returns");
         match key.on_return(id, call, self.failed_cas) {
-            Ok(Answer::Judged(_)) => Ok(()),
-            Ok(Answer::NotJudged) => {
-                self.unjudged_calls += u64::from(!key.undecided);
+            Ok(ReturnOutcome::Checked(_)) => Ok(()),
+            Ok(ReturnOutcome::Unchecked) => {
+                self.unchecked_calls += u64::from(!key.undecided);
                 Ok(())
             }
-            Err(Stop { anomaly, others }) => {
+            Err(Contradiction { anomaly, others }) => {
                 self.illegal += 1;
                 Err(Illegal { key: call.key, at: call.ret, anomaly, call: id, others })
             }
@@ -139,12 +139,12 @@ impl Online {
     }
 
     /// Returns the status so far.
-    pub fn standing(&self) -> Standing {
-        Standing {
+    pub fn status(&self) -> OnlineStatus {
+        OnlineStatus {
             undecided_keys: self.keys.values().filter(|key| key.undecided).count(),
-            unjudged_calls: self.unjudged_calls,
+            unjudged_calls: self.unchecked_calls,
             illegal: self.illegal,
-            held: self.keys.values().map(OnlineKey::held).sum(),
+            held: self.keys.values().map(OnlineKey::items_in_memory).sum(),
         }
     }
 }

@@ -42,25 +42,25 @@ impl<const N: usize> Configuration<N> {
         (self.state, self.used, self.taken, self.hidden)
     }
 
-    pub(crate) fn has(&self, slot: usize) -> bool {
+    pub(crate) fn is_taken(&self, slot: usize) -> bool {
         self.taken[slot / 64] >> (slot % 64) & 1 == 1
     }
 
-    fn may_hide(&self, slot: usize) -> bool {
+    fn is_hidden(&self, slot: usize) -> bool {
         self.hidden[slot / 64] >> (slot % 64) & 1 == 1
     }
 
-    pub(crate) fn set(&mut self, slot: usize) {
+    pub(crate) fn set_taken(&mut self, slot: usize) {
         self.taken[slot / 64] |= 1 << (slot % 64);
         self.hidden[slot / 64] &= !(1 << (slot % 64));
     }
 
     /// Returns whether this configuration's hidden set includes all of `other`'s.
-    pub(crate) fn hides_more(&self, other: &Self) -> bool {
+    pub(crate) fn hides_superset_of(&self, other: &Self) -> bool {
         self.hidden.iter().zip(&other.hidden).all(|(own, other)| other & !own == 0)
     }
 
-    pub(crate) fn clear(&mut self, slot: usize) {
+    pub(crate) fn clear_taken(&mut self, slot: usize) {
         self.taken[slot / 64] &= !(1 << (slot % 64));
     }
 }
@@ -68,10 +68,10 @@ impl<const N: usize> Configuration<N> {
 /// The model's lost state, in which no result is legal until an overwrite. Records the last invocation that overwrites
 /// it and the last one that is illegal in it.
 #[derive(Clone, Copy, Debug)]
-struct Lost {
+struct LostState {
     state: u32,
-    last_hiding: usize,
-    last_hurt: usize,
+    last_overwrite: usize,
+    last_illegal: usize,
 }
 
 /// Search state that is independent of the traversal order.
@@ -84,7 +84,7 @@ pub(crate) struct Explorer<'a, M, const N: usize> {
     counts: Counts,
     clock: &'a Clock,
     stop: &'a AtomicBool,
-    lost: Option<Lost>,
+    lost: Option<LostState>,
 }
 
 impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
@@ -99,10 +99,10 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
     }
 
     /// Handles the invocation of a required call. A read-only call that is legal takes effect immediately.
-    pub(crate) fn begin(&mut self, configuration: &mut Configuration<N>, number: u32) {
+    pub(crate) fn on_invoke(&mut self, configuration: &mut Configuration<N>, number: u32) {
         let call = self.calls[number as usize];
         if call.pure && self.model.step(configuration.state, call.op).is_some() {
-            configuration.set(self.window.slot(number));
+            configuration.set_taken(self.window.slot(number));
             configuration.trail = self.push(configuration.trail, number);
         }
     }
@@ -116,16 +116,16 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         mut found: impl FnMut(Configuration<N>),
     ) {
         let wanted_slot = self.window.slot(wanted);
-        if from.may_hide(wanted_slot) {
-            let mut next = Configuration { trail: self.push(from.trail, wanted | UNSEEN), ..*from };
-            next.set(wanted_slot);
+        if from.is_hidden(wanted_slot) {
+            let mut next = Configuration { trail: self.push(from.trail, wanted | HIDDEN_FLAG), ..*from };
+            next.set_taken(wanted_slot);
             found(next);
         }
         for slot in 0..self.window.open.len() {
             let Some(number) = self.window.open[slot] else { continue };
             let call = self.calls[number as usize];
             // A legal read-only call was already linearized when this state was reached.
-            if from.has(slot) || call.pure {
+            if from.is_taken(slot) || call.pure {
                 continue;
             }
             let Some(state) = self.model.step(from.state, call.op) else { continue };
@@ -134,8 +134,8 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
             }
             let hidden = self.hidden_after(from, state, call.op);
             let mut next = Configuration { state, hidden, trail: self.push(from.trail, number), ..*from };
-            next.set(slot);
-            if !self.is_hopeless(&next) {
+            next.set_taken(slot);
+            if !self.is_dead_end(&next) {
                 found(self.take_pure(next));
             }
         }
@@ -147,17 +147,17 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
             }
             let (number, op) = (class.calls[used], class.op);
             let Some(state) = self.model.step(from.state, op) else { continue };
-            let is_of_use = match state == from.state {
-                true => self.covers(from, usize::MAX, op),
-                false => !self.model.always_hides() || self.is_awaited(from, state),
+            let is_useful = match state == from.state {
+                true => self.can_hide_open_call(from, usize::MAX, op),
+                false => !self.model.always_overwrites() || self.is_awaited(from, state),
             };
-            if !is_of_use {
+            if !is_useful {
                 continue;
             }
             let used = self.counts.plus_one(from.used, kind);
             let hidden = self.hidden_after(from, state, op);
             let next = Configuration { state, used, hidden, trail: self.push(from.trail, number), ..*from };
-            if !self.is_hopeless(&next) {
+            if !self.is_dead_end(&next) {
                 found(self.take_pure(next));
             }
         }
@@ -170,34 +170,34 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
     /// change is an overwrite, the call is needed only if another call is waiting for `state`.
     fn is_worth_taking(&mut self, from: &Configuration<N>, slot: usize, state: u32, op: u32) -> bool {
         if state == from.state {
-            return self.covers(from, slot, op);
+            return self.can_hide_open_call(from, slot, op);
         }
-        !self.model.always_hides() && !self.model.is_lost(state) || self.is_awaited(from, state)
+        !self.model.always_overwrites() && !self.model.is_unobservable(state) || self.is_awaited(from, state)
     }
 
     /// Returns whether `op` could hide an open call that is not yet hidden. If every change is an overwrite, that call
     /// can equally be linearized after the calls that need this state, unless one of them is a swap, which changes the
     /// state.
-    fn covers(&self, from: &Configuration<N>, own: usize, op: u32) -> bool {
+    fn can_hide_open_call(&self, from: &Configuration<N>, own_slot: usize, op: u32) -> bool {
         let may_be_covered = |slot: usize| {
             let call = self.window.open[slot].map(|number| self.calls[number as usize]);
-            slot != own && !from.has(slot) && !from.may_hide(slot) && call.is_some_and(|call| !call.observes)
+            slot != own_slot && !from.is_taken(slot) && !from.is_hidden(slot) && call.is_some_and(|call| !call.observes)
         };
-        let leaves = !self.model.always_hides() || self.model.swaps();
-        self.model.hides(op) && leaves && (0..self.window.open.len()).any(may_be_covered)
+        let changes_state = !self.model.always_overwrites() || self.model.has_swaps();
+        self.model.overwrites(op) && changes_state && (0..self.window.open.len()).any(may_be_covered)
     }
 
     /// Returns the open calls that may have taken effect unobserved once `op` has been applied.
     fn hidden_after(&mut self, from: &Configuration<N>, state: u32, op: u32) -> [u64; N] {
         let mut hidden = from.hidden;
-        let hides = self.model.hides(op);
+        let hides = self.model.overwrites(op);
         if state == from.state && !hides {
             return hidden;
         }
         for slot in 0..self.window.open.len() {
             let Some(number) = self.window.open[slot] else { continue };
             let call = self.calls[number as usize];
-            if call.observes || from.has(slot) {
+            if call.observes || from.is_taken(slot) {
                 continue;
             }
             if hides || self.model.step(from.state, call.op) == Some(from.state) {
@@ -208,21 +208,21 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
     }
 
     fn push(&mut self, parent: u32, call: u32) -> u32 {
-        self.trail.push(Taken { parent, call, event: self.window.next as u32 })
+        self.trail.push(TrailStep { parent, call, event: self.window.next as u32 })
     }
 
     /// Returns whether some call is illegal now but legal in `state`. If writes overwrite the whole state, an optional
     /// write is useful only when it is observed before the next write.
     fn is_awaited(&mut self, from: &Configuration<N>, state: u32) -> bool {
-        let open = (0..self.window.open.len()).filter(|slot| !from.has(*slot));
+        let open = (0..self.window.open.len()).filter(|slot| !from.is_taken(*slot));
         let open = open.filter_map(|slot| self.window.open[slot]).map(|number| self.calls[number as usize].op);
         let mut ops = open.chain(self.window.classes.iter().map(|class| class.op));
         ops.any(|op| self.model.step(from.state, op).is_none() && self.model.step(state, op).is_some())
     }
 
     /// Returns whether the configuration is stuck in the lost state, with a call ahead that can never be legal.
-    fn is_hopeless(&mut self, configuration: &Configuration<N>) -> bool {
-        if !self.model.is_lost(configuration.state) {
+    fn is_dead_end(&mut self, configuration: &Configuration<N>) -> bool {
+        if !self.model.is_unobservable(configuration.state) {
             return false;
         }
         let lost = match self.lost {
@@ -233,29 +233,29 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
                 lost
             }
         };
-        let optional = self.window.classes.iter().any(|class| self.model.hides(class.op));
-        if optional || self.window.next < lost.last_hiding {
+        let optional = self.window.classes.iter().any(|class| self.model.overwrites(class.op));
+        if optional || self.window.next < lost.last_overwrite {
             return false;
         }
-        let open = (0..self.window.open.len()).filter(|slot| !configuration.has(*slot));
+        let open = (0..self.window.open.len()).filter(|slot| !configuration.is_taken(*slot));
         let open = open.filter_map(|slot| self.window.open[slot]).map(|number| self.calls[number as usize].op);
-        let (mut hidden, mut hurt) = (false, self.window.next < lost.last_hurt);
+        let (mut can_overwrite, mut illegal) = (false, self.window.next < lost.last_illegal);
         for op in open {
-            hidden |= self.model.hides(op);
-            hurt |= self.model.step(configuration.state, op).is_none();
+            can_overwrite |= self.model.overwrites(op);
+            illegal |= self.model.step(configuration.state, op).is_none();
         }
-        hurt && !hidden
+        illegal && !can_overwrite
     }
 
-    fn find_lost(&mut self, state: u32) -> Lost {
-        let mut lost = Lost { state, last_hiding: 0, last_hurt: 0 };
+    fn find_lost(&mut self, state: u32) -> LostState {
+        let mut lost = LostState { state, last_overwrite: 0, last_illegal: 0 };
         for (number, event) in self.window.events.iter().enumerate().filter(|(_, event)| event.step == Step::Invoke) {
             let op = self.calls[event.call as usize].op;
-            if self.model.hides(op) {
-                lost.last_hiding = number;
+            if self.model.overwrites(op) {
+                lost.last_overwrite = number;
             }
             if self.model.step(state, op).is_none() {
-                lost.last_hurt = number;
+                lost.last_illegal = number;
             }
         }
         lost
@@ -265,8 +265,8 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         for slot in 0..self.window.open.len() {
             let Some(number) = self.window.open[slot] else { continue };
             let call = self.calls[number as usize];
-            if call.pure && !configuration.has(slot) && self.model.step(configuration.state, call.op).is_some() {
-                configuration.set(slot);
+            if call.pure && !configuration.is_taken(slot) && self.model.step(configuration.state, call.op).is_some() {
+                configuration.set_taken(slot);
                 configuration.trail = self.push(configuration.trail, number);
             }
         }
@@ -279,30 +279,30 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
     }
 
     /// Counts one explored state and checks the budget, given the number of configurations in memory.
-    pub(crate) fn count(&mut self, configurations: usize) -> Result<(), &'static str> {
+    pub(crate) fn count_state(&mut self, configurations: usize) -> Result<(), &'static str> {
         // Small, because one state can be expensive: it may be a set of 100,000 elements.
-        const STATES_A_LOOK: u64 = 16;
+        const STATES_PER_TIME_CHECK: u64 = 16;
         self.states += 1;
         let bytes = self.bytes(configurations);
-        if !self.states.is_multiple_of(STATES_A_LOOK) {
-            return self.clock.spent(self.states, bytes).map_or(Ok(()), Err);
+        if !self.states.is_multiple_of(STATES_PER_TIME_CHECK) {
+            return self.clock.exhausted_size_limit(self.states, bytes).map_or(Ok(()), Err);
         }
-        self.look(bytes)
+        self.check_budget(bytes)
     }
 
     /// Checks the other engine's stop flag and the full budget, including time, with `bytes` in use.
-    pub(crate) fn look(&self, bytes: usize) -> Result<(), &'static str> {
+    pub(crate) fn check_budget(&self, bytes: usize) -> Result<(), &'static str> {
         if self.stop.load(Ordering::Relaxed) {
             return Err("another engine was faster");
         }
-        self.clock.ended(self.states, bytes).map_or(Ok(()), Err)
+        self.clock.exhausted_limit(self.states, bytes).map_or(Ok(()), Err)
     }
 
     /// Estimates memory use for this number of configurations. Allows for spare capacity, for the second copy of a
     /// table while it grows, and for 50% extra while the trail is compacted.
     fn bytes(&self, configurations: usize) -> usize {
         configurations * 4 * std::mem::size_of::<Configuration<N>>()
-            + self.trail.steps.len() * 3 * std::mem::size_of::<Taken>()
+            + self.trail.steps.len() * 3 * std::mem::size_of::<TrailStep>()
             + self.counts.bytes()
             + self.model.bytes()
     }
@@ -318,17 +318,17 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
     pub(crate) fn violation(&mut self, last: u32) -> Answer {
         let last = &self.calls[last as usize];
         let mut until = last.end;
-        if let Some(Lost { state, .. }) = self.lost {
+        if let Some(LostState { state, .. }) = self.lost {
             let Explorer { calls, window, model, .. } = self;
-            let mut hurt = |call: &&Call| !call.optional && model.step(state, call.op).is_none();
+            let mut illegal = |call: &&Call| !call.optional && model.step(state, call.op).is_none();
             let open = window.open.iter().flatten().map(|number| &calls[*number as usize]);
-            let open = open.filter(&mut hurt).map(|call| call.end).max();
-            let to_come = calls.iter().filter(|call| call.start > last.end).filter(hurt).map(|call| call.end).min();
-            until = until.max(open.unwrap_or(until)).max(to_come.unwrap_or(until));
+            let open = open.filter(&mut illegal).map(|call| call.end).max();
+            let future = calls.iter().filter(|call| call.start > last.end).filter(illegal).map(|call| call.end).min();
+            until = until.max(open.unwrap_or(until)).max(future.unwrap_or(until));
         }
         // In a cumulative model, later results include the effect of a call, and a call that removes something also
         // observes it. Extend the range until such calls have returned.
-        while !self.model.always_hides() {
+        while !self.model.always_overwrites() {
             let begun = self.calls.iter().filter(|call| call.start <= until && call.observes && !call.pure);
             match begun.filter(|call| !call.optional).map(|call| call.end).max() {
                 Some(end) if end > until => until = end,
@@ -346,19 +346,19 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         let mut seen: Vec<(u32, Time, u32)> = Vec::new();
         let mut unseen: Vec<(usize, u32)> = Vec::new();
         let mut state = self.model.initial();
-        for Taken { call, event, .. } in self.trail.order(trail) {
-            if call & UNSEEN == 0 {
+        for TrailStep { call, event, .. } in self.trail.order(trail) {
+            if call & HIDDEN_FLAG == 0 {
                 let at = self.window.events[event as usize].at;
                 seen.push((call, at, state));
                 let op = self.calls[call as usize].op;
                 state = self.model.step(state, op).expect("the call was legal when it was linearized");
                 continue;
             }
-            let call = call & !UNSEEN;
+            let call = call & !HIDDEN_FLAG;
             let Call { start, op, .. } = self.calls[call as usize];
             let before = (0..seen.len()).rev().find(|at| {
                 let (other, taken_at, state) = seen[*at];
-                let hides = self.model.hides(self.calls[other as usize].op);
+                let hides = self.model.overwrites(self.calls[other as usize].op);
                 taken_at >= start && (hides || self.model.step(state, op) == Some(state))
             });
             unseen.push((before.expect("a hidden call has a position where it was marked hidden"), call));
@@ -377,11 +377,11 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
 }
 
 /// Flags a trail step whose call took effect unobserved, some steps earlier.
-const UNSEEN: u32 = 1 << 31;
+const HIDDEN_FLAG: u32 = 1 << 31;
 
 /// One step of a linearization: a call and the event at which it was linearized.
 #[derive(Clone, Copy, Debug)]
-struct Taken {
+struct TrailStep {
     parent: u32,
     call: u32,
     event: u32,
@@ -390,17 +390,17 @@ struct Taken {
 /// The steps of all live partial linearizations, stored as a tree with parent pointers.
 #[derive(Default)]
 pub(crate) struct Trail {
-    steps: Vec<Taken>,
-    kept: usize,
+    steps: Vec<TrailStep>,
+    len_after_compaction: usize,
 }
 
 impl Trail {
-    fn push(&mut self, taken: Taken) -> u32 {
+    fn push(&mut self, taken: TrailStep) -> u32 {
         self.steps.push(taken);
         (self.steps.len() - 1) as u32
     }
 
-    fn order(&self, mut at: u32) -> Vec<Taken> {
+    fn order(&self, mut at: u32) -> Vec<TrailStep> {
         let mut order = Vec::new();
         while at != NO_TRAIL {
             let taken = self.steps[at as usize];
@@ -412,9 +412,9 @@ impl Trail {
     }
 
     /// Returns whether the trail has grown enough to justify compaction.
-    pub(crate) fn is_overgrown(&self) -> bool {
-        const WORTHWHILE_STEPS: usize = 1 << 16;
-        self.steps.len() > 2 * self.kept + WORTHWHILE_STEPS
+    pub(crate) fn needs_compaction(&self) -> bool {
+        const MIN_COMPACTION_STEPS: usize = 1 << 16;
+        self.steps.len() > 2 * self.len_after_compaction + MIN_COMPACTION_STEPS
     }
 
     /// Removes the steps that lead to none of `leaves`, and updates the leaves to their new indices.
@@ -433,13 +433,13 @@ impl Trail {
             if alive[at] {
                 let taken = self.steps[at];
                 let parent = if taken.parent == NO_TRAIL { NO_TRAIL } else { moved[taken.parent as usize] };
-                self.steps[kept] = Taken { parent, ..taken };
+                self.steps[kept] = TrailStep { parent, ..taken };
                 moved[at] = kept as u32;
                 kept += 1;
             }
         }
         self.steps.truncate(kept);
-        self.kept = kept;
+        self.len_after_compaction = kept;
         for leaf in leaves.into_iter().filter(|leaf| **leaf != NO_TRAIL) {
             *leaf = moved[*leaf as usize];
         }
@@ -450,12 +450,12 @@ impl Trail {
 struct Counts {
     all: Vec<Box<[u32]>>,
     by_counts: FastMap<Box<[u32]>, u32>,
-    kinds: usize,
+    classes: usize,
 }
 
 impl Counts {
     fn new(kinds: usize) -> Self {
-        let mut counts = Counts { all: Vec::new(), by_counts: FastMap::default(), kinds };
+        let mut counts = Counts { all: Vec::new(), by_counts: FastMap::default(), classes: kinds };
         counts.intern(vec![0; kinds].into());
         counts
     }
@@ -481,7 +481,7 @@ impl Counts {
     }
 
     fn bytes(&self) -> usize {
-        self.all.len() * (self.kinds * 8 + 64)
+        self.all.len() * (self.classes * 8 + 64)
     }
 }
 

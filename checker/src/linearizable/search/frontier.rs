@@ -15,43 +15,43 @@ use crate::history::value::{FastMap, FastSet};
 use crate::model::Model;
 
 /// Searches for a linearization of all the explorer's calls.
-pub(crate) fn judge<M: Model, const N: usize>(explorer: &mut Explorer<'_, M, N>) -> Answer {
+pub(crate) fn search<M: Model, const N: usize>(explorer: &mut Explorer<'_, M, N>) -> Answer {
     let mut configurations = vec![explorer.initial()];
     while let Some(Event { step, call, .. }) = explorer.window.events.get(explorer.window.next).copied() {
         match step {
             Step::Offer => {}
-            Step::Invoke => configurations.iter_mut().for_each(|one| explorer.begin(one, call)),
+            Step::Invoke => configurations.iter_mut().for_each(|one| explorer.on_invoke(one, call)),
             Step::Return => {
-                match place(explorer, configurations, call) {
-                    Ok(placed) => configurations = placed,
+                match linearize_call(explorer, configurations, call) {
+                    Ok(linearized) => configurations = linearized,
                     Err(budget) => return Answer::Unknown(explorer.blocked(budget)),
                 }
                 if configurations.is_empty() {
                     return explorer.violation(call);
                 }
-                if explorer.trail.is_overgrown() {
+                if explorer.trail.needs_compaction() {
                     explorer.trail.compact(configurations.iter_mut().map(|one| &mut one.trail));
                 }
             }
         }
-        explorer.window.pass();
+        explorer.window.advance();
     }
     Answer::Ok(explorer.witness(configurations[0].trail))
 }
 
 /// Returns the configurations in which the returning `call` has taken effect, with its slot released.
-fn place<M: Model, const N: usize>(
+fn linearize_call<M: Model, const N: usize>(
     explorer: &mut Explorer<'_, M, N>,
     configurations: Vec<Configuration<N>>,
     call: u32,
 ) -> Result<Vec<Configuration<N>>, &'static str> {
     let slot = explorer.window.slot(call);
-    let (mut done, mut stack): (Vec<_>, Vec<_>) = configurations.into_iter().partition(|one| one.has(slot));
+    let (mut done, mut stack): (Vec<_>, Vec<_>) = configurations.into_iter().partition(|one| one.is_taken(slot));
     let mut seen: FastSet<Identity<N>> = stack.iter().map(Configuration::identity).collect();
     while let Some(configuration) = stack.pop() {
-        explorer.count(seen.len() + stack.len() + done.len())?;
+        explorer.count_state(seen.len() + stack.len() + done.len())?;
         explorer.for_each_next(&configuration, call, |next| {
-            if next.has(slot) {
+            if next.is_taken(slot) {
                 done.push(next);
             } else if seen.insert(next.identity()) {
                 stack.push(next);
@@ -59,7 +59,7 @@ fn place<M: Model, const N: usize>(
         });
     }
     drop(seen);
-    done.iter_mut().for_each(|one| one.clear(slot));
+    done.iter_mut().for_each(|one| one.clear_taken(slot));
     undominated(explorer, done)
 }
 
@@ -71,31 +71,31 @@ fn undominated<M: Model, const N: usize>(
     if all.len() <= 1 {
         return Ok(all);
     }
-    const COMPARED_A_LOOK: usize = 1 << 16;
+    const COMPARISONS_PER_BUDGET_CHECK: usize = 1 << 16;
     let mut compared = 0;
     let mut groups: FastMap<(u32, [u64; N]), Vec<usize>> = FastMap::default();
-    let mut is_beaten = vec![false; all.len()];
+    let mut is_dominated = vec![false; all.len()];
     for (at, configuration) in all.iter().enumerate() {
         let group = groups.entry((configuration.state, configuration.taken)).or_default();
-        let beats = |one: &Configuration<N>, other: &Configuration<N>| {
-            explorer.used_at_most(one.used, other.used) && one.hides_more(other)
+        let dominates = |one: &Configuration<N>, other: &Configuration<N>| {
+            explorer.used_at_most(one.used, other.used) && one.hides_superset_of(other)
         };
         compared += group.len();
-        if compared > COMPARED_A_LOOK {
+        if compared > COMPARISONS_PER_BUDGET_CHECK {
             compared = 0;
-            explorer.look(0)?;
+            explorer.check_budget(0)?;
         }
-        if group.iter().any(|other| beats(&all[*other], configuration)) {
-            is_beaten[at] = true;
+        if group.iter().any(|other| dominates(&all[*other], configuration)) {
+            is_dominated[at] = true;
             continue;
         }
         group.retain(|other| {
-            is_beaten[*other] = beats(configuration, &all[*other]);
-            !is_beaten[*other]
+            is_dominated[*other] = dominates(configuration, &all[*other]);
+            !is_dominated[*other]
         });
         group.push(at);
     }
-    Ok(all.into_iter().zip(is_beaten).filter(|(_, beaten)| !beaten).map(|(one, _)| one).collect())
+    Ok(all.into_iter().zip(is_dominated).filter(|(_, dominated)| !dominated).map(|(one, _)| one).collect())
 }
 
 #[cfg(test)]

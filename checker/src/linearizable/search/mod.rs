@@ -42,7 +42,7 @@ pub(crate) enum Answer {
 
 /// A search result and the number of states explored.
 #[derive(Debug)]
-pub(crate) struct Searched {
+pub(crate) struct SearchOutcome {
     pub(crate) answer: Answer,
     pub(crate) states: u64,
 }
@@ -61,24 +61,24 @@ impl Clock {
     }
 
     /// Starts the full budget of `options` now, with their stop signal.
-    pub(crate) fn of(options: &Options) -> Self {
-        Clock::start(options.budget).stopped_by(&options.stop)
+    pub(crate) fn from_options(options: &Options) -> Self {
+        Clock::start(options.budget).with_stop(&options.stop)
     }
 
     /// Attaches a stop signal that cancels the run.
-    pub(crate) fn stopped_by(self, stop: &Stop) -> Self {
+    pub(crate) fn with_stop(self, stop: &Stop) -> Self {
         Clock { stop: stop.clone(), ..self }
     }
 
     /// Returns the name of the exhausted limit, if any.
-    pub(crate) fn ended(&self, states: u64, bytes: usize) -> Option<&'static str> {
+    pub(crate) fn exhausted_limit(&self, states: u64, bytes: usize) -> Option<&'static str> {
         let is_late = || self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
         let stopped = || self.stop.is_set().then_some("a signal");
-        self.spent(states, bytes).or_else(stopped).or_else(|| is_late().then_some("time"))
+        self.exhausted_size_limit(states, bytes).or_else(stopped).or_else(|| is_late().then_some("time"))
     }
 
     /// Like `exhausted_limit`, but checks only states and memory. Reading the time costs as much as exploring a state.
-    fn spent(&self, states: u64, bytes: usize) -> Option<&'static str> {
+    fn exhausted_size_limit(&self, states: u64, bytes: usize) -> Option<&'static str> {
         if states > self.budget.states {
             Some("states")
         } else if bytes > self.budget.bytes {
@@ -88,7 +88,7 @@ impl Clock {
         }
     }
 
-    fn with(&self, states: u64, bytes: usize) -> Self {
+    fn with_limits(&self, states: u64, bytes: usize) -> Self {
         Clock { budget: Budget { states, bytes, ..self.budget }, ..self.clone() }
     }
 }
@@ -98,22 +98,22 @@ impl Clock {
 pub(crate) const CALL_BYTES: usize = 2 * size_of::<Call>() + 2 * size_of::<window::Event>() + 32;
 
 /// Checks one key by search. The error is an operation that the model does not support.
-pub(crate) fn key(
+pub(crate) fn check_key(
     history: &History,
     ids: &[OperationId],
     rules: &Rules,
     kind: ModelKind,
     parallel: bool,
     clock: &Clock,
-) -> Result<Searched, OperationId> {
-    let Some(left) = clock.budget.bytes.checked_sub(ids.len().saturating_mul(CALL_BYTES)) else {
+) -> Result<SearchOutcome, OperationId> {
+    let Some(bytes_left) = clock.budget.bytes.checked_sub(ids.len().saturating_mul(CALL_BYTES)) else {
         let blocked = Blocked { budget: "memory", proven_until: Time::MIN, window: Vec::new() };
-        return Ok(Searched { answer: Answer::Unknown(blocked), states: 0 });
+        return Ok(SearchOutcome { answer: Answer::Unknown(blocked), states: 0 });
     };
-    let clock = clock.with(clock.budget.states, left);
+    let clock = clock.with_limits(clock.budget.states, bytes_left);
     let (model, calls) = model::compile(history, ids, rules, kind)?;
     if let (true, AnyModel::Register(register)) = (parallel, &model)
-        && let Some(found) = parts::judge(&calls, register, &clock, parts::PART_CALLS_MIN)
+        && let Some(found) = parts::check_in_parts(&calls, register, &clock, parts::PART_CALLS_MIN)
     {
         return Ok(found);
     }
@@ -121,67 +121,68 @@ pub(crate) fn key(
 }
 
 /// Runs the engines with a bit set wide enough for the maximum number of concurrent calls.
-fn run(calls: &[Call], model: impl Model + Sync, parallel: bool, clock: &Clock) -> Searched {
+fn run(calls: &[Call], model: impl Model + Sync, parallel: bool, clock: &Clock) -> SearchOutcome {
     let window = Window::new(calls);
     match window.width() {
-        0..=64 => engines::<_, 1>(calls, window, model, parallel, clock),
-        65..=256 => engines::<_, 4>(calls, window, model, parallel, clock),
-        257..=1024 => engines::<_, 16>(calls, window, model, parallel, clock),
+        0..=64 => run_engines::<_, 1>(calls, window, model, parallel, clock),
+        65..=256 => run_engines::<_, 4>(calls, window, model, parallel, clock),
+        257..=1024 => run_engines::<_, 16>(calls, window, model, parallel, clock),
         _ => {
             let budget = "more than 1024 operations open at once";
             let blocked = Blocked { budget, proven_until: Time::MIN, window: Vec::new() };
-            Searched { answer: Answer::Unknown(blocked), states: 0 }
+            SearchOutcome { answer: Answer::Unknown(blocked), states: 0 }
         }
     }
 }
 
 /// Returns the state budget of each engine's initial attempt (breadth-first goes first), before the race. It suffices
 /// for a key with little concurrency and is cheap compared with waking threads.
-fn try_states(calls: usize) -> u64 {
+fn attempt_states(calls: usize) -> u64 {
     2_000 + 8 * calls as u64
 }
 
 /// The initial attempts get 1/`ATTEMPT_MEMORY_DIVISOR` of the memory budget.
-const TRY_SHARE: usize = 4;
+const ATTEMPT_MEMORY_DIVISOR: usize = 4;
 
-fn engines<M: Model + Sync, const N: usize>(
+fn run_engines<M: Model + Sync, const N: usize>(
     calls: &[Call],
     window: Window,
     model: M,
     parallel: bool,
     clock: &Clock,
-) -> Searched {
-    let never = AtomicBool::new(false);
+) -> SearchOutcome {
+    let never_stop = AtomicBool::new(false);
     // The process may keep memory that an engine has freed, so the shares of all phases add up to the budget.
-    let attempt = |judge: fn(&mut Explorer<'_, M, N>) -> Answer, states: u64| {
-        let tried = clock.with(try_states(calls.len()).min(states), clock.budget.bytes / TRY_SHARE);
-        let mut explorer = Explorer::<_, N>::new(calls, window.clone(), model.clone(), &tried, &never);
-        (judge(&mut explorer), explorer.states)
+    let attempt = |engine: fn(&mut Explorer<'_, M, N>) -> Answer, states: u64| {
+        let attempt_clock =
+            clock.with_limits(attempt_states(calls.len()).min(states), clock.budget.bytes / ATTEMPT_MEMORY_DIVISOR);
+        let mut explorer = Explorer::<_, N>::new(calls, window.clone(), model.clone(), &attempt_clock, &never_stop);
+        (engine(&mut explorer), explorer.states)
     };
     // If one engine ran out of memory, the other may still find an order with less.
-    let ends = |answer: &Answer, spent: u64| {
+    let is_final = |answer: &Answer, spent: u64| {
         let more = matches!(answer, Answer::Unknown(blocked) if !["time", "a signal"].contains(&blocked.budget));
         !more || spent >= clock.budget.states
     };
-    let (broad, spent) = attempt(frontier::judge, clock.budget.states);
-    if ends(&broad, spent) {
-        return Searched { answer: broad, states: spent };
+    let (broad, spent) = attempt(frontier::search, clock.budget.states);
+    if is_final(&broad, spent) {
+        return SearchOutcome { answer: broad, states: spent };
     }
-    let (deep, more) = attempt(depth::judge, clock.budget.states - spent);
-    let (answer, spent) = (better(broad, deep), spent + more);
-    if ends(&answer, spent) {
-        return Searched { answer, states: spent };
+    let (deep, more) = attempt(depth::search, clock.budget.states - spent);
+    let (answer, spent) = (best_answer(broad, deep), spent + more);
+    if is_final(&answer, spent) {
+        return SearchOutcome { answer, states: spent };
     }
     let rest = clock.budget.states - spent;
-    let half = clock.with(rest / 2, (clock.budget.bytes - clock.budget.bytes / TRY_SHARE) / 2);
+    let half = clock.with_limits(rest / 2, (clock.budget.bytes - clock.budget.bytes / ATTEMPT_MEMORY_DIVISOR) / 2);
     let stop = AtomicBool::new(false);
     let breadth = || {
         let mut explorer = Explorer::<_, N>::new(calls, window.clone(), model.clone(), &half, &stop);
-        (settle(frontier::judge(&mut explorer), &stop, parallel), explorer.states)
+        (stop_if_conclusive(frontier::search(&mut explorer), &stop, parallel), explorer.states)
     };
     let depth = || {
         let mut explorer = Explorer::<_, N>::new(calls, window.clone(), model.clone(), &half, &stop);
-        (settle(depth::judge(&mut explorer), &stop, parallel), explorer.states)
+        (stop_if_conclusive(depth::search(&mut explorer), &stop, parallel), explorer.states)
     };
     // Without threads, run them in sequence. Start depth-first, because the cases that are easy for breadth-first are
     // already solved.
@@ -192,18 +193,18 @@ fn engines<M: Model + Sync, const N: usize>(
         if matches!(deep.0, Answer::Unknown(_)) { (breadth(), deep) } else { ((answer, 0), deep) }
     };
     let states = spent + broad_states + deep_states;
-    Searched { answer: better(broad, deep), states }
+    SearchOutcome { answer: best_answer(broad, deep), states }
 }
 
 /// Stops the other engine if `answer` is conclusive.
-fn settle(answer: Answer, stop: &AtomicBool, parallel: bool) -> Answer {
+fn stop_if_conclusive(answer: Answer, stop: &AtomicBool, parallel: bool) -> Answer {
     if parallel && !matches!(answer, Answer::Unknown(_)) {
         stop.store(true, Ordering::Relaxed);
     }
     answer
 }
 
-fn better(broad: Answer, deep: Answer) -> Answer {
+fn best_answer(broad: Answer, deep: Answer) -> Answer {
     match (broad, deep) {
         (Answer::Unknown(broad), Answer::Unknown(deep)) => {
             Answer::Unknown(if broad.proven_until >= deep.proven_until { broad } else { deep })

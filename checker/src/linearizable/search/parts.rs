@@ -7,7 +7,7 @@
 
 use rayon::prelude::*;
 
-use super::{Answer, Clock, Searched, run};
+use super::{Answer, Clock, SearchOutcome, run};
 use crate::history::Time;
 use crate::history::value::FastMap;
 use crate::model::register::{Op, Register};
@@ -22,20 +22,25 @@ struct Part {
 }
 
 /// Checks the parts in parallel. Returns `None` if the history cannot usefully be split.
-pub(crate) fn judge(calls: &[Call], register: &Register, clock: &Clock, calls_min: usize) -> Option<Searched> {
+pub(crate) fn check_in_parts(
+    calls: &[Call],
+    register: &Register,
+    clock: &Clock,
+    calls_min: usize,
+) -> Option<SearchOutcome> {
     if calls.len() < 2 * calls_min {
         return None;
     }
-    let parts = cut(calls, register, calls_min)?;
+    let parts = split(calls, register, calls_min)?;
     let threads = rayon::current_num_threads().max(1);
     // Parts that run concurrently share the memory budget; all parts share the state budget.
     let bytes = clock.budget.bytes / threads;
-    let judge_part = |part: &Part| {
+    let check_part = |part: &Part| {
         let share = u128::from(clock.budget.states) * part.calls.len() as u128 / calls.len() as u128;
         let states = u64::try_from(share).expect("a part has no more calls than the key");
-        run(&part.calls, register.beginning_with(part.initial), false, &clock.with(states, bytes))
+        run(&part.calls, register.with_initial(part.initial), false, &clock.with_limits(states, bytes))
     };
-    let found: Vec<Searched> = parts.par_iter().map(judge_part).collect();
+    let found: Vec<SearchOutcome> = parts.par_iter().map(check_part).collect();
     let states = found.iter().map(|found| found.states).sum();
     let mut order = Vec::with_capacity(calls.len());
     for (number, found) in found.into_iter().enumerate() {
@@ -45,15 +50,15 @@ pub(crate) fn judge(calls: &[Call], register: &Register, clock: &Clock, calls_mi
             Answer::Ok(witness) => order.extend(witness),
             Answer::Violation(operations) => {
                 let before = parts[..number].iter().flat_map(|part| &part.calls).map(|call| call.id);
-                return Some(Searched { answer: Answer::Violation(before.chain(operations).collect()), states });
+                return Some(SearchOutcome { answer: Answer::Violation(before.chain(operations).collect()), states });
             }
-            answer @ Answer::Unknown(_) => return Some(Searched { answer, states }),
+            answer @ Answer::Unknown(_) => return Some(SearchOutcome { answer, states }),
         }
     }
-    Some(Searched { answer: Answer::Ok(order), states })
+    Some(SearchOutcome { answer: Answer::Ok(order), states })
 }
 
-fn cut(calls: &[Call], register: &Register, calls_min: usize) -> Option<Vec<Part>> {
+fn split(calls: &[Call], register: &Register, calls_min: usize) -> Option<Vec<Part>> {
     let mut order: Vec<&Call> = calls.iter().filter(|call| !call.optional).collect();
     order.sort_unstable_by_key(|call| call.start);
     let mut initial = register.clone().initial();
@@ -61,12 +66,12 @@ fn cut(calls: &[Call], register: &Register, calls_min: usize) -> Option<Vec<Part
     let mut starts = vec![Time::MIN];
     let (mut ended, mut writes_ended) = (Time::MIN, Time::MIN);
     // The register's value at the next quiescent point, or `None` while either of two writes could be the last.
-    let mut certain = Some(initial);
+    let mut known_value = Some(initial);
     for call in order {
         let last = parts.last_mut().expect("there is always at least one part");
         if call.start > ended
             && last.calls.len() >= calls_min
-            && let Some(value) = certain
+            && let Some(value) = known_value
         {
             initial = value;
             parts.push(Part { initial, calls: Vec::new() });
@@ -75,16 +80,16 @@ fn cut(calls: &[Call], register: &Register, calls_min: usize) -> Option<Vec<Part
         parts.last_mut().expect("there is always at least one part").calls.push(*call);
         ended = ended.max(call.end);
         if let Op::Write(value) | Op::Swap(_, value) = register.op(call.op) {
-            certain = (call.start > writes_ended).then_some(value);
+            known_value = (call.start > writes_ended).then_some(value);
             writes_ended = writes_ended.max(call.end);
         }
     }
-    share_optional(calls, register, &mut parts, &starts)?;
+    assign_optional_writes(calls, register, &mut parts, &starts)?;
     (parts.len() > 1).then_some(parts)
 }
 
 /// Assigns each optional write to the part that can observe it, merging parts if more than one can.
-fn share_optional(calls: &[Call], register: &Register, parts: &mut Vec<Part>, starts: &[Time]) -> Option<()> {
+fn assign_optional_writes(calls: &[Call], register: &Register, parts: &mut Vec<Part>, starts: &[Time]) -> Option<()> {
     let optional: Vec<&Call> = calls.iter().filter(|call| call.optional).collect();
     if optional.is_empty() {
         return Some(());
@@ -97,50 +102,50 @@ fn share_optional(calls: &[Call], register: &Register, parts: &mut Vec<Part>, st
             match register.op(call.op) {
                 Op::Write(_) => {}
                 Op::Observe(value) | Op::Swap(value, _) => {
-                    let by = observed.entry(value).or_default();
-                    if by.last() != Some(&number) {
-                        by.push(number);
+                    let observers = observed.entry(value).or_default();
+                    if observers.last() != Some(&number) {
+                        observers.push(number);
                     }
                 }
                 Op::Differ(_) => return None,
             }
         }
     }
-    let mut join_until: Vec<usize> = (0..parts.len()).collect();
-    let mut homes = Vec::new();
+    let mut merge_until: Vec<usize> = (0..parts.len()).collect();
+    let mut assignments = Vec::new();
     for call in optional {
         let Op::Write(value) = register.op(call.op) else { return None };
-        let born = starts.partition_point(|start| *start <= call.start) - 1;
-        let by = observed.get(&value).map(Vec::as_slice).unwrap_or_default();
-        let by = &by[by.partition_point(|part| *part < born)..];
-        if let (Some(first), Some(last)) = (by.first(), by.last()) {
+        let invoked_in = starts.partition_point(|start| *start <= call.start) - 1;
+        let observers = observed.get(&value).map(Vec::as_slice).unwrap_or_default();
+        let observers = &observers[observers.partition_point(|part| *part < invoked_in)..];
+        if let (Some(first), Some(last)) = (observers.first(), observers.last()) {
             // The observed write may also be the last write of that part. The value is known again only after a part
             // with a write of its own.
             let mut last = *last + 1;
             while last < parts.len() && !parts[last].calls.iter().any(|call| !call.pure) {
                 last += 1;
             }
-            join_until[*first] = join_until[*first].max(last);
-            homes.push((*first, *call));
+            merge_until[*first] = merge_until[*first].max(last);
+            assignments.push((*first, *call));
         }
     }
     // Merge each part into the previous group if that group's range covers it.
-    let mut joined: Vec<Part> = Vec::new();
-    let mut home_of = vec![0; parts.len()];
+    let mut merged: Vec<Part> = Vec::new();
+    let mut merged_index = vec![0; parts.len()];
     let mut until = 0;
     for (number, part) in std::mem::take(parts).into_iter().enumerate() {
-        if number > until || joined.is_empty() {
-            joined.push(part);
+        if number > until || merged.is_empty() {
+            merged.push(part);
         } else {
-            joined.last_mut().expect("the first part was already pushed").calls.extend(part.calls);
+            merged.last_mut().expect("the first part was already pushed").calls.extend(part.calls);
         }
-        until = until.max(join_until[number]).max(number);
-        home_of[number] = joined.len() - 1;
+        until = until.max(merge_until[number]).max(number);
+        merged_index[number] = merged.len() - 1;
     }
-    for (first, call) in homes {
-        joined[home_of[first]].calls.push(call);
+    for (first, call) in assignments {
+        merged[merged_index[first]].calls.push(call);
     }
-    *parts = joined;
+    *parts = merged;
     Some(())
 }
 

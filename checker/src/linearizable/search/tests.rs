@@ -1,23 +1,28 @@
 use std::time::Duration;
 
-use super::common::{Random, Shape, draw_history, draw_shape, is_linearizable, objects};
+use super::common::{Random, Shape, generate_history, generate_shape, is_linearizable, objects};
 use super::*;
-use crate::certificate::Key;
+use crate::certificate::KeyVerifier;
 use crate::{FailedCas, Identity, Kind, Operation, Options, Value};
 
-fn judge<const N: usize>(calls: &[Call], model: &AnyModel, deep: bool) -> Answer {
-    judge_within::<N>(calls, model, deep, Options::deterministic(1_000_000).budget).answer
+fn run_engine<const N: usize>(calls: &[Call], model: &AnyModel, deep: bool) -> Answer {
+    run_engine_with_budget::<N>(calls, model, deep, Options::deterministic(1_000_000).budget).answer
 }
 
-fn judge_within<const N: usize>(calls: &[Call], model: &AnyModel, deep: bool, budget: Budget) -> Searched {
+fn run_engine_with_budget<const N: usize>(
+    calls: &[Call],
+    model: &AnyModel,
+    deep: bool,
+    budget: Budget,
+) -> SearchOutcome {
     let (clock, never) = (Clock::start(budget), AtomicBool::new(false));
     let mut explorer = Explorer::<_, N>::new(calls, Window::new(calls), model.clone(), &clock, &never);
-    let answer = if deep { depth::judge(&mut explorer) } else { frontier::judge(&mut explorer) };
-    Searched { answer, states: explorer.states }
+    let answer = if deep { depth::search(&mut explorer) } else { frontier::search(&mut explorer) };
+    SearchOutcome { answer, states: explorer.states }
 }
 
 fn rules() -> Rules {
-    Rules { init: Value::Absent, failed_cas: FailedCas::Mismatch, eventual_too: false }
+    Rules { init: Value::Absent, failed_cas: FailedCas::Mismatch, includes_eventual_reads: false }
 }
 
 /// Compiles a single-register history into calls and a model.
@@ -29,17 +34,23 @@ fn register(history: &History) -> (Vec<Call>, AnyModel) {
 }
 
 #[test]
-fn a_clock_ends_with_the_first_unit_beyond_its_budget() {
+fn budget_is_exhausted_one_unit_past_its_limit() {
     let clock = Clock::start(Budget { states: 5, bytes: 100, time: None });
-    assert_eq!([clock.ended(5, 100), clock.ended(6, 100), clock.ended(5, 101)], [None, Some("states"), Some("memory")]);
-    let other = clock.with(7, 70);
-    assert_eq!([other.ended(7, 70), other.ended(8, 70), other.ended(7, 71)], [None, Some("states"), Some("memory")]);
+    assert_eq!(
+        [clock.exhausted_limit(5, 100), clock.exhausted_limit(6, 100), clock.exhausted_limit(5, 101)],
+        [None, Some("states"), Some("memory")]
+    );
+    let other = clock.with_limits(7, 70);
+    assert_eq!(
+        [other.exhausted_limit(7, 70), other.exhausted_limit(8, 70), other.exhausted_limit(7, 71)],
+        [None, Some("states"), Some("memory")]
+    );
     let late = Clock::start(Budget { time: Some(std::time::Duration::ZERO), ..clock.budget });
-    assert_eq!([late.ended(0, 0), late.with(7, 70).ended(0, 0)], [Some("time"); 2]);
+    assert_eq!([late.exhausted_limit(0, 0), late.with_limits(7, 70).exhausted_limit(0, 0)], [Some("time"); 2]);
 }
 
 #[test]
-fn only_an_answer_stops_the_other_engine_and_of_two_unknowns_the_later_one_counts() {
+fn only_conclusive_answer_stops_other_engine_and_longer_proven_prefix_wins() {
     let unknown = |proven_until| Answer::Unknown(Blocked { budget: "states", proven_until, window: Vec::new() });
     for (answer, parallel, stops) in [
         (unknown(0), true, false),
@@ -49,11 +60,11 @@ fn only_an_answer_stops_the_other_engine_and_of_two_unknowns_the_later_one_count
         (Answer::Violation(Vec::new()), true, true),
     ] {
         let stop = AtomicBool::new(false);
-        settle(answer, &stop, parallel);
+        stop_if_conclusive(answer, &stop, parallel);
         assert_eq!(stop.into_inner(), stops);
     }
     for (broad, deep) in [(7, 3), (3, 7)] {
-        let Answer::Unknown(blocked) = better(unknown(broad), unknown(deep)) else {
+        let Answer::Unknown(blocked) = best_answer(unknown(broad), unknown(deep)) else {
             panic!("two unknown results combine to unknown")
         };
         assert_eq!(blocked.proven_until, 7);
@@ -61,7 +72,7 @@ fn only_an_answer_stops_the_other_engine_and_of_two_unknowns_the_later_one_count
 }
 
 /// Builds a history with `calls` concurrent operations, followed by two reads that no order explains.
-fn crowded(calls: usize) -> History {
+fn contended_history(calls: usize) -> History {
     let mut history = History::new();
     let key = history.key("k");
     for at in 0..calls {
@@ -80,15 +91,15 @@ fn crowded(calls: usize) -> History {
 }
 
 /// Checks the history by search only, bypassing any specialized checker for the model.
-fn searched(history: &History, model: ModelKind, states: u64) -> Answer {
+fn search_only(history: &History, model: ModelKind, states: u64) -> Answer {
     let (ids, options): (Vec<u32>, _) = ((0..history.len() as u32).collect(), Options::deterministic(states));
     let clock = Clock::start(options.budget);
-    key(history, &ids, &options.rules(), model, false, &clock).expect("the model supports every call").answer
+    check_key(history, &ids, &options.rules(), model, false, &clock).expect("the model supports every call").answer
 }
 
 #[test]
-fn calls_open_at_once_are_counted_up_to_1024() {
-    let judged = |calls| {
+fn search_supports_at_most_1024_concurrent_calls() {
+    let exhausted_limit = |calls| {
         let mut history = History::new();
         let key = history.key("set");
         for at in 0..calls {
@@ -98,19 +109,19 @@ fn calls_open_at_once_are_counted_up_to_1024() {
         let client = history.client("r");
         history.push(Operation::new(client, key, Kind::Read, Value::List(Default::default()), 0, 10));
         // Only test whether the search starts at all.
-        match searched(&history, ModelKind::Set, 10) {
+        match search_only(&history, ModelKind::Set, 10) {
             Answer::Unknown(blocked) => Some(blocked.budget),
             Answer::Ok(_) | Answer::Violation(_) => None,
         }
     };
     for calls in [63, 64, 255, 256] {
-        assert_eq!(judged(calls), Some("states"), "{calls}");
+        assert_eq!(exhausted_limit(calls), Some("states"), "{calls}");
     }
-    assert_eq!(judged(1_024), Some("more than 1024 operations open at once"));
+    assert_eq!(exhausted_limit(1_024), Some("more than 1024 operations open at once"));
 }
 
 /// Returns the history restricted to `operations`.
-fn only(history: &History, operations: &[u32]) -> History {
+fn sub_history(history: &History, operations: &[u32]) -> History {
     let mut part = History::new();
     part.key("k");
     for mut operation in operations.iter().map(|id| history.operation(*id).clone()) {
@@ -121,7 +132,7 @@ fn only(history: &History, operations: &[u32]) -> History {
 }
 
 #[test]
-fn a_write_that_an_optional_one_hid_needs_no_place_of_its_own() {
+fn write_can_be_hidden_by_optional_write() {
     let mut history = History::new();
     let (key, clients) = (history.key("k"), ["u", "w", "r"].map(|name| history.client(name)));
     let mut push = |at: usize, kind, value, start, end| {
@@ -135,7 +146,7 @@ fn a_write_that_an_optional_one_hid_needs_no_place_of_its_own() {
     let (model, calls) = model::compile(&history, &[0, 1, 2, 3], &rules, ModelKind::Register)
         .expect("the history is a valid register history");
     for deep in [false, true] {
-        let Answer::Ok(order) = judge::<1>(&calls, &model, deep) else {
+        let Answer::Ok(order) = run_engine::<1>(&calls, &model, deep) else {
             panic!("expected a linearization: write 2, write 1, then both reads")
         };
         assert_eq!(order, [0, 3, 1, 2]);
@@ -143,7 +154,7 @@ fn a_write_that_an_optional_one_hid_needs_no_place_of_its_own() {
 }
 
 #[test]
-fn a_write_may_be_hidden_by_one_that_leaves_what_a_swap_wants_to_find() {
+fn write_can_be_hidden_by_write_of_value_that_swap_expects() {
     let mut history = History::new();
     let key = history.key("k");
     let clients = ["swap", "delete", "put", "read"].map(|name| history.client(name));
@@ -153,7 +164,7 @@ fn a_write_may_be_hidden_by_one_that_leaves_what_a_swap_wants_to_find() {
     history.push(Operation::new(clients[3], key, Kind::Read, Value::Int(1), 110, 120));
     let (calls, model) = register(&history);
     for deep in [false, true] {
-        let Answer::Ok(order) = judge::<1>(&calls, &model, deep) else {
+        let Answer::Ok(order) = run_engine::<1>(&calls, &model, deep) else {
             panic!("expected a linearization: put, delete, swap, read")
         };
         assert_eq!(order, [2, 1, 0, 3]);
@@ -163,15 +174,15 @@ fn a_write_may_be_hidden_by_one_that_leaves_what_a_swap_wants_to_find() {
 #[test]
 fn both_engines_and_the_parts_agree_with_brute_force() {
     let rules = rules();
-    let (mut cut, mut violations) = (0, 0);
+    let (mut split_count, mut violations) = (0, 0);
     for seed in 0..6_000 {
         let mut random = Random(seed);
-        let mut shape = draw_shape(&mut random);
+        let mut shape = generate_shape(&mut random);
         if seed % 3 == 0 {
             // High concurrency, with swaps that depend on values written by other calls.
             shape = Shape { cas: true, deletes: true, versions: false, clients: 3 + seed % 4, ..shape };
         }
-        let history = draw_history(&mut random, shape);
+        let history = generate_history(&mut random, shape);
         let ids: Vec<u32> = (0..history.len() as u32).collect();
         let expected = is_linearizable(&history, FailedCas::Mismatch, false);
         violations += u32::from(!expected);
@@ -179,26 +190,26 @@ fn both_engines_and_the_parts_agree_with_brute_force() {
             .expect("the history is a valid register history");
         let AnyModel::Register(register) = &model else { unreachable!() };
         let clock = Clock::start(Options::deterministic(1_000_000).budget);
-        let parts = parts::judge(&calls, register, &clock, 1).map(|found| found.answer);
-        cut += u32::from(parts.is_some());
-        let answers = [judge::<1>(&calls, &model, false), judge::<4>(&calls, &model, true)];
-        for (judge, answer) in answers.into_iter().chain(parts).enumerate() {
+        let parts = parts::check_in_parts(&calls, register, &clock, 1).map(|found| found.answer);
+        split_count += u32::from(parts.is_some());
+        let answers = [run_engine::<1>(&calls, &model, false), run_engine::<4>(&calls, &model, true)];
+        for (engine, answer) in answers.into_iter().chain(parts).enumerate() {
             match answer {
                 Answer::Ok(order) => {
                     assert!(expected, "seed {seed}");
-                    let key = Key::new(&history, &ids, &rules, ModelKind::Register, Identity::Value);
+                    let key = KeyVerifier::new(&history, &ids, &rules, ModelKind::Register, Identity::Value);
                     assert_eq!(key.verify_order(&order), Ok(()), "seed {seed}");
                 }
                 Answer::Violation(operations) => {
                     assert!(!expected, "seed {seed}");
-                    let alone = is_linearizable(&only(&history, &operations), FailedCas::Mismatch, false);
-                    assert!(!alone, "seed {seed}, engine {judge}: {operations:?}");
+                    let alone = is_linearizable(&sub_history(&history, &operations), FailedCas::Mismatch, false);
+                    assert!(!alone, "seed {seed}, engine {engine}: {operations:?}");
                 }
                 Answer::Unknown(blocked) => panic!("seed {seed} {blocked:?}"),
             }
         }
     }
-    assert!(cut > 500 && violations > 300, "{cut} {violations}");
+    assert!(split_count > 500 && violations > 300, "{split_count} {violations}");
 }
 
 /// Builds a history in which one client writes and reads back `rounds` times, starting at time 1.
@@ -214,11 +225,11 @@ fn alternating(rounds: usize) -> History {
 }
 
 #[test]
-fn a_long_order_survives_the_compaction_of_its_trail() {
+fn long_witness_survives_trail_compaction() {
     let history = alternating(50_000);
     let (calls, model) = register(&history);
     for deep in [false, true] {
-        let Answer::Ok(order) = judge::<1>(&calls, &model, deep) else {
+        let Answer::Ok(order) = run_engine::<1>(&calls, &model, deep) else {
             panic!("a sequential history is linearizable")
         };
         assert_eq!(order, (0..100_000).collect::<Vec<u32>>());
@@ -226,7 +237,7 @@ fn a_long_order_survives_the_compaction_of_its_trail() {
 }
 
 #[test]
-fn more_interchangeable_optional_calls_than_sixteen_bits_count_may_be_used() {
+fn optional_call_count_can_exceed_u16() {
     let mut history = History::new();
     let (key, client) = (history.key("k"), history.client("c"));
     for at in 0..70_000 {
@@ -235,11 +246,11 @@ fn more_interchangeable_optional_calls_than_sixteen_bits_count_may_be_used() {
     for (start, total) in [(80_000, 66_000), (90_000, 70_001)] {
         history.push(Operation::new(client, key, Kind::Read, Value::Int(total), start, start + 1));
     }
-    assert!(matches!(searched(&history, ModelKind::Counter, 1_000_000), Answer::Violation(_)));
+    assert!(matches!(search_only(&history, ModelKind::Counter, 1_000_000), Answer::Violation(_)));
 }
 
 #[test]
-fn both_engines_say_where_the_budget_ended_and_count_as_proven_only_what_returned_before() {
+fn both_engines_report_exhausted_limit_and_proven_prefix() {
     // Each round has one write to linearize. The 256th write ends at the same time as the one before it.
     let mut history = alternating(300);
     let other = history.client("d");
@@ -247,41 +258,41 @@ fn both_engines_say_where_the_budget_ended_and_count_as_proven_only_what_returne
     history.push(Operation::new(other, key, Kind::Write, Value::Int(0), ties, ties + 1));
     let (calls, model) = register(&history);
     let budget = |states, bytes| Budget { states, bytes, time: None };
-    for (deep, budget, named) in [
+    for (deep, budget, limit) in [
         (false, budget(255, 100_000), "states"),
         (true, budget(255, 100_000), "states"),
         (false, budget(1_000, 18_500), "memory"),
         (true, budget(1_000, 51_100), "memory"),
     ] {
-        let found = judge_within::<1>(&calls, &model, deep, budget);
+        let found = run_engine_with_budget::<1>(&calls, &model, deep, budget);
         let Answer::Unknown(blocked) = found.answer else { panic!("expected unknown: 300 writes exceed the budget") };
         assert_eq!(
             (blocked.budget, found.states, blocked.window, blocked.proven_until),
-            (named, 256, vec![600], 1_016)
+            (limit, 256, vec![600], 1_016)
         );
     }
 }
 
 #[test]
-fn the_time_and_the_other_engine_are_looked_at_now_and_then() {
+fn deadline_and_stop_flag_are_checked_periodically() {
     let (calls, model) = register(&alternating(300));
     let budget = Budget { states: 1_000, bytes: 1 << 20, time: None };
     for deep in [false, true] {
-        for (time, stops, named) in [(Some(Duration::ZERO), false, "time"), (None, true, "another engine was faster")] {
+        for (time, stops, limit) in [(Some(Duration::ZERO), false, "time"), (None, true, "another engine was faster")] {
             let (clock, stop) = (Clock::start(Budget { time, ..budget }), AtomicBool::new(stops));
             let mut explorer = Explorer::<_, 1>::new(&calls, Window::new(&calls), model.clone(), &clock, &stop);
-            let answer = if deep { depth::judge(&mut explorer) } else { frontier::judge(&mut explorer) };
+            let answer = if deep { depth::search(&mut explorer) } else { frontier::search(&mut explorer) };
             let Answer::Unknown(blocked) = answer else { panic!("expected unknown: 300 writes exceed the budget") };
-            assert_eq!((blocked.budget, explorer.states), (named, 16));
+            assert_eq!((blocked.budget, explorer.states), (limit, 16));
         }
     }
 }
 
 /// Returns the number of states an engine explores for these operations, and whether they are linearizable.
-fn states(model: ModelKind, words: &[(Kind, Value, i64, i64)], deep: bool) -> (u64, bool) {
+fn states(model: ModelKind, operations: &[(Kind, Value, i64, i64)], deep: bool) -> (u64, bool) {
     let mut history = History::new();
     let key = history.key("k");
-    for (number, (kind, value, start, end)) in words.iter().enumerate() {
+    for (number, (kind, value, start, end)) in operations.iter().enumerate() {
         let client = history.client(&format!("c{number}"));
         let operation = Operation::new(client, key, *kind, value.clone(), *start, (*end).max(*start));
         history.push(if end < start { operation.unknown() } else { operation });
@@ -289,19 +300,19 @@ fn states(model: ModelKind, words: &[(Kind, Value, i64, i64)], deep: bool) -> (u
     let ids: Vec<u32> = (0..history.len() as u32).collect();
     let (model, calls) = model::compile(&history, &ids, &rules(), model).expect("the model supports every call");
     let budget = Budget { states: 4_000, bytes: 1 << 30, time: None };
-    let found = judge_within::<1>(&calls, &model, deep, budget);
+    let found = run_engine_with_budget::<1>(&calls, &model, deep, budget);
     (found.states, matches!(found.answer, Answer::Ok(_)))
 }
 
 #[test]
-fn what_need_not_be_tried_costs_few_states() {
+fn pruning_keeps_state_count_low() {
     let many = |kind, count, end| (0..count).map(move |at| (kind, Value::Int(at % 7), 0, end));
     let after = |kind, value, at| (kind, value, at, at + 1);
     let int = |value| Value::Int(value);
     let text = |text: &str| Value::text(text);
     let letters = |count: u8| (0..count).map(|at| (Kind::Append, text(&char::from(b'a' + at).to_string()), 0, 10));
     let adds = (0..40).map(|at| (Kind::Add, int(1 + at % 2), 0, -1));
-    for (what, model, expected, states_max, words) in [
+    for (what, model, expected, states_max, operations) in [
         (
             "unobserved writes",
             ModelKind::Register,
@@ -367,17 +378,17 @@ fn what_need_not_be_tried_costs_few_states() {
         ),
     ] {
         for deep in [false, true] {
-            let (states, is_ok) = states(model, &words, deep);
+            let (states, is_ok) = states(model, &operations, deep);
             assert!(states <= states_max && is_ok == expected, "{what}, {deep}: {states} {is_ok}");
         }
     }
 }
 
 #[test]
-fn an_engine_that_holds_too_much_stops_soon() {
-    let (calls, model) = register(&crowded(80));
+fn engine_stops_at_memory_budget() {
+    let (calls, model) = register(&contended_history(80));
     let states = |deep, bytes| {
-        let found = judge_within::<4>(&calls, &model, deep, Budget { states: 400_000, bytes, time: None });
+        let found = run_engine_with_budget::<4>(&calls, &model, deep, Budget { states: 400_000, bytes, time: None });
         let Answer::Unknown(blocked) = found.answer else { panic!("expected unknown: the search exceeds its budget") };
         assert_eq!(blocked.budget, "memory");
         found.states
@@ -393,37 +404,38 @@ fn an_engine_that_holds_too_much_stops_soon() {
 }
 
 #[test]
-fn after_a_try_with_a_quarter_of_the_memory_each_engine_has_half_of_what_is_left() {
-    let (calls, model) = register(&crowded(80));
+fn attempts_get_quarter_of_memory_and_engines_split_the_rest() {
+    let (calls, model) = register(&contended_history(80));
     let (states, bytes) = (400_000, 48 << 20);
-    let alone =
-        |deep, states, bytes| judge_within::<4>(&calls, &model, deep, Budget { states, bytes, time: None }).states;
+    let alone = |deep, states, bytes| {
+        run_engine_with_budget::<4>(&calls, &model, deep, Budget { states, bytes, time: None }).states
+    };
     let together = |states, bytes, parallel| {
         let clock = Clock::start(Budget { states, bytes, time: None });
         run(&calls, model.clone(), parallel, &clock).states
     };
-    let try_states = try_states(calls.len());
+    let try_states = attempt_states(calls.len());
     assert_eq!(try_states, 2_000 + 8 * 82);
-    let (for_try, for_race) = (bytes / 4, bytes / 8 * 3);
-    let tried = alone(false, try_states, for_try) + alone(true, try_states, for_try);
-    let few = [500, try_states].map(|states| (states, alone(false, states, for_try)));
+    let (attempt_bytes, race_bytes) = (bytes / 4, bytes / 8 * 3);
+    let tried = alone(false, try_states, attempt_bytes) + alone(true, try_states, attempt_bytes);
+    let few = [500, try_states].map(|states| (states, alone(false, states, attempt_bytes)));
     // Two cases: memory runs out first, or states do.
-    let memory_halves = alone(false, states, for_race) + alone(true, states, for_race);
+    let memory_halves = alone(false, states, race_bytes) + alone(true, states, race_bytes);
     let half = (60_000 - tried) / 2;
-    let state_halves = alone(false, half, for_race) + alone(true, half, for_race);
+    let state_halves = alone(false, half, race_bytes) + alone(true, half, race_bytes);
     for parallel in [false, true] {
         assert_eq!(together(states, bytes, parallel), tried + memory_halves);
         assert_eq!(together(60_000, bytes, parallel), tried + state_halves);
         // The depth-first attempt gets only the states that the breadth-first attempt leaves.
-        let (budget, broad) = (try_states + 500, alone(false, try_states, for_try));
-        assert_eq!(together(budget, bytes, parallel), broad + alone(true, budget - broad, for_try));
+        let (budget, broad) = (try_states + 500, alone(false, try_states, attempt_bytes));
+        assert_eq!(together(budget, bytes, parallel), broad + alone(true, budget - broad, attempt_bytes));
         // A budget no larger than the initial attempt is spent only once.
         assert_eq!(few.map(|(states, _)| (states, together(states, bytes, parallel))), few);
     }
 }
 
 #[test]
-fn what_begins_after_the_first_illegal_return_is_no_part_of_the_counterexample() {
+fn counterexample_excludes_calls_invoked_after_first_illegal_return() {
     let mut history = History::new();
     let key = history.key("k");
     let int = Value::Int;
@@ -442,38 +454,38 @@ fn what_begins_after_the_first_illegal_return_is_no_part_of_the_counterexample()
     let (model, calls) =
         model::compile(&history, &ids, &rules(), ModelKind::Set).expect("the history is a valid set history");
     for deep in [false, true] {
-        let Answer::Violation(operations) = judge::<1>(&calls, &model, deep) else { panic!("2 was never added") };
+        let Answer::Violation(operations) = run_engine::<1>(&calls, &model, deep) else { panic!("2 was never added") };
         assert_eq!(operations, [0, 2, 1]);
     }
 }
 
 #[test]
-fn depth_has_its_turn_where_breadth_held_too_much_but_not_where_the_time_is_over() {
-    let (calls, model) = register(&only(&crowded(60), &(0..60).collect::<Vec<u32>>()));
+fn depth_first_runs_after_memory_exhaustion_but_not_after_deadline() {
+    let (calls, model) = register(&sub_history(&contended_history(60), &(0..60).collect::<Vec<u32>>()));
     let budget = Budget { states: 10_000, bytes: 500_000, time: None };
-    assert!(matches!(judge_within::<1>(&calls, &model, false, budget).answer, Answer::Unknown(_)));
+    assert!(matches!(run_engine_with_budget::<1>(&calls, &model, false, budget).answer, Answer::Unknown(_)));
     for parallel in [false, true] {
-        let judged = |time| run(&calls, model.clone(), parallel, &Clock::start(Budget { time, ..budget }));
-        assert!(matches!(judged(None).answer, Answer::Ok(_)));
-        let late = judged(Some(Duration::ZERO));
+        let search_with_time = |time| run(&calls, model.clone(), parallel, &Clock::start(Budget { time, ..budget }));
+        assert!(matches!(search_with_time(None).answer, Answer::Ok(_)));
+        let late = search_with_time(Some(Duration::ZERO));
         assert!(matches!(late.answer, Answer::Unknown(blocked) if blocked.budget == "time") && late.states == 16);
     }
 }
 
 #[test]
-fn both_engines_agree_with_brute_force_about_every_model() {
+fn both_engines_agree_with_brute_force_on_every_model() {
     let rules = rules();
     for kind in [ModelKind::Kv, ModelKind::Set, ModelKind::Counter, ModelKind::Queue] {
         for seed in 0..3_000 {
-            let (history, words) = objects::draw(&mut Random(seed), kind);
-            let expected = objects::is_linearizable(kind, &words, 0, &objects::Object::default());
+            let (history, operations) = objects::generate_for_model(&mut Random(seed), kind);
+            let expected = objects::is_linearizable(kind, &operations, 0, &objects::Object::default());
             let ids: Vec<u32> = (0..history.len() as u32).collect();
             let (model, calls) = model::compile(&history, &ids, &rules, kind).expect("the model supports every call");
             for deep in [false, true] {
-                match judge::<1>(&calls, &model, deep) {
+                match run_engine::<1>(&calls, &model, deep) {
                     Answer::Ok(order) => {
                         assert!(expected, "{kind:?} {seed} {deep}");
-                        let key = Key::new(&history, &ids, &rules, kind, Identity::Value);
+                        let key = KeyVerifier::new(&history, &ids, &rules, kind, Identity::Value);
                         assert_eq!(key.verify_order(&order), Ok(()), "{kind:?} {seed} {deep}");
                     }
                     Answer::Violation(_) => assert!(!expected, "{kind:?} {seed} {deep}"),

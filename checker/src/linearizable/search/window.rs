@@ -69,12 +69,12 @@ impl Window {
             class_of: vec![0; calls.len()],
             events: Vec::new(),
         };
-        window.assign(calls, &events);
+        window.assign_slots(calls, &events);
         window.events = events;
         window
     }
 
-    fn assign(&mut self, calls: &[Call], events: &[Event]) {
+    fn assign_slots(&mut self, calls: &[Call], events: &[Event]) {
         let mut free = Vec::new();
         let mut width = 0;
         let mut class_of_op = FastMap::default();
@@ -119,7 +119,7 @@ impl Window {
     }
 
     /// Advances past the next event.
-    pub(crate) fn pass(&mut self) {
+    pub(crate) fn advance(&mut self) {
         let Event { step, call, .. } = self.events[self.next];
         match step {
             Step::Offer => self.classes[self.class_of[call as usize] as usize].offered += 1,
@@ -132,7 +132,7 @@ impl Window {
     /// Moves to just before `event`.
     pub(crate) fn seek(&mut self, event: usize) {
         while self.next < event {
-            self.pass();
+            self.advance();
         }
         while self.next > event {
             self.next -= 1;
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_shows_the_same_from_both_sides() {
+    fn seeking_forward_and_backward_gives_same_window() {
         let call = |start, end, optional| Call { id: 0, start, end, optional, pure: false, observes: false, op: 3 };
         let calls = [call(0, 9, false), call(1, 2, false), call(2, 5, false), call(3, 0, true), call(6, 7, false)];
         let mut window = Window::new(&calls);

@@ -17,16 +17,16 @@ mod schedule;
 mod theirs;
 mod votes;
 
-use ours::Ours;
-use run::{Quiet, run};
+use ours::QuorateVoter;
+use run::{RunResult, run};
 use schedule::Schedule;
-use theirs::Theirs;
+use theirs::TikvVoter;
 
 const SCHEDULES: u64 = 1_000;
 
 /// One voter with its disk. A write issued in one tick completes in the next, and is lost if the voter crashes first.
-trait Peer: Sized {
-    type Word: Clone;
+trait FocaPeer: Sized {
+    type Message: Clone;
 
     /// Creates all voters of a new cluster.
     fn found(voters: u32) -> Vec<Self>;
@@ -39,14 +39,14 @@ trait Peer: Sized {
     /// Returns the messages sent since the last call, with their destinations.
     fn said(&mut self) -> Vec<(u32, Self::Word)>;
     /// Returns the entries that it has learned are committed since the last call.
-    fn decided(&mut self) -> Vec<Decided>;
+    fn decided(&mut self) -> Vec<CommittedEntry>;
     /// Returns the latest known term and its leader.
     fn leader(&self) -> (u64, Option<u32>);
 }
 
 /// A committed log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Decided {
+struct CommittedEntry {
     index: u64,
     term: u64,
     /// `None` for an internal entry written by the leader.
@@ -59,11 +59,11 @@ pub(crate) fn compare(mut arguments: impl Iterator<Item = String>) -> Result<(),
         arguments.next().map_or(Ok(SCHEDULES), |text| text.parse().map_err(|_| format!("{text} is not a number")));
     votes::compare()?;
     // Indexed by whether the schedule has crashes, then by implementation.
-    let mut sums: [[Sums; 2]; 2] = Default::default();
+    let mut sums: [[Stats; 2]; 2] = Default::default();
     let mut wrong = 0;
     for seed in 0..schedules? {
         let schedule = Schedule::draw(seed);
-        match (run::<Ours>(&schedule), run::<Theirs>(&schedule)) {
+        match (run::<QuorateVoter>(&schedule), run::<TikvVoter>(&schedule)) {
             (Ok(a), Ok(b)) if a.values == b.values => {
                 let [ours, theirs] = &mut sums[usize::from(schedule.has_crashes())];
                 ours.add(&a);
@@ -83,14 +83,14 @@ pub(crate) fn compare(mut arguments: impl Iterator<Item = String>) -> Result<(),
 
 /// Statistics over many schedules.
 #[derive(Default)]
-struct Sums {
+struct Stats {
     leader_after: Vec<u64>,
     terms: u64,
     decided: u64,
 }
 
-impl Sums {
-    fn add(&mut self, quiet: &Quiet) {
+impl Stats {
+    fn add(&mut self, quiet: &RunResult) {
         self.leader_after.push(quiet.leader_after);
         self.terms += quiet.terms;
         self.decided += quiet.decided;

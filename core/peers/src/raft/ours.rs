@@ -3,7 +3,7 @@
 //! Each proposal admits a new incarnation of a member that never joins. Such changes are distinguishable and do not
 //! affect the voter set.
 
-use super::{Decided, Peer};
+use super::{CommittedEntry, FocaPeer};
 use quorate_core::cluster::{Change, ClusterRow, Entry};
 use quorate_core::io::message::Message;
 use quorate_core::io::storage_op::{Fact, Step, StoreOp};
@@ -17,10 +17,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 const TICK: Duration = Duration::from_millis(10);
 /// The member that never joins.
-const GUEST: NodeId = NodeId(100);
+const ABSENT_MEMBER: NodeId = NodeId(100);
 
 #[derive(Clone)]
-pub(super) struct Ours {
+pub(super) struct QuorateVoter {
     pub(super) id: NodeId,
     /// `None` while the voter is down.
     pub(super) node: Option<Node>,
@@ -28,7 +28,7 @@ pub(super) struct Ours {
     stores: VecDeque<(StoreToken, StoreOp)>,
     now: Instant,
     said: Vec<(u32, Message)>,
-    decided: Vec<Decided>,
+    decided: Vec<CommittedEntry>,
     /// The values of the entries it has written, by index and term. A commit record contains only the entry's ID.
     written: BTreeMap<(Epoch, Term), Option<u64>>,
     starts: u64,
@@ -39,7 +39,7 @@ fn config() -> Config {
     Config { probe_interval: Duration::ZERO, repair_interval: Duration::ZERO, ..Config::default() }
 }
 
-impl Ours {
+impl QuorateVoter {
     /// Creates a bootstrapped cluster that has not started an election yet.
     fn founded(voters: u32) -> Vec<Self> {
         let members = (1..=voters).map(|id| Member::new(NodeId(id), "z", "r")).collect();
@@ -104,7 +104,7 @@ impl Ours {
             for effect in effects.drain() {
                 match effect {
                     // That member does not exist, so drop the message.
-                    Effect::Send { to, .. } if to == GUEST => {}
+                    Effect::Send { to, .. } if to == ABSENT_MEMBER => {}
                     Effect::Send { to, message } => self.said.push((to.0, message)),
                     Effect::Store { token, op: op @ (StoreOp::Read { .. } | StoreOp::Scan { .. }) } => {
                         let outcome = self.disk.carry_out(op);
@@ -137,7 +137,7 @@ impl Ours {
                 Fact::Cluster(ClusterRow::Read(id)) => {
                     // A node that installed a snapshot has not written the individual entries.
                     if let Some(&value) = self.written.get(&(id.epoch, id.term)) {
-                        self.decided.push(Decided { index: id.epoch.0, term: id.term.0, value });
+                        self.decided.push(CommittedEntry { index: id.epoch.0, term: id.term.0, value });
                     }
                 }
                 _ => {}
@@ -146,7 +146,7 @@ impl Ours {
     }
 }
 
-impl Peer for Ours {
+impl FocaPeer for QuorateVoter {
     type Word = Message;
 
     fn found(voters: u32) -> Vec<Self> {
@@ -165,7 +165,7 @@ impl Peer for Ours {
 
     fn propose(&mut self, value: u64) {
         let change = Change::Admit {
-            member: Member::new(GUEST, "z", "r"),
+            member: Member::new(ABSENT_MEMBER, "z", "r"),
             address: String::new(),
             incarnation: Incarnation(value),
         };
@@ -191,7 +191,7 @@ impl Peer for Ours {
         std::mem::take(&mut self.said)
     }
 
-    fn decided(&mut self) -> Vec<Decided> {
+    fn decided(&mut self) -> Vec<CommittedEntry> {
         std::mem::take(&mut self.decided)
     }
 

@@ -1,22 +1,22 @@
 //! Runs one cluster under one schedule.
 
-use super::schedule::{Schedule, TROUBLED, draw};
-use super::{Decided, Peer};
+use super::schedule::{FAULT_TICKS, Schedule, draw};
+use super::{CommittedEntry, FocaPeer};
 use std::collections::BTreeMap;
 
 /// Fault-free ticks within which all final values must be committed.
-const QUIET: u64 = 2_000;
+const QUIET_TICKS: u64 = 2_000;
 /// The values proposed after the faults end.
-const LAST: std::ops::Range<u64> = 1_000_000..1_000_005;
+const FINAL_VALUES: std::ops::Range<u64> = 1_000_000..1_000_005;
 /// Ticks after which the client retries a proposal.
-const AGAIN: u64 = 20;
+const RETRY_TICKS: u64 = 20;
 /// Ticks to wait before proposing the next value. Quorate rejects a proposal from a node that has not applied the
 /// preceding entries.
-const PAUSE: u64 = 5;
+const PAUSE_TICKS: u64 = 5;
 
 /// The state of a cluster after the faults have ended.
 #[derive(Debug)]
-pub(super) struct Quiet {
+pub(super) struct RunResult {
     /// The values committed after the faults ended, in order.
     pub(super) values: Vec<u64>,
     /// Ticks from the end of the faults until all voters agreed on a leader.
@@ -29,15 +29,15 @@ pub(super) struct Quiet {
 
 /// A global observer of the cluster, which checks Raft's safety properties.
 #[derive(Default)]
-struct Seen {
-    log: BTreeMap<u64, Decided>,
+struct Observer {
+    log: BTreeMap<u64, CommittedEntry>,
     leaders: BTreeMap<u64, u32>,
     /// The highest index applied by each voter.
     read: BTreeMap<u32, u64>,
 }
 
-impl Seen {
-    fn look<P: Peer>(&mut self, id: u32, peer: &mut P) -> Result<(), String> {
+impl Observer {
+    fn look<P: FocaPeer>(&mut self, id: u32, peer: &mut P) -> Result<(), String> {
         for decided in peer.decided() {
             let known = *self.log.entry(decided.index).or_insert(decided);
             if known != decided {
@@ -60,13 +60,13 @@ impl Seen {
     }
 }
 
-pub(super) fn run<P: Peer>(schedule: &Schedule) -> Result<Quiet, String> {
+pub(super) fn run<P: FocaPeer>(schedule: &Schedule) -> Result<RunResult, String> {
     let mut peers = P::found(schedule.voters);
     let mut up = vec![true; peers.len()];
     // Messages in flight, by arrival tick.
     let mut flying: BTreeMap<u64, Vec<(u32, u32, P::Word)>> = BTreeMap::new();
-    let (mut seen, mut value, mut proposed, mut leader_after) = (Seen::default(), 1, 0, None);
-    for tick in 0..TROUBLED + QUIET {
+    let (mut seen, mut value, mut proposed, mut leader_after) = (Observer::default(), 1, 0, None);
+    for tick in 0..FAULT_TICKS + QUIET_TICKS {
         for (id, peer) in (1..).zip(&mut peers) {
             let (was_up, is_up) = (&mut up[id as usize - 1], schedule.is_up(tick, id));
             match (*was_up, is_up) {
@@ -96,30 +96,33 @@ pub(super) fn run<P: Peer>(schedule: &Schedule) -> Result<Quiet, String> {
             seen.look(id, peer)?;
         }
         let is_led = peers.iter().all(|peer| peer.leader() == peers[0].leader() && peer.leader().1.is_some());
-        if tick >= TROUBLED && leader_after.is_none() && is_led {
-            leader_after = Some(tick - TROUBLED);
+        if tick >= FAULT_TICKS && leader_after.is_none() && is_led {
+            leader_after = Some(tick - FAULT_TICKS);
         }
         // Propose values one at a time, retrying on random voters until each is committed.
         if seen.has(value) {
-            (value, proposed) = (value + 1, tick + PAUSE);
+            (value, proposed) = (value + 1, tick + PAUSE_TICKS);
         }
-        if leader_after.is_some() && value < LAST.start {
-            (value, proposed) = (LAST.start, 0);
+        if leader_after.is_some() && value < FINAL_VALUES.start {
+            (value, proposed) = (FINAL_VALUES.start, 0);
         }
         let on = (draw(&[schedule.seed, tick, 7]) % peers.len() as u64) as usize;
-        if value < LAST.end && up[on] && tick >= proposed {
+        if value < FINAL_VALUES.end && up[on] && tick >= proposed {
             peers[on].propose(value);
-            proposed = tick + AGAIN;
+            proposed = tick + RETRY_TICKS;
         }
         let last = seen.log.keys().next_back().copied();
-        if value == LAST.end && peers.iter().zip(1..).all(|(_, id)| seen.read.get(&id).copied() == last) && is_led {
+        if value == FINAL_VALUES.end
+            && peers.iter().zip(1..).all(|(_, id)| seen.read.get(&id).copied() == last)
+            && is_led
+        {
             break;
         }
     }
     conclude(&seen, &peers, leader_after)
 }
 
-fn conclude<P: Peer>(seen: &Seen, peers: &[P], leader_after: Option<u64>) -> Result<Quiet, String> {
+fn conclude<P: FocaPeer>(seen: &Observer, peers: &[P], leader_after: Option<u64>) -> Result<RunResult, String> {
     let leader_after = leader_after.ok_or("no leader was elected after the faults ended")?;
     let last = seen.log.keys().next_back().copied();
     if (1..=peers.len() as u32).any(|id| seen.read.get(&id).copied() != last) {
@@ -129,11 +132,11 @@ fn conclude<P: Peer>(seen: &Seen, peers: &[P], leader_after: Option<u64>) -> Res
     // A retried proposal may be committed twice.
     let mut known = std::collections::BTreeSet::new();
     values.retain(|value| known.insert(*value));
-    let decided = values.iter().filter(|value| **value < LAST.start).count() as u64;
-    values.retain(|value| LAST.contains(value));
-    if !values.iter().copied().eq(LAST) {
+    let decided = values.iter().filter(|value| **value < FINAL_VALUES.start).count() as u64;
+    values.retain(|value| FINAL_VALUES.contains(value));
+    if !values.iter().copied().eq(FINAL_VALUES) {
         return Err(format!("unexpected values committed after the faults ended: {values:?}"));
     }
     let terms = peers.iter().map(|peer| peer.leader().0).max().unwrap_or(0);
-    Ok(Quiet { values, leader_after, terms, decided })
+    Ok(RunResult { values, leader_after, terms, decided })
 }

@@ -1,7 +1,7 @@
 //! Fault schedules generated from a seed.
 
 /// Length of the fault phase, in ticks of 10 ms.
-pub(super) const TROUBLED: u64 = 800;
+pub(super) const FAULT_TICKS: u64 = 800;
 
 #[derive(Debug)]
 pub(super) struct Schedule {
@@ -11,19 +11,19 @@ pub(super) struct Schedule {
     losses: u64,
     /// Maximum extra delay of a message in ticks, beyond the minimum of one.
     delay_max: u64,
-    pub(super) troubles: Vec<Trouble>,
+    pub(super) troubles: Vec<Fault>,
 }
 
 /// A fault that is active for a range of ticks.
 #[derive(Debug)]
-pub(super) struct Trouble {
+pub(super) struct Fault {
     pub(super) from: u64,
     pub(super) until: u64,
-    pub(super) kind: Kind,
+    pub(super) kind: FaultKind,
 }
 
 #[derive(Debug)]
-pub(super) enum Kind {
+pub(super) enum FaultKind {
     /// A network partition. The voters in the `isolated` bitmask receive nothing from the others. Unless it is
     /// one-sided, the others receive nothing from them either.
     Cut {
@@ -58,21 +58,21 @@ impl Schedule {
         let delay_max = [0, 2, 10, 30][below(4) as usize];
         let count = below(12);
         let troubles = (0..count).map(|_| {
-            let from = below(TROUBLED);
+            let from = below(FAULT_TICKS);
             let kind = match below(2) {
-                0 => Kind::Cut { apart: below((1 << voters) - 2) + 1, is_one_sided: below(4) == 0 },
-                _ => Kind::Crash { voter: below(u64::from(voters)) as u32 + 1 },
+                0 => FaultKind::Cut { apart: below((1 << voters) - 2) + 1, is_one_sided: below(4) == 0 },
+                _ => FaultKind::Crash { voter: below(u64::from(voters)) as u32 + 1 },
             };
-            Trouble { from, until: (from + 1 + below(250)).min(TROUBLED), kind }
+            Fault { from, until: (from + 1 + below(250)).min(FAULT_TICKS), kind }
         });
         Self { seed, voters, losses, delay_max, troubles: troubles.collect() }
     }
 
     pub(super) fn has_crashes(&self) -> bool {
-        self.troubles.iter().any(|trouble| matches!(trouble.kind, Kind::Crash { .. }))
+        self.troubles.iter().any(|trouble| matches!(trouble.kind, FaultKind::Crash { .. }))
     }
 
-    fn at(&self, tick: u64) -> impl Iterator<Item = &Kind> {
+    fn at(&self, tick: u64) -> impl Iterator<Item = &FaultKind> {
         self.troubles
             .iter()
             .filter(move |trouble| (trouble.from..trouble.until).contains(&tick))
@@ -80,21 +80,21 @@ impl Schedule {
     }
 
     pub(super) fn is_up(&self, tick: u64, voter: u32) -> bool {
-        !self.at(tick).any(|kind| matches!(kind, Kind::Crash { voter: down } if *down == voter))
+        !self.at(tick).any(|kind| matches!(kind, FaultKind::Crash { voter: down } if *down == voter))
     }
 
     /// Returns the arrival tick of a message sent at `tick`, or `None` if it is lost. `number` distinguishes messages
     /// in the same tick on the same link.
     pub(super) fn arrival(&self, tick: u64, from: u32, to: u32, number: u64) -> Option<u64> {
-        if tick >= TROUBLED {
+        if tick >= FAULT_TICKS {
             return Some(tick + 1);
         }
-        let is_cut = |kind: &Kind| match kind {
-            Kind::Cut { apart, is_one_sided } => {
+        let is_cut = |kind: &FaultKind| match kind {
+            FaultKind::Cut { apart, is_one_sided } => {
                 let is_apart = |voter: u32| apart >> (voter - 1) & 1 == 1;
                 is_apart(from) != is_apart(to) && (is_apart(to) || !is_one_sided)
             }
-            Kind::Crash { .. } => false,
+            FaultKind::Crash { .. } => false,
         };
         let drawn = draw(&[self.seed, tick, u64::from(from), u64::from(to), number]);
         let is_lost = drawn % 1_000 < self.losses || self.at(tick).any(is_cut);

@@ -1,7 +1,7 @@
 //! A voter running TiKV's Raft.
 
 use super::schedule::draw;
-use super::{Decided, Peer};
+use super::{CommittedEntry, FocaPeer};
 use raft::eraftpb::{ConfState, Message};
 use raft::storage::MemStorage;
 use raft::{Config, RawNode, StateRole};
@@ -9,13 +9,13 @@ use raft::{Config, RawNode, StateRole};
 /// 300 ms, the same as Quorate's election timeout.
 const ELECTION_TICKS: u64 = 30;
 
-pub(super) struct Theirs {
+pub(super) struct TikvVoter {
     id: u64,
     /// `None` while the voter is down.
     node: Option<RawNode<MemStorage>>,
     disk: MemStorage,
     said: Vec<Message>,
-    decided: Vec<Decided>,
+    decided: Vec<CommittedEntry>,
     /// The number of elections it has started.
     stood: u64,
 }
@@ -42,7 +42,7 @@ pub(super) fn disk(voters: u32) -> MemStorage {
     MemStorage::new_with_conf_state(ConfState::from(((1..=u64::from(voters)).collect::<Vec<_>>(), vec![])))
 }
 
-impl Theirs {
+impl TikvVoter {
     /// Persists the changes from the last tick, then sends the messages that depend on them.
     fn write(&mut self) {
         let Some(node) = self.node.as_mut().filter(|node| node.has_ready()) else { return };
@@ -66,12 +66,12 @@ impl Theirs {
         node.advance_apply();
         self.decided.extend(decided.iter().map(|entry| {
             let value = entry.data.first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
-            Decided { index: entry.index, term: entry.term, value }
+            CommittedEntry { index: entry.index, term: entry.term, value }
         }));
     }
 }
 
-impl Peer for Theirs {
+impl FocaPeer for TikvVoter {
     type Word = Message;
 
     fn found(voters: u32) -> Vec<Self> {
@@ -122,7 +122,7 @@ impl Peer for Theirs {
         std::mem::take(&mut self.said).into_iter().map(|word| (word.to as u32, word)).collect()
     }
 
-    fn decided(&mut self) -> Vec<Decided> {
+    fn decided(&mut self) -> Vec<CommittedEntry> {
         std::mem::take(&mut self.decided)
     }
 

@@ -3,8 +3,8 @@
 //! A voter with no current leader has a term, a vote in that term, and a log. A candidate requests a vote or a pre-vote
 //! with its own term and log. Both implementations must give the same answer and persist the same state.
 
-use super::ours::Ours;
-use super::{Peer, theirs};
+use super::ours::QuorateVoter;
+use super::{FocaPeer, theirs};
 use quorate_core::Standing;
 use quorate_core::cluster::{Change, Entry};
 use quorate_core::io::message::{Body, ConfigLogMessage, Message};
@@ -23,21 +23,21 @@ const ENTRIES: u64 = 3;
 struct Voter {
     term: u64,
     given_to: Option<u32>,
-    last: Last,
+    last: LastEntry,
 }
 
 /// The term and index of the last entry, or `(0, 0)` for an empty log.
-type Last = (u64, u64);
+type LastEntry = (u64, u64);
 
 #[derive(Clone, Copy, Debug)]
-struct Question {
+struct VoteRequest {
     term: u64,
-    last: Last,
+    last: LastEntry,
     is_trial: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Answer {
+struct VoteOutcome {
     is_given: bool,
     /// The persisted term afterwards.
     term: u64,
@@ -47,7 +47,7 @@ struct Answer {
 /// The candidate's node ID.
 const CANDIDATE: u32 = 2;
 
-fn logs(terms: u64) -> impl Iterator<Item = Last> {
+fn logs(terms: u64) -> impl Iterator<Item = LastEntry> {
     let longer = (1..=terms).flat_map(|term| (1..=ENTRIES).map(move |entries| (term, entries)));
     std::iter::once((0, 0)).chain(longer)
 }
@@ -58,16 +58,16 @@ fn voters() -> impl Iterator<Item = Voter> {
         .flat_map(move |term| logs(term).flat_map(move |last| votes.map(|given_to| Voter { term, given_to, last })))
 }
 
-fn questions() -> impl Iterator<Item = Question> {
+fn questions() -> impl Iterator<Item = VoteRequest> {
     (1..=TERMS + 1).flat_map(|term| {
         // A candidate has no entries of the term it is campaigning in.
-        logs(term - 1).flat_map(move |last| [false, true].map(|is_trial| Question { term, last, is_trial }))
+        logs(term - 1).flat_map(move |last| [false, true].map(|is_trial| VoteRequest { term, last, is_trial }))
     })
 }
 
 /// Returns an error if the implementations answer any request differently.
 pub(super) fn compare() -> Result<(), String> {
-    let founded = Ours::found(3);
+    let founded = QuorateVoter::found(3);
     let (mut situations, mut given, mut different) = (0, 0, 0);
     for voter in voters() {
         let ours = ours(&founded, voter);
@@ -86,7 +86,7 @@ pub(super) fn compare() -> Result<(), String> {
 }
 
 /// Returns a cluster whose first voter has restarted with the given persistent state.
-fn ours(founded: &[Ours], Voter { term, given_to, last }: Voter) -> Vec<Ours> {
+fn ours(founded: &[QuorateVoter], Voter { term, given_to, last }: Voter) -> Vec<QuorateVoter> {
     let mut all = founded.to_vec();
     let mut write = |fact| {
         all[0].disk.carry_out(StoreOp::step(Step::Fact(Box::new(fact))));
@@ -98,7 +98,7 @@ fn ours(founded: &[Ours], Voter { term, given_to, last }: Voter) -> Vec<Ours> {
     }
     all[0].crash();
     all[0].start();
-    Ours::settle(&mut all);
+    QuorateVoter::settle(&mut all);
     assert_eq!(all[0].standing(), Some(Standing::Member));
     // Wait out the period after a restart in which the voter assumes that a leader may still be active.
     all[0].let_pass(Duration::from_secs(1));
@@ -110,7 +110,7 @@ fn epoch(entries: u64) -> Epoch {
     Epoch(entries + 1)
 }
 
-fn ask_ours(all: &[Ours], Question { term, last, is_trial }: Question) -> Answer {
+fn ask_ours(all: &[QuorateVoter], VoteRequest { term, last, is_trial }: VoteRequest) -> VoteOutcome {
     let mut voter = all[0].clone();
     let candidate =
         all[CANDIDATE as usize - 1].node.as_ref().and_then(|node| node.sender()).expect("the candidate is running");
@@ -124,10 +124,10 @@ fn ask_ours(all: &[Ours], Question { term, last, is_trial }: Question) -> Answer
         *to == CANDIDATE && is_vote
     });
     let Vote { term, given_to } = store::facts(&voter.disk).expect("the disk is intact").vote;
-    Answer { is_given, term: term.0, given_to: given_to.map(|node| node.0) }
+    VoteOutcome { is_given, term: term.0, given_to: given_to.map(|node| node.0) }
 }
 
-fn ask_theirs(Voter { term, given_to, last }: Voter, question: Question) -> Answer {
+fn ask_theirs(Voter { term, given_to, last }: Voter, question: VoteRequest) -> VoteOutcome {
     let disk = theirs::disk(3);
     let entry = |index| eraftpb::Entry { term: last.0, index, ..Default::default() };
     disk.wl().append(&(1..=last.1).map(entry).collect::<Vec<_>>()).expect("the entries continue the log");
@@ -145,5 +145,5 @@ fn ask_theirs(Voter { term, given_to, last }: Voter, question: Question) -> Answ
     let is_vote = |kind| matches!(kind, MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse);
     let is_given = said.into_iter().any(|message| is_vote(message.get_msg_type()) && !message.reject);
     let given_to = Some(voter.raft.vote as u32).filter(|vote| *vote != 0);
-    Answer { is_given, term: voter.raft.term, given_to }
+    VoteOutcome { is_given, term: voter.raft.term, given_to }
 }

@@ -11,7 +11,7 @@
 mod notice;
 
 pub use notice::{
-    BlankReason, ChainNotice, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, HintNotice,
+    ChainNotice, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, FenceReason, HintNotice,
     IdentityNotice, MembershipNotice, Notice, PhaseKind, RepairNotice,
 };
 
@@ -218,30 +218,30 @@ impl From<NoSuchLevel> for RequestRefusal {
 /// The buffer that a node appends its effects to. The host drains it after each input.
 #[derive(Clone, Default, Debug)]
 pub struct Effects {
-    all: Vec<Effect>,
-    follows_no_request: bool,
+    effects: Vec<Effect>,
+    is_tracing_disabled: bool,
 }
 
 impl Effects {
     /// Creates a buffer without request tracing: coverage points and per-request notices, except those for read
     /// repairs, are omitted. The node behaves the same and needs about 10% fewer instructions per write.
-    pub fn of_results() -> Self {
-        Self { follows_no_request: true, ..Self::default() }
+    pub fn without_tracing() -> Self {
+        Self { is_tracing_disabled: true, ..Self::default() }
     }
     /// Returns whether coverage points and per-request notices are wanted.
-    pub(crate) fn follow_requests(&self) -> bool {
-        !self.follows_no_request
+    pub(crate) fn traces_requests(&self) -> bool {
+        !self.is_tracing_disabled
     }
     /// Appends an effect.
     pub fn push(&mut self, effect: Effect) {
-        self.all.push(effect);
+        self.effects.push(effect);
     }
     /// Removes all effects in order, keeping the allocation for the next input.
     pub fn drain(&mut self) -> Drain<'_, Effect> {
-        self.all.drain(..)
+        self.effects.drain(..)
     }
     /// Returns all effects in order.
     pub fn as_slice(&self) -> &[Effect] {
-        &self.all
+        &self.effects
     }
 }

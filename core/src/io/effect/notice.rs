@@ -47,7 +47,7 @@ pub enum IdentityNotice {
     /// All members know this node; it serves requests and counts toward quorums.
     Ready,
     /// This node is fenced and serves no requests.
-    Blank(BlankReason),
+    Blank(FenceReason),
     /// A node that is not a member requests admission. It is admitted by committing a configuration change.
     AsksIn {
         /// The id of the node or change concerned.
@@ -374,7 +374,7 @@ pub enum PhaseKind {
 
 /// The reason why a node is fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BlankReason {
+pub enum FenceReason {
     /// Its disk holds no identity.
     NoIdentity,
     /// A peer rejected it.

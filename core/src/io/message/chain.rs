@@ -3,7 +3,7 @@
 use super::kind::kinds;
 use crate::types::chain_update::{Attempt, Forgotten, Update};
 use crate::types::dedup::Results;
-use crate::types::id::{ClientId, Epoch, GroupId, Key, Named, PartitionId, RequestId};
+use crate::types::id::{ClientId, Epoch, GroupId, Key, NamedRequest, PartitionId, RequestId};
 use crate::types::time::Duration;
 use crate::types::version::{Record, Version};
 use alloc::vec::Vec;
@@ -36,7 +36,7 @@ pub enum ChainMessage {
         /// The deduplication ID. Retries use the same one.
         once: RequestId,
         /// The client's own request ID, if it supplied one.
-        named: Option<Named>,
+        named: Option<NamedRequest>,
         /// The time remaining until the request's deadline.
         within: Duration,
         /// The key.
@@ -122,7 +122,7 @@ pub enum ChainMessage {
         /// The key after which to resume, if more rows may follow.
         resume: Option<Key>,
         /// The point from which the joining member takes updates.
-        base: Base,
+        base: JoinBase,
     },
     /// Reports the latest epoch that the sender knows, and shows that the sender is alive.
     Behind {
@@ -162,7 +162,7 @@ pub struct ChainId {
 impl ChainMessage {
     /// Returns whether the message shows that its sender receives messages. Other messages may come from a node that
     /// can send but not receive.
-    pub fn shows_hearing(&self) -> bool {
+    pub fn proves_sender_receives(&self) -> bool {
         match self {
             Self::Answer { .. }
             | Self::Committed { .. }
@@ -200,7 +200,7 @@ impl ChainMessage {
 
 /// The state from which a joining member starts to take updates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Base {
+pub struct JoinBase {
     /// All updates up to this sequence number are reflected in the accompanying rows or in later pages.
     pub settled: u64,
     /// Updates up to this sequence number may have been acknowledged without the sender knowing. The joining member
@@ -222,12 +222,12 @@ pub enum ChainAnswer {
         /// The version of the write.
         version: Version,
         /// The previous value, if the head read it. It is not available when a retry is answered later.
-        before: Option<There>,
+        before: Option<ObservedValue>,
     },
     /// The write's condition did not hold, so nothing was changed.
     Unmet {
         /// The current value, if it is still known.
-        held: Option<There>,
+        held: Option<ObservedValue>,
     },
     /// The result of a read.
     Found {
@@ -244,7 +244,7 @@ pub enum ChainAnswer {
 
 /// The contents of a key when the head read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct There {
+pub struct ObservedValue {
     /// The version of the last write.
     pub version: Version,
     /// The value, if there was one.

@@ -46,13 +46,13 @@ pub enum ForwardMessage {
         /// The request that is waiting for it.
         request: RequestId,
         /// The outcome.
-        end: ForwardedEnd,
+        end: ForwardOutcome,
     },
 }
 
 /// The outcome of a forwarded write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ForwardedEnd {
+pub enum ForwardOutcome {
     /// The write is durable on the required number of replicas.
     Stored {
         /// A summary of the stored record.

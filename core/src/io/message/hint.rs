@@ -1,7 +1,7 @@
 //! Messages of hinted handoff and replica rebuild.
 
 use super::kind::kinds;
-use super::repair::Compared;
+use super::repair::PartitionAtEpoch;
 use super::replica::Route;
 use crate::cluster::PartitionConfig;
 use crate::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
@@ -44,12 +44,12 @@ pub enum HintMessage {
     /// Requests the Merkle leaves of a partition before it is transferred, so that matching leaves can be skipped.
     Weigh {
         /// The partition and its epoch.
-        of: Compared,
+        of: PartitionAtEpoch,
     },
     /// The reply to `Weigh`, with the target's Merkle leaves.
     Weighed {
         /// The partition and its epoch.
-        of: Compared,
+        of: PartitionAtEpoch,
         /// Bitmap of the non-empty leaves, out of 256.
         leaves: [u64; 4],
         /// The hash of each non-empty leaf, in order.

@@ -18,17 +18,18 @@ mod membership;
 mod repair;
 mod replica;
 
-pub use chain::{Base, ChainAnswer, ChainId, ChainKind, ChainMessage, There};
+pub use chain::{ChainAnswer, ChainId, ChainKind, ChainMessage, JoinBase, ObservedValue};
 pub use config_log::{ConfigLogKind, ConfigLogMessage};
 pub use configuration::{ConfigurationKind, ConfigurationMessage};
-pub use forward::{ForwardKind, ForwardMessage, ForwardedEnd};
+pub use forward::{ForwardKind, ForwardMessage, ForwardOutcome};
 pub use hint::{HintKind, HintMessage};
 pub use identity::{IdentityKind, IdentityMessage, IdentityRefusal};
 pub use kind::Class;
 pub use membership::{MembershipKind, MembershipMessage};
-pub use repair::{Compared, RepairKind, RepairMessage, Root};
+pub use repair::{PartitionAtEpoch, RepairKind, RepairMessage, Root};
 pub use replica::{
-    Found, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind, ReplicaRequest, Round, Route, StampRule, Wanted,
+    Found, QueryDetail, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind, ReplicaRequest, Round, Route,
+    TimestampRule,
 };
 
 use crate::types::id::{Boot, Epoch, Incarnation, LogPosition};

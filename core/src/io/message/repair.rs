@@ -35,14 +35,14 @@ pub enum RepairMessage {
     /// Requests the leaves of a partition that differ.
     Ask {
         /// The partition and its epoch.
-        of: Compared,
+        of: PartitionAtEpoch,
         /// The hashes of the partition's 16 *branches*, each of which covers 16 consecutive leaves of the 256.
         sums: Vec<u64>,
     },
     /// The leaves of the branches that differ.
     Leaves {
         /// The partition and its epoch.
-        of: Compared,
+        of: PartitionAtEpoch,
         /// Bitmap of the branches that differ.
         branches: u16,
         /// The leaf hashes of those branches, in order.
@@ -51,7 +51,7 @@ pub enum RepairMessage {
     /// Lists the sender's keys in some leaves, within a key range.
     List {
         /// The partition and its epoch.
-        of: Compared,
+        of: PartitionAtEpoch,
         /// Bitmap of the listed leaves.
         leaves: [u64; 4],
         /// The exclusive start of the range, or `None` for the first page.
@@ -64,13 +64,13 @@ pub enum RepairMessage {
     /// Acknowledges that the listed keys have been compared.
     Listed {
         /// The partition and its epoch.
-        of: Compared,
+        of: PartitionAtEpoch,
     },
 }
 
 /// A partition in one epoch. Two replicas compare it only if their epochs are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Compared {
+pub struct PartitionAtEpoch {
     /// The group.
     pub group: GroupId,
     /// The partition within the group.
@@ -83,7 +83,7 @@ pub struct Compared {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Root {
     /// The partition and its epoch.
-    pub of: Compared,
+    pub of: PartitionAtEpoch,
     /// The root hash.
     pub sum: u64,
 }

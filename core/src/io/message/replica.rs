@@ -25,7 +25,7 @@ pub enum ReplicaRequest {
         /// The key.
         key: Key,
         /// Whether to return the whole record or only its summary.
-        wanted: Wanted,
+        wanted: QueryDetail,
         /// Whether the recipient is a fallback replica, which must read from the hints that it holds.
         of_hints: bool,
     },
@@ -41,7 +41,7 @@ pub enum ReplicaRequest {
         /// The record to merge.
         record: Record,
         /// Whether the record's timestamp must be checked against the replica's wall clock.
-        stamp: StampRule,
+        stamp: TimestampRule,
         /// Empty if the recipient is a replica. Otherwise the recipient is a fallback replica, and holds the record as
         /// a hint until these replicas have it.
         keep_for: Vec<NodeId>,
@@ -83,7 +83,7 @@ impl ReplicaRequest {
     }
 
     /// Adapts the request for a fallback replica. `missing` are the replicas for which a write must be held as a hint.
-    pub fn ask_of_hints(&mut self, missing: impl Iterator<Item = NodeId>) {
+    pub fn address_to_fallback(&mut self, missing: impl Iterator<Item = NodeId>) {
         match self {
             Self::Query { of_hints, .. } => *of_hints = true,
             Self::Store { keep_for, .. } => keep_for.extend(missing),
@@ -130,7 +130,7 @@ pub enum Route {
 
 /// How much of a record a query returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Wanted {
+pub enum QueryDetail {
     /// The whole record, with its values.
     Record,
     /// Only the version summary, without the values.
@@ -139,7 +139,7 @@ pub enum Wanted {
 
 /// Whether a replica checks a version's timestamp against its own wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StampRule {
+pub enum TimestampRule {
     /// A new last-writer-wins write. A timestamp too far in the future is rejected.
     Fresh,
     /// A version that already exists, the successor of one that a quorum reported, or a register tag. It is always

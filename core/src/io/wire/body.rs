@@ -8,19 +8,19 @@ use crate::io::message::{Body, Kind, Message};
 use crate::types::id::ClusterId;
 
 /// Encodes a message as the frames of one stream.
-pub(super) fn seal(cluster: ClusterId, stream: u32, message: &Message) -> Encoded {
+pub(super) fn encode_message(cluster: ClusterId, stream: u32, message: &Message) -> Encoded {
     let outgoing = Outgoing::of(cluster, stream, message);
     match &message.body {
-        Body::Identity(message) => identity::seal(&outgoing, message),
-        Body::Configuration(message) => configuration::seal(&outgoing, message),
-        Body::Replica(message) => replica::seal_request(&outgoing, message),
-        Body::ReplicaReply(message) => replica::seal_reply(&outgoing, message),
-        Body::Forward(message) => forward::seal(&outgoing, message),
-        Body::Hint(message) => hint::seal(&outgoing, message),
-        Body::Repair(message) => repair::seal(&outgoing, message),
-        Body::ConfigLog(message) => config_log::seal(&outgoing, message),
-        Body::Membership(message) => membership::seal(&outgoing, message),
-        Body::Chain(message) => chain::seal(&outgoing, message),
+        Body::Identity(message) => identity::encode(&outgoing, message),
+        Body::Configuration(message) => configuration::encode(&outgoing, message),
+        Body::Replica(message) => replica::encode_request(&outgoing, message),
+        Body::ReplicaReply(message) => replica::encode_reply(&outgoing, message),
+        Body::Forward(message) => forward::encode(&outgoing, message),
+        Body::Hint(message) => hint::encode(&outgoing, message),
+        Body::Repair(message) => repair::encode(&outgoing, message),
+        Body::ConfigLog(message) => config_log::encode(&outgoing, message),
+        Body::Membership(message) => membership::encode(&outgoing, message),
+        Body::Chain(message) => chain::encode(&outgoing, message),
     }
 }
 
@@ -29,18 +29,18 @@ pub(super) fn seal(cluster: ClusterId, stream: u32, message: &Message) -> Encode
 /// # Errors
 /// Returns `Malformed` with the first invalid field. Returns `UnexpectedKind` for a hello, which the runtime consumes
 /// before it creates a decoder, and for a heartbeat, which is not a message.
-pub(super) fn open(kind: FrameKind, payload: Payload) -> Result<Message, FrameError> {
+pub(super) fn decode_message(kind: FrameKind, payload: Payload) -> Result<Message, FrameError> {
     match kind {
         FrameKind::Hello | FrameKind::Heartbeat => Err(FrameError::UnexpectedKind { theirs: kind.number() }),
-        FrameKind::Message(Kind::Identity(kind)) => identity::open(kind, payload),
-        FrameKind::Message(Kind::Configuration(kind)) => configuration::open(kind, payload),
-        FrameKind::Message(Kind::Replica(kind)) => replica::open_request(kind, payload),
-        FrameKind::Message(Kind::ReplicaReply(kind)) => replica::open_reply(kind, payload),
-        FrameKind::Message(Kind::Forward(kind)) => forward::open(kind, payload),
-        FrameKind::Message(Kind::Hint(kind)) => hint::open(kind, payload),
-        FrameKind::Message(Kind::Repair(kind)) => repair::open(kind, payload),
-        FrameKind::Message(Kind::ConfigLog(kind)) => config_log::open(kind, payload),
-        FrameKind::Message(Kind::Membership(kind)) => membership::open(kind, payload),
-        FrameKind::Message(Kind::Chain(kind)) => chain::open(kind, payload),
+        FrameKind::Message(Kind::Identity(kind)) => identity::decode(kind, payload),
+        FrameKind::Message(Kind::Configuration(kind)) => configuration::decode(kind, payload),
+        FrameKind::Message(Kind::Replica(kind)) => replica::decode_request(kind, payload),
+        FrameKind::Message(Kind::ReplicaReply(kind)) => replica::decode_reply(kind, payload),
+        FrameKind::Message(Kind::Forward(kind)) => forward::decode(kind, payload),
+        FrameKind::Message(Kind::Hint(kind)) => hint::decode(kind, payload),
+        FrameKind::Message(Kind::Repair(kind)) => repair::decode(kind, payload),
+        FrameKind::Message(Kind::ConfigLog(kind)) => config_log::decode(kind, payload),
+        FrameKind::Message(Kind::Membership(kind)) => membership::decode(kind, payload),
+        FrameKind::Message(Kind::Chain(kind)) => chain::decode(kind, payload),
     }
 }

@@ -1,32 +1,32 @@
 //! Wire codec for [`ChainMessage`]. The message follows the meta in its on-disk encoding.
 
 use super::error::{Fault, FrameError};
-use super::fields::{Outgoing, Payload, malformed, message_from, page, page_from};
+use super::fields::{Outgoing, Payload, build_message, decode_tail, encode_tail, malformed};
 use super::frame::Encoded;
 use crate::io::message::{Body, ChainKind, ChainMessage, Message};
 use crate::types::chain_update::Update;
 use crate::types::config::Config;
 use crate::types::version::{Content, Hlc};
 
-pub(super) fn seal(outgoing: &Outgoing, message: &ChainMessage) -> Encoded {
-    outgoing.cut(&meta::Chain { head: outgoing.head }, page(message))
+pub(super) fn encode(outgoing: &Outgoing, message: &ChainMessage) -> Encoded {
+    outgoing.to_frames(&meta::Chain { head: outgoing.head }, encode_tail(message))
 }
 
-pub(super) fn open(kind: ChainKind, payload: Payload) -> Result<Message, FrameError> {
+pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, FrameError> {
     let (meta::Chain { head }, tail) = payload.read()?;
-    let message: ChainMessage = page_from(&tail, "chain")?;
+    let message: ChainMessage = decode_tail(&tail, "chain")?;
     if message.kind() != kind {
         return Err(malformed("chain", Fault::Unexpected));
     }
     if let ChainMessage::Append { update, .. } = &message {
-        judge(update)?;
+        validate_update(update)?;
     }
-    message_from(head, Body::Chain(message))
+    build_message(head, Body::Chain(message))
 }
 
 /// Validates an update from a peer. An invalid one would otherwise be stored on every node of the chain.
-fn judge(update: &Update) -> Result<(), FrameError> {
-    if Hlc::from_ticks(update.place()).is_none() || update.place() == 0 {
+fn validate_update(update: &Update) -> Result<(), FrameError> {
+    if Hlc::from_ticks(update.sequence()).is_none() || update.sequence() == 0 {
         return Err(malformed("update.version", Fault::OutOfRange));
     }
     if update.content.as_ref().map_or(0, Content::len) > Config::VALUE_BYTES_LIMIT {

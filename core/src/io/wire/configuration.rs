@@ -1,75 +1,83 @@
 //! Wire codec for [`ConfigurationMessage`], and for partition configurations in any message.
 
 use super::error::{Fault, FrameError};
-use super::fields::{Outgoing, Payload, malformed, message_from};
+use super::fields::{Outgoing, Payload, build_message, malformed};
 use super::frame::Encoded;
-use crate::cluster::{Home, PartitionConfig};
+use crate::cluster::{PartitionConfig, ReplicaSlot};
 use crate::io::message::{Body, ConfigurationKind, ConfigurationMessage, Message};
-use crate::types::config::Founding;
+use crate::types::config::BootstrapConfig;
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 pub(super) use meta::Partition;
 
-pub(super) fn seal(outgoing: &Outgoing, message: &ConfigurationMessage) -> Encoded {
+pub(super) fn encode(outgoing: &Outgoing, message: &ConfigurationMessage) -> Encoded {
     let head = outgoing.head;
     match message {
         ConfigurationMessage::Newer { config } => {
-            outgoing.cut(&meta::Newer { head, config: Some(partition_meta(config)) }, Bytes::new())
+            outgoing.to_frames(&meta::Newer { head, config: Some(encode_partition_config(config)) }, Bytes::new())
         }
         ConfigurationMessage::Configured { group, partition, epoch } => {
             let (group, partition, epoch) = (group.0.into(), partition.0.into(), epoch.0);
-            outgoing.cut(&meta::Configured { head, group, partition, epoch }, Bytes::new())
+            outgoing.to_frames(&meta::Configured { head, group, partition, epoch }, Bytes::new())
         }
     }
 }
 
-pub(super) fn open(kind: ConfigurationKind, payload: Payload) -> Result<Message, FrameError> {
+pub(super) fn decode(kind: ConfigurationKind, payload: Payload) -> Result<Message, FrameError> {
     match kind {
         ConfigurationKind::Newer => {
-            let meta::Newer { head, config } = payload.read_alone()?;
-            let config = partition_from(config.ok_or(malformed("config", Fault::Absent))?)?;
-            message_from(head, Body::Configuration(ConfigurationMessage::Newer { config }))
+            let meta::Newer { head, config } = payload.read_without_tail()?;
+            let config = decode_partition_config(config.ok_or(malformed("config", Fault::Absent))?)?;
+            build_message(head, Body::Configuration(ConfigurationMessage::Newer { config }))
         }
         ConfigurationKind::Configured => {
-            let meta::Configured { head, group, partition, epoch } = payload.read_alone()?;
-            let (group, partition) = names_from(group, partition)?;
+            let meta::Configured { head, group, partition, epoch } = payload.read_without_tail()?;
+            let (group, partition) = decode_partition_ids(group, partition)?;
             let message = ConfigurationMessage::Configured { group, partition, epoch: Epoch(epoch) };
-            message_from(head, Body::Configuration(message))
+            build_message(head, Body::Configuration(message))
         }
     }
 }
 
-pub(super) fn partition_meta(config: &PartitionConfig) -> Partition {
-    let homes = |homes: &[Home]| {
-        let meta = |home: &Home| meta::Home { node: home.node.0, life: home.life.0, counted: home.counted };
-        homes.iter().map(meta).collect()
+pub(super) fn encode_partition_config(config: &PartitionConfig) -> Partition {
+    let replicas = |replicas: &[ReplicaSlot]| {
+        let meta = |replica: &ReplicaSlot| meta::ReplicaSlot {
+            node: replica.node.0,
+            generation: replica.life.0,
+            is_in_sync: replica.counted,
+        };
+        replicas.iter().map(meta).collect()
     };
     Partition {
         group: config.group.0.into(),
         partition: config.partition.0.into(),
         epoch: config.epoch.0,
-        old: homes(&config.old),
-        new: homes(&config.new),
+        old: replicas(&config.old),
+        new: replicas(&config.new),
     }
 }
 
 /// Decodes a peer's partition configuration. Does not check that it is valid for this cluster.
-pub(super) fn partition_from(meta: Partition) -> Result<PartitionConfig, FrameError> {
-    let (group, partition) = names_from(meta.group, meta.partition)?;
-    let homes = |homes: Vec<meta::Home>| {
-        let home = |home: meta::Home| Home { node: NodeId(home.node), life: Epoch(home.life), counted: home.counted };
-        if homes.len() > usize::from(Founding::RF_LIMIT) {
+pub(super) fn decode_partition_config(meta: Partition) -> Result<PartitionConfig, FrameError> {
+    let (group, partition) = decode_partition_ids(meta.group, meta.partition)?;
+    let replicas = |replicas: Vec<meta::ReplicaSlot>| {
+        let replica = |replica: meta::ReplicaSlot| ReplicaSlot {
+            node: NodeId(replica.node),
+            life: Epoch(replica.generation),
+            counted: replica.is_in_sync,
+        };
+        if replicas.len() > usize::from(BootstrapConfig::RF_LIMIT) {
             return Err(malformed("config.replicas", Fault::OutOfRange));
         }
-        Ok(homes.into_iter().map(home).collect())
+        Ok(replicas.into_iter().map(replica).collect())
     };
-    let (old, new) = (homes(meta.old)?, homes(meta.new)?);
+    let (old, new) = (replicas(meta.old)?, replicas(meta.new)?);
     Ok(PartitionConfig { group, partition, epoch: Epoch(meta.epoch), old, new })
 }
 
-pub(super) fn names_from(group: u32, partition: u32) -> Result<(GroupId, PartitionId), FrameError> {
+pub(super) fn decode_partition_ids(group: u32, partition: u32) -> Result<(GroupId, PartitionId), FrameError> {
     let group = u8::try_from(group).map_err(|_| malformed("group", Fault::OutOfRange))?;
     let partition = u16::try_from(partition).map_err(|_| malformed("partition", Fault::OutOfRange))?;
     Ok((GroupId(group), PartitionId(partition)))
@@ -82,13 +90,13 @@ mod meta {
     use prost::Message;
 
     #[derive(Clone, Copy, PartialEq, Message)]
-    pub(in crate::io::wire) struct Home {
+    pub(in crate::io::wire) struct ReplicaSlot {
         #[prost(uint32, tag = "1")]
         pub(in crate::io::wire) node: u32,
         #[prost(uint64, tag = "2")]
-        pub(in crate::io::wire) life: u64,
+        pub(in crate::io::wire) generation: u64,
         #[prost(bool, tag = "3")]
-        pub(in crate::io::wire) counted: bool,
+        pub(in crate::io::wire) is_in_sync: bool,
     }
 
     #[derive(Clone, PartialEq, Message)]
@@ -100,10 +108,10 @@ mod meta {
         #[prost(uint64, tag = "3")]
         pub(in crate::io::wire) epoch: u64,
         #[prost(message, repeated, tag = "4")]
-        pub(in crate::io::wire) old: Vec<Home>,
+        pub(in crate::io::wire) old: Vec<ReplicaSlot>,
         /// Empty unless the partition is being moved.
         #[prost(message, repeated, tag = "5")]
-        pub(in crate::io::wire) new: Vec<Home>,
+        pub(in crate::io::wire) new: Vec<ReplicaSlot>,
     }
 
     #[derive(Clone, PartialEq, Message)]

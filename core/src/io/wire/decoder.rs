@@ -4,10 +4,10 @@
 //! collected in one buffer that grows as data arrives. At most [`Limits::streams_max`] such messages are open at once,
 //! so one peer can never occupy more than [`Limits::bytes_max`] bytes.
 //!
-//! State: one [`Assembly`] per incomplete stream, and the first error. An error is permanent, because the start of the
+//! State: one [`PartialMessage`] per incomplete stream, and the first error. An error is permanent, because the start of the
 //! next frame is unknown.
 
-use super::body::open;
+use super::body::decode_message;
 use super::error::FrameError;
 use super::fields::Payload;
 use super::format::{HEADER_BYTES, MESSAGE_BYTES_MAX, META_BYTES_MAX, PAYLOAD_BYTES_MAX};
@@ -48,10 +48,10 @@ impl Limits {
 pub struct Decoder {
     cluster: ClusterId,
     limits: Limits,
-    open: Vec<Assembly>,
+    partial_messages: Vec<PartialMessage>,
     /// The newest heartbeat that has not been taken yet.
     heartbeat: Option<Heartbeat>,
-    failed: Option<FrameError>,
+    error: Option<FrameError>,
 }
 
 impl Decoder {
@@ -61,7 +61,7 @@ impl Decoder {
             limits.message_bytes_max <= MESSAGE_BYTES_MAX,
             "the message size limit exceeds the maximum of the wire format"
         );
-        Self { cluster, limits, open: Vec::new(), heartbeat: None, failed: None }
+        Self { cluster, limits, partial_messages: Vec::new(), heartbeat: None, error: None }
     }
 
     /// Consumes complete frames from the front of `input` and returns the next message, or `None` if more bytes are
@@ -71,12 +71,12 @@ impl Decoder {
     /// Returns [`FrameError`] if the peer or the network is faulty. The connection must be closed. Buffered data is
     /// discarded, and every later call returns the same error.
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<Message>, FrameError> {
-        if let Some(error) = self.failed {
+        if let Some(error) = self.error {
             return Err(error);
         }
         self.advance(input).inspect_err(|error| {
-            self.failed = Some(*error);
-            self.open = Vec::new();
+            self.error = Some(*error);
+            self.partial_messages = Vec::new();
         })
     }
 
@@ -87,7 +87,7 @@ impl Decoder {
 
     /// Returns the bytes that incomplete messages occupy, at most [`Limits::bytes_max`].
     pub fn held_bytes(&self) -> usize {
-        self.open.iter().map(|assembly| assembly.buffer.capacity()).sum()
+        self.partial_messages.iter().map(|partial| partial.buffer.capacity()).sum()
     }
 
     fn advance(&mut self, input: &mut BytesMut) -> Result<Option<Message>, FrameError> {
@@ -95,9 +95,9 @@ impl Decoder {
             let Some(header) = Header::read(input, self.limits.message_bytes_max)? else { return Ok(None) };
             let Some(frame) = input.get(..header.frame_bytes()) else { return Ok(None) };
             let kind = header.verify(frame)?;
-            header.belongs_to(self.cluster)?;
-            let slot = self.open.iter().position(|assembly| assembly.stream == header.stream);
-            if header.is_whole() {
+            header.check_cluster(self.cluster)?;
+            let slot = self.partial_messages.iter().position(|partial| partial.stream == header.stream);
+            if header.is_single_frame() {
                 if slot.is_some() {
                     return Err(FrameError::BrokenStream { stream: header.stream });
                 }
@@ -105,25 +105,25 @@ impl Decoder {
                 payload.advance(HEADER_BYTES);
                 let payload = Payload { meta_bytes: header.meta_bytes, bytes: payload };
                 if kind == FrameKind::Heartbeat {
-                    self.heartbeat = Some(Heartbeat::open(payload)?);
+                    self.heartbeat = Some(Heartbeat::decode(payload)?);
                     continue;
                 }
-                return open(kind, payload).map(Some);
+                return decode_message(kind, payload).map(Some);
             }
             let slot = match slot {
                 Some(slot) => slot,
-                None if self.open.len() >= self.limits.streams_max => {
+                None if self.partial_messages.len() >= self.limits.streams_max => {
                     return Err(FrameError::TooManyStreams { max: self.limits.streams_max as u32 });
                 }
                 None => {
-                    self.open.push(Assembly::begin(&header, kind)?);
-                    self.open.len() - 1
+                    self.partial_messages.push(PartialMessage::begin(&header, kind)?);
+                    self.partial_messages.len() - 1
                 }
             };
-            self.open[slot].append(&header, kind, &frame[HEADER_BYTES..])?;
+            self.partial_messages[slot].append(&header, kind, &frame[HEADER_BYTES..])?;
             input.advance(header.frame_bytes());
             if header.is_last() {
-                return self.open.swap_remove(slot).end().map(Some);
+                return self.partial_messages.swap_remove(slot).finish().map(Some);
             }
         }
     }
@@ -131,7 +131,7 @@ impl Decoder {
 
 /// A partially received message.
 #[derive(Clone, Debug)]
-struct Assembly {
+struct PartialMessage {
     stream: u32,
     kind: FrameKind,
     message_bytes: u32,
@@ -139,7 +139,7 @@ struct Assembly {
     buffer: BytesMut,
 }
 
-impl Assembly {
+impl PartialMessage {
     /// Starts a message from its first frame.
     ///
     /// # Errors
@@ -150,8 +150,8 @@ impl Assembly {
             return Err(FrameError::BrokenStream { stream });
         }
         // Trust the declared length only up to one maximum-size value. Beyond that, grow the buffer as data arrives.
-        let room = (message_bytes as usize).min(Config::VALUE_BYTES_LIMIT + META_BYTES_MAX);
-        Ok(Self { stream, kind, message_bytes, meta_bytes, buffer: BytesMut::with_capacity(room) })
+        let capacity = (message_bytes as usize).min(Config::VALUE_BYTES_LIMIT + META_BYTES_MAX);
+        Ok(Self { stream, kind, message_bytes, meta_bytes, buffer: BytesMut::with_capacity(capacity) })
     }
 
     /// Appends the payload of the next frame.
@@ -171,9 +171,9 @@ impl Assembly {
         Ok(())
     }
 
-    fn end(self) -> Result<Message, FrameError> {
+    fn finish(self) -> Result<Message, FrameError> {
         assert_eq!(self.buffer.len(), self.message_bytes as usize, "contiguous frames add up to the message length");
-        open(self.kind, Payload { meta_bytes: self.meta_bytes, bytes: self.buffer.freeze() })
+        decode_message(self.kind, Payload { meta_bytes: self.meta_bytes, bytes: self.buffer.freeze() })
     }
 }
 
@@ -183,13 +183,13 @@ impl Assembly {
 /// # Errors
 /// Returns the errors of [`Decoder::next`], and `Truncated` or `Trailing` if the length is wrong.
 pub fn decode_whole(cluster: ClusterId, mut bytes: Bytes) -> Result<Message, FrameError> {
-    let mut assembly: Option<Assembly> = None;
+    let mut partial: Option<PartialMessage> = None;
     loop {
         let Some(header) = Header::read(&bytes, MESSAGE_BYTES_MAX)? else {
             return Err(FrameError::Truncated { missing: HEADER_BYTES - bytes.len() });
         };
-        let left = (header.message_bytes - header.offset) as usize;
-        let expected = left + left.div_ceil(PAYLOAD_BYTES_MAX) * HEADER_BYTES;
+        let remaining = (header.message_bytes - header.offset) as usize;
+        let expected = remaining + remaining.div_ceil(PAYLOAD_BYTES_MAX) * HEADER_BYTES;
         if bytes.len() < expected {
             return Err(FrameError::Truncated { missing: expected - bytes.len() });
         }
@@ -197,19 +197,19 @@ pub fn decode_whole(cluster: ClusterId, mut bytes: Bytes) -> Result<Message, Fra
             return Err(FrameError::Trailing { bytes: bytes.len() - expected });
         }
         let kind = header.verify(&bytes[..header.frame_bytes()])?;
-        header.belongs_to(cluster)?;
-        if header.is_whole() && assembly.is_none() {
+        header.check_cluster(cluster)?;
+        if header.is_single_frame() && partial.is_none() {
             bytes.advance(HEADER_BYTES);
-            return open(kind, Payload { meta_bytes: header.meta_bytes, bytes });
+            return decode_message(kind, Payload { meta_bytes: header.meta_bytes, bytes });
         }
-        let gathered = match &mut assembly {
-            Some(gathered) => gathered,
-            None => assembly.insert(Assembly::begin(&header, kind)?),
+        let current = match &mut partial {
+            Some(current) => current,
+            None => partial.insert(PartialMessage::begin(&header, kind)?),
         };
-        gathered.append(&header, kind, &bytes[HEADER_BYTES..header.frame_bytes()])?;
+        current.append(&header, kind, &bytes[HEADER_BYTES..header.frame_bytes()])?;
         bytes.advance(header.frame_bytes());
         if header.is_last() {
-            return assembly.take().expect("a frame was just appended").end();
+            return partial.take().expect("a frame was just appended").finish();
         }
     }
 }

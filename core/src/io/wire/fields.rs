@@ -12,11 +12,11 @@
 //! they are usually 0 and take no space.
 
 use super::error::{Fault, FrameError};
-use super::frame::{Encoded, FrameKind, cut};
+use super::frame::{Encoded, FrameKind, split_into_frames};
 use crate::io::message::{Body, Message, Sender};
 use crate::types::config::Config;
 use crate::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, LogPosition, NodeId};
-use crate::types::version::{self, Actor, Content, Dot, Hlc, Record, Stamped, Summary};
+use crate::types::version::{self, Actor, Content, Dot, Hlc, Record, Summary, VersionedValue};
 use bytes::Bytes;
 
 /// Tag 1 of every message: the sender's identity, log position, clock and epoch.
@@ -68,8 +68,8 @@ impl Outgoing {
     }
 
     /// Encodes `meta` and `tail` as frames.
-    pub(super) fn cut(&self, meta: &impl prost::Message, tail: Bytes) -> Encoded {
-        cut(self.cluster, self.stream, self.kind, meta, tail)
+    pub(super) fn to_frames(&self, meta: &impl prost::Message, tail: Bytes) -> Encoded {
+        split_into_frames(self.cluster, self.stream, self.kind, meta, tail)
     }
 }
 
@@ -88,7 +88,7 @@ impl Payload {
     }
 
     /// Decodes the meta of a message that must not have a tail.
-    pub(super) fn read_alone<M: prost::Message + Default>(self) -> Result<M, FrameError> {
+    pub(super) fn read_without_tail<M: prost::Message + Default>(self) -> Result<M, FrameError> {
         if self.bytes.len() != self.meta_bytes as usize {
             return Err(malformed("value", Fault::Unexpected));
         }
@@ -100,43 +100,43 @@ pub(super) fn malformed(field: &'static str, fault: Fault) -> FrameError {
     FrameError::Malformed { field, fault }
 }
 
-pub(super) fn message_from(head: Option<Head>, body: Body) -> Result<Message, FrameError> {
+pub(super) fn build_message(head: Option<Head>, body: Body) -> Result<Message, FrameError> {
     let Head { incarnation, boot, position, clock, epoch } = head.ok_or(malformed("head", Fault::Absent))?;
     let sender = Sender { incarnation: Incarnation(incarnation), boot: Boot(boot), position: LogPosition(position) };
-    Ok(Message { sender, clock: hlc_from(clock, "head.clock")?, epoch: Epoch(epoch), body })
+    Ok(Message { sender, clock: decode_hlc(clock, "head.clock")?, epoch: Epoch(epoch), body })
 }
 
 /// Decodes a required enum field.
-pub(super) fn number<T: TryFrom<i32>>(number: Option<i32>, field: &'static str) -> Result<T, FrameError> {
-    let number = number.ok_or(malformed(field, Fault::Absent))?;
-    T::try_from(number).map_err(|_| malformed(field, Fault::UnknownNumber))
+pub(super) fn decode_enum<T: TryFrom<i32>>(value: Option<i32>, field: &'static str) -> Result<T, FrameError> {
+    let value = value.ok_or(malformed(field, Fault::Absent))?;
+    T::try_from(value).map_err(|_| malformed(field, Fault::UnknownNumber))
 }
 
 /// Decodes a field that must be present exactly if `is_expected`. Returns 0 if it is correctly absent.
-pub(super) fn detail(number: Option<u64>, belongs: bool, field: &'static str) -> Result<u64, FrameError> {
-    match (number, belongs) {
-        (Some(number), true) => Ok(number),
+pub(super) fn conditional_field(value: Option<u64>, is_expected: bool, field: &'static str) -> Result<u64, FrameError> {
+    match (value, is_expected) {
+        (Some(value), true) => Ok(value),
         (None, false) => Ok(0),
         (None, true) => Err(malformed(field, Fault::Absent)),
         (Some(_), false) => Err(malformed(field, Fault::Unexpected)),
     }
 }
 
-pub(super) fn key_from(bytes: Bytes) -> Result<Key, FrameError> {
+pub(super) fn decode_key(bytes: Bytes) -> Result<Key, FrameError> {
     Key::new(bytes).map_err(|_| malformed("key", Fault::Length))
 }
 
-fn hlc_from(ticks: u64, field: &'static str) -> Result<Hlc, FrameError> {
+fn decode_hlc(ticks: u64, field: &'static str) -> Result<Hlc, FrameError> {
     Hlc::from_ticks(ticks).ok_or(malformed(field, Fault::OutOfRange))
 }
 
-pub(super) fn version_meta(head: Option<Head>, version: version::Version) -> Option<Version> {
+pub(super) fn encode_version(head: Option<Head>, version: version::Version) -> Option<Version> {
     let version::Version { hlc, dot: Dot { actor: Actor { node, incarnation }, sequence } } = version;
     let incarnation = incarnation.0 ^ head.unwrap_or_default().incarnation;
     Some(Version { hlc: hlc.as_ticks(), node: node.0, incarnation, sequence })
 }
 
-pub(super) fn version_from(
+pub(super) fn decode_version(
     head: Option<Head>,
     meta: Option<Version>,
     field: &'static str,
@@ -145,11 +145,11 @@ pub(super) fn version_from(
     let Version { hlc, node, incarnation, sequence } = meta.ok_or(malformed(field, Fault::Absent))?;
     let actor =
         Actor { node: NodeId(node), incarnation: Incarnation(incarnation ^ head.unwrap_or_default().incarnation) };
-    Ok(version::Version { hlc: hlc_from(hlc, hlc_field)?, dot: Dot { actor, sequence } })
+    Ok(version::Version { hlc: decode_hlc(hlc, hlc_field)?, dot: Dot { actor, sequence } })
 }
 
 /// Returns the value's length, whether the content is a tombstone, and the tail.
-pub(super) fn content_meta(content: Option<&Content>) -> (Option<u32>, bool, Bytes) {
+pub(super) fn encode_content(content: Option<&Content>) -> (Option<u32>, bool, Bytes) {
     match content {
         Some(Content::Value(value)) => {
             (Some(u32::try_from(value.len()).expect("value lengths are bounded")), false, value.clone())
@@ -159,7 +159,7 @@ pub(super) fn content_meta(content: Option<&Content>) -> (Option<u32>, bool, Byt
     }
 }
 
-pub(super) fn content_from(
+pub(super) fn decode_content(
     value_bytes: Option<u32>,
     tombstone: bool,
     tail: Bytes,
@@ -178,20 +178,20 @@ pub(super) fn content_from(
 }
 
 /// Encodes a tail with postcard, as on disk.
-pub(super) fn page(what: &impl serde::Serialize) -> Bytes {
-    crate::types::codec::encode(what)
+pub(super) fn encode_tail(value: &impl serde::Serialize) -> Bytes {
+    crate::types::codec::encode(value)
 }
 
-/// Decodes a tail written by [`page`].
-pub(super) fn page_from<T: serde::de::DeserializeOwned>(page: &[u8], field: &'static str) -> Result<T, FrameError> {
-    match postcard::take_from_bytes(page) {
-        Ok((read, [])) => Ok(read),
+/// Decodes a tail written by [`tail`].
+pub(super) fn decode_tail<T: serde::de::DeserializeOwned>(tail: &[u8], field: &'static str) -> Result<T, FrameError> {
+    match postcard::take_from_bytes(tail) {
+        Ok((value, [])) => Ok(value),
         Ok(_) | Err(_) => Err(malformed(field, Fault::Unreadable)),
     }
 }
 
 /// The wire form of a record: its newest version in the meta, and either its value or the whole record in the tail.
-pub(super) struct Travelling {
+pub(super) struct WireRecord {
     pub(super) version: version::Version,
     /// Length of the value. `None` if there is no value, or if the tail is the whole record.
     pub(super) value_bytes: Option<u32>,
@@ -201,11 +201,11 @@ pub(super) struct Travelling {
     pub(super) tail: Bytes,
 }
 
-impl Travelling {
+impl WireRecord {
     pub(super) fn of(record: &Record) -> Self {
         match record {
-            Record::Stamped(Stamped { version, content, expiry: None }) => {
-                let (value_bytes, tombstone, tail) = content_meta(Some(content));
+            Record::Stamped(VersionedValue { version, content, expiry: None }) => {
+                let (value_bytes, tombstone, tail) = encode_content(Some(content));
                 Self { version: *version, value_bytes, tombstone, whole: false, tail }
             }
             Record::Stamped(_) | Record::Siblings(_) => {
@@ -216,18 +216,20 @@ impl Travelling {
     }
 
     /// Decodes the record, if the message has one.
-    pub(super) fn record(self) -> Result<Option<Record>, FrameError> {
+    pub(super) fn into_record(self) -> Result<Option<Record>, FrameError> {
         let Self { version, value_bytes, tombstone, whole, tail } = self;
         if !whole {
-            let content = content_from(value_bytes, tombstone, tail)?;
-            return Ok(content.map(|content| Record::stamped(version, content)));
+            let content = decode_content(value_bytes, tombstone, tail)?;
+            return Ok(content.map(|content| Record::versioned(version, content)));
         }
         if value_bytes.is_some() || tombstone {
             return Err(malformed("whole", Fault::Unexpected));
         }
         match Record::decode(tail) {
             // A record without an expiry or siblings is never sent in the whole-record form.
-            Some(Record::Stamped(Stamped { expiry: None, .. })) | None => Err(malformed("record", Fault::Unreadable)),
+            Some(Record::Stamped(VersionedValue { expiry: None, .. })) | None => {
+                Err(malformed("record", Fault::Unreadable))
+            }
             Some(record) if record.summary().newest() == version => Ok(Some(record)),
             Some(_) => Err(malformed("record", Fault::Unreadable)),
         }
@@ -235,6 +237,6 @@ impl Travelling {
 }
 
 /// Decodes a summary from its newest version and its event set, if any.
-pub(super) fn summary_from(version: version::Version, events: Bytes) -> Result<Summary, FrameError> {
+pub(super) fn decode_summary(version: version::Version, events: Bytes) -> Result<Summary, FrameError> {
     Summary::from_parts(version, events).ok_or(malformed("events", Fault::Unreadable))
 }

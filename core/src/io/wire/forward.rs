@@ -2,18 +2,18 @@
 
 use super::error::{Fault, FrameError};
 use super::fields::{
-    Head, Outgoing, Payload, content_from, content_meta, key_from, malformed, message_from, number, summary_from,
-    version_from, version_meta,
+    Head, Outgoing, Payload, build_message, decode_content, decode_enum, decode_key, decode_summary, decode_version,
+    encode_content, encode_version, malformed,
 };
 use super::frame::Encoded;
-use crate::io::message::{Body, ForwardKind, ForwardMessage, ForwardedEnd, Message};
+use crate::io::message::{Body, ForwardKind, ForwardMessage, ForwardOutcome, Message};
 use crate::types::id::{Boot, Incarnation, RequestId};
 use crate::types::keyspace::{Need, Regional};
 use crate::types::time::Duration;
 use crate::types::version::Version;
 use bytes::Bytes;
 
-pub(super) fn seal(outgoing: &Outgoing, message: &ForwardMessage) -> Encoded {
+pub(super) fn encode(outgoing: &Outgoing, message: &ForwardMessage) -> Encoded {
     let head = outgoing.head;
     match message {
         ForwardMessage::Write {
@@ -24,128 +24,138 @@ pub(super) fn seal(outgoing: &Outgoing, message: &ForwardMessage) -> Encoded {
             within,
             key,
             content,
-            lasts,
+            lasts: ttl,
             seen,
             need,
             is_sloppy,
         } => {
-            let (value_bytes, tombstone, tail) = content_meta(Some(content));
+            let (value_bytes, tombstone, tail) = encode_content(Some(content));
             let meta = meta::Write {
                 head,
-                request: request_meta(head, *request),
-                once: request_meta(head, *once),
+                request: encode_request_id(head, *request),
+                once: encode_request_id(head, *once),
                 incarnation: incarnation.0,
                 boot: boot.0,
-                within: within.as_micros(),
+                timeout_micros: within.as_micros(),
                 key: key.bytes().clone(),
                 value_bytes,
                 tombstone,
-                seen: version_meta(head, seen.newest()),
-                need: need_meta(*need),
-                events: seen.more_to_bytes(),
+                seen: encode_version(head, seen.newest()),
+                need: encode_need(*need),
+                events: seen.encode_detail(),
                 sloppy: *is_sloppy,
-                lasts: lasts.map(Duration::as_micros),
+                ttl: ttl.map(Duration::as_micros),
             };
-            outgoing.cut(&meta, tail)
+            outgoing.to_frames(&meta, tail)
         }
         ForwardMessage::Ended { request, end } => {
-            let values = if let ForwardedEnd::TooManySiblings { values } = end { *values } else { 0 };
+            let values = if let ForwardOutcome::TooManySiblings { values } = end { *values } else { 0 };
             let (end, version, [acks, hints], events) = match end {
-                ForwardedEnd::Stored { held, acks, hints } => {
-                    (meta::End::Stored, held.newest(), [*acks, *hints], held.more_to_bytes())
+                ForwardOutcome::Stored { held, acks, hints } => {
+                    (meta::End::Stored, held.newest(), [*acks, *hints], held.encode_detail())
                 }
-                ForwardedEnd::Unknown { version } => (meta::End::Unknown, *version, [0; 2], Bytes::new()),
-                ForwardedEnd::NotDone => (meta::End::NotDone, Version::ABSENT, [0; 2], Bytes::new()),
-                ForwardedEnd::TooManySiblings { .. } => {
+                ForwardOutcome::Unknown { version } => (meta::End::Unknown, *version, [0; 2], Bytes::new()),
+                ForwardOutcome::NotDone => (meta::End::NotDone, Version::ABSENT, [0; 2], Bytes::new()),
+                ForwardOutcome::TooManySiblings { .. } => {
                     (meta::End::TooManySiblings, Version::ABSENT, [0; 2], Bytes::new())
                 }
             };
-            let (request, version) = (request_meta(head, *request), version_meta(head, version));
+            let (request, version) = (encode_request_id(head, *request), encode_version(head, version));
             let (acks, hints) = (acks.into(), hints.into());
-            let meta = meta::Ended { head, request, end: Some(end.into()), version, acks, events, hints, values };
-            outgoing.cut(&meta, Bytes::new())
+            let meta =
+                meta::WriteOutcome { head, request, end: Some(end.into()), version, acks, events, hints, values };
+            outgoing.to_frames(&meta, Bytes::new())
         }
     }
 }
 
-pub(super) fn open(kind: ForwardKind, payload: Payload) -> Result<Message, FrameError> {
+pub(super) fn decode(kind: ForwardKind, payload: Payload) -> Result<Message, FrameError> {
     match kind {
         ForwardKind::Write => {
             let (meta, tail) = payload.read::<meta::Write>()?;
-            message_from(meta.head, Body::Forward(write_from(meta, tail)?))
+            build_message(meta.head, Body::Forward(decode_write(meta, tail)?))
         }
         ForwardKind::Ended => {
-            let meta: meta::Ended = payload.read_alone()?;
-            let request = request_from(meta.head, meta.request, "request")?;
-            let version = version_from(meta.head, meta.version, "version", "version.hlc")?;
-            let (acks, hints) = (small(meta.acks, "acks")?, small(meta.hints, "hints")?);
-            let end = match number(meta.end, "end")? {
-                meta::End::Stored => ForwardedEnd::Stored { held: summary_from(version, meta.events)?, acks, hints },
-                meta::End::Unknown => ForwardedEnd::Unknown { version },
-                meta::End::NotDone => ForwardedEnd::NotDone,
-                meta::End::TooManySiblings => ForwardedEnd::TooManySiblings { values: meta.values },
+            let meta: meta::WriteOutcome = payload.read_without_tail()?;
+            let request = decode_request_id(meta.head, meta.request, "request")?;
+            let version = decode_version(meta.head, meta.version, "version", "version.hlc")?;
+            let (acks, hints) = (decode_u8(meta.acks, "acks")?, decode_u8(meta.hints, "hints")?);
+            let end = match decode_enum(meta.end, "end")? {
+                meta::End::Stored => {
+                    ForwardOutcome::Stored { held: decode_summary(version, meta.events)?, acks, hints }
+                }
+                meta::End::Unknown => ForwardOutcome::Unknown { version },
+                meta::End::NotDone => ForwardOutcome::NotDone,
+                meta::End::TooManySiblings => ForwardOutcome::TooManySiblings { values: meta.values },
             };
-            message_from(meta.head, Body::Forward(ForwardMessage::Ended { request, end }))
+            build_message(meta.head, Body::Forward(ForwardMessage::Ended { request, end }))
         }
     }
 }
 
-fn write_from(meta: meta::Write, tail: Bytes) -> Result<ForwardMessage, FrameError> {
-    let content = content_from(meta.value_bytes, meta.tombstone, tail)?;
+fn decode_write(meta: meta::Write, tail: Bytes) -> Result<ForwardMessage, FrameError> {
+    let content = decode_content(meta.value_bytes, meta.tombstone, tail)?;
     Ok(ForwardMessage::Write {
-        request: request_from(meta.head, meta.request, "request")?,
-        once: request_from(meta.head, meta.once, "once")?,
+        request: decode_request_id(meta.head, meta.request, "request")?,
+        once: decode_request_id(meta.head, meta.once, "once")?,
         incarnation: Incarnation(meta.incarnation),
         boot: Boot(meta.boot),
-        within: Duration::from_micros(meta.within),
-        key: key_from(meta.key)?,
+        within: Duration::from_micros(meta.timeout_micros),
+        key: decode_key(meta.key)?,
         content: content.ok_or(malformed("content", Fault::Absent))?,
-        lasts: meta.lasts.map(Duration::from_micros),
-        seen: summary_from(version_from(meta.head, meta.seen, "seen", "seen.hlc")?, meta.events)?,
-        need: need_from(meta.need)?,
+        lasts: meta.ttl.map(Duration::from_micros),
+        seen: decode_summary(decode_version(meta.head, meta.seen, "seen", "seen.hlc")?, meta.events)?,
+        need: decode_need(meta.need)?,
         is_sloppy: meta.sloppy,
     })
 }
 
 /// Offset of the regional consistency levels in the encoding of `need`. A level is this plus its index in
 /// [`Regional::ALL`].
-const REGIONAL: u32 = 0x100;
+const REGIONAL_LEVEL_BASE: u32 = 0x100;
 
-fn need_meta(need: Need) -> u32 {
+fn encode_need(need: Need) -> u32 {
     match need {
-        Need::Homes(homes) => homes.into(),
+        Need::Homes(replicas) => replicas.into(),
         Need::Regional(level) => {
-            REGIONAL
-                + Regional::ALL.iter().position(|one| *one == level).expect("Regional::ALL lists every level") as u32
+            REGIONAL_LEVEL_BASE
+                + Regional::ALL
+                    .iter()
+                    .position(|candidate| *candidate == level)
+                    .expect("Regional::ALL lists every level") as u32
         }
     }
 }
 
-fn need_from(number: u32) -> Result<Need, FrameError> {
-    match number.checked_sub(REGIONAL) {
+fn decode_need(number: u32) -> Result<Need, FrameError> {
+    match number.checked_sub(REGIONAL_LEVEL_BASE) {
         None => Ok(Need::Homes(number as u8)),
-        Some(place) => {
-            let level = Regional::ALL.get(place as usize).ok_or(malformed("need", Fault::OutOfRange))?;
+        Some(index) => {
+            let level = Regional::ALL.get(index as usize).ok_or(malformed("need", Fault::OutOfRange))?;
             Ok(Need::Regional(*level))
         }
     }
 }
 
-fn small(number: u32, field: &'static str) -> Result<u8, FrameError> {
+fn decode_u8(number: u32, field: &'static str) -> Result<u8, FrameError> {
     u8::try_from(number).map_err(|_| malformed(field, Fault::OutOfRange))
 }
 
-fn request_meta(head: Option<Head>, request: RequestId) -> Option<meta::Request> {
+fn encode_request_id(head: Option<Head>, request: RequestId) -> Option<meta::Request> {
     let RequestId { incarnation, boot, counter, slot } = request;
-    let own = head.unwrap_or_default();
-    let (incarnation, boot) = (incarnation.0 ^ own.incarnation, boot.0 ^ own.boot);
+    let base = head.unwrap_or_default();
+    let (incarnation, boot) = (incarnation.0 ^ base.incarnation, boot.0 ^ base.boot);
     Some(meta::Request { incarnation, boot, counter, slot })
 }
 
-fn request_from(head: Option<Head>, meta: Option<meta::Request>, field: &'static str) -> Result<RequestId, FrameError> {
+fn decode_request_id(
+    head: Option<Head>,
+    meta: Option<meta::Request>,
+    field: &'static str,
+) -> Result<RequestId, FrameError> {
     let meta::Request { incarnation, boot, counter, slot } = meta.ok_or(malformed(field, Fault::Absent))?;
-    let own = head.unwrap_or_default();
-    let (incarnation, boot) = (incarnation ^ own.incarnation, boot ^ own.boot);
+    let base = head.unwrap_or_default();
+    let (incarnation, boot) = (incarnation ^ base.incarnation, boot ^ base.boot);
     Ok(RequestId { incarnation: Incarnation(incarnation), boot: Boot(boot), counter, slot })
 }
 
@@ -182,7 +192,7 @@ mod meta {
         pub(super) boot: u64,
         /// In microseconds.
         #[prost(uint64, tag = "6")]
-        pub(super) within: u64,
+        pub(super) timeout_micros: u64,
         #[prost(bytes = "bytes", tag = "7")]
         pub(super) key: Bytes,
         /// Length of the tail. Absent for a tombstone.
@@ -192,7 +202,7 @@ mod meta {
         pub(super) tombstone: bool,
         #[prost(message, optional, tag = "10")]
         pub(super) seen: Option<Version>,
-        /// The number of replicas required or, from [`super::REGIONAL`] upward, a regional consistency level.
+        /// The number of replicas required or, from [`super::REGIONAL_LEVEL_BASE`] upward, a regional consistency level.
         #[prost(uint32, tag = "11")]
         pub(super) need: u32,
         /// The event set of the client's causal context, for a key with siblings.
@@ -202,11 +212,11 @@ mod meta {
         pub(super) sloppy: bool,
         /// In microseconds.
         #[prost(uint64, optional, tag = "14")]
-        pub(super) lasts: Option<u64>,
+        pub(super) ttl: Option<u64>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Ended {
+    pub(super) struct WriteOutcome {
         #[prost(message, optional, tag = "1")]
         pub(super) head: Option<Head>,
         #[prost(message, optional, tag = "2")]

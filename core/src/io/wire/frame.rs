@@ -31,7 +31,7 @@ use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 
 const FLAG_LAST: u8 = 1;
-const CHECKSUM_AT: usize = 36;
+const CHECKSUM_OFFSET: usize = 36;
 
 /// The send priority of a frame. Queued frames that sort lower are sent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -129,7 +129,7 @@ impl Header {
         self.offset as usize + self.payload_bytes() == self.message_bytes as usize
     }
     /// Returns whether this frame contains the whole message.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_single_frame(&self) -> bool {
         self.message_bytes as usize <= PAYLOAD_BYTES_MAX
     }
 
@@ -145,8 +145,8 @@ impl Header {
         bytes[24..28].copy_from_slice(&self.meta_bytes.to_le_bytes());
         bytes[28..32].copy_from_slice(&self.offset.to_le_bytes());
         bytes[32..36].copy_from_slice(&(self.payload_bytes() as u32).to_le_bytes());
-        let checksum = crc32c_append(crc32c_append(crc32c(&bytes[..CHECKSUM_AT]), meta), value);
-        bytes[CHECKSUM_AT..].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = crc32c_append(crc32c_append(crc32c(&bytes[..CHECKSUM_OFFSET]), meta), value);
+        bytes[CHECKSUM_OFFSET..].copy_from_slice(&checksum.to_le_bytes());
         bytes
     }
 
@@ -158,14 +158,14 @@ impl Header {
     pub(super) fn read(input: &[u8], message_bytes_max: usize) -> Result<Option<Self>, FrameError> {
         let front = &input[..input.len().min(MAGIC.len())];
         if front != &MAGIC[..front.len()] {
-            let mut theirs = [0; 4];
-            theirs[..front.len()].copy_from_slice(front);
-            return Err(FrameError::BadMagic { theirs });
+            let mut received = [0; 4];
+            received[..front.len()].copy_from_slice(front);
+            return Err(FrameError::BadMagic { theirs: received });
         }
-        if let Some(&theirs) = input.get(4)
-            && theirs != VERSION
+        if let Some(&received) = input.get(4)
+            && received != VERSION
         {
-            return Err(FrameError::Version { theirs });
+            return Err(FrameError::Version { theirs: received });
         }
         let Some(bytes) = input.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let header = Self {
@@ -177,9 +177,9 @@ impl Header {
             meta_bytes: u32_at(bytes, 24),
             offset: u32_at(bytes, 28),
         };
-        bounded(header.message_bytes, message_bytes_max)?;
-        bounded(header.meta_bytes, META_BYTES_MAX)?;
-        bounded(u32_at(bytes, 32), PAYLOAD_BYTES_MAX)?;
+        check_length(header.message_bytes, message_bytes_max)?;
+        check_length(header.meta_bytes, META_BYTES_MAX)?;
+        check_length(u32_at(bytes, 32), PAYLOAD_BYTES_MAX)?;
         let malformed = |field| Err(FrameError::Malformed { field, fault: Fault::Length });
         if header.meta_bytes > header.message_bytes {
             return malformed("meta bytes");
@@ -204,7 +204,7 @@ impl Header {
     pub(super) fn verify(&self, frame: &[u8]) -> Result<FrameKind, FrameError> {
         let payload = &frame[HEADER_BYTES..];
         debug_assert_eq!(payload.len(), self.payload_bytes());
-        if crc32c_append(crc32c(&frame[..CHECKSUM_AT]), payload) != u32_at(frame, CHECKSUM_AT) {
+        if crc32c_append(crc32c(&frame[..CHECKSUM_OFFSET]), payload) != u32_at(frame, CHECKSUM_OFFSET) {
             return Err(FrameError::Checksum);
         }
         if self.priority > Priority::Bulk.number() {
@@ -221,8 +221,8 @@ impl Header {
     ///
     /// # Errors
     /// Returns `OtherCluster` if it is not.
-    pub(super) fn belongs_to(&self, ours: ClusterId) -> Result<(), FrameError> {
-        if self.cluster == ours { Ok(()) } else { Err(FrameError::OtherCluster { theirs: self.cluster }) }
+    pub(super) fn check_cluster(&self, expected: ClusterId) -> Result<(), FrameError> {
+        if self.cluster == expected { Ok(()) } else { Err(FrameError::OtherCluster { theirs: self.cluster }) }
     }
 }
 
@@ -230,7 +230,7 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
-fn bounded(declared: u32, max: usize) -> Result<(), FrameError> {
+fn check_length(declared: u32, max: usize) -> Result<(), FrameError> {
     if declared as usize <= max { Ok(()) } else { Err(FrameError::TooLong { declared, max: max as u32 }) }
 }
 
@@ -299,7 +299,7 @@ impl Encoded {
 }
 
 /// Splits a message into frames. A single-frame message needs one allocation, for header and meta together.
-pub(super) fn cut(
+pub(super) fn split_into_frames(
     cluster: ClusterId,
     stream: u32,
     kind: FrameKind,
@@ -310,15 +310,15 @@ pub(super) fn cut(
     let frames = (meta_bytes + tail.len()).div_ceil(PAYLOAD_BYTES_MAX);
     let mut heads = vec![0; frames * HEADER_BYTES + meta_bytes];
     // Encode into a slice: the length is known, and prost is faster without capacity checks.
-    let mut room = &mut heads[HEADER_BYTES..HEADER_BYTES + meta_bytes];
+    let mut meta_buffer = &mut heads[HEADER_BYTES..HEADER_BYTES + meta_bytes];
     // `encode` would compute the length again.
-    meta.encode_raw(&mut room);
-    assert!(room.is_empty(), "prost writes exactly encoded_len bytes");
-    fill(cluster, stream, kind, heads, meta_bytes, tail)
+    meta.encode_raw(&mut meta_buffer);
+    assert!(meta_buffer.is_empty(), "prost writes exactly encoded_len bytes");
+    build_frames(cluster, stream, kind, heads, meta_bytes, tail)
 }
 
 /// Writes the frame headers and assembles the frames. `heads` has space for all headers, with the meta after the first.
-fn fill(
+fn build_frames(
     cluster: ClusterId,
     stream: u32,
     kind: FrameKind,

@@ -11,7 +11,7 @@
 
 use super::error::FrameError;
 use super::fields::Payload;
-use super::frame::{FrameKind, cut};
+use super::frame::{FrameKind, split_into_frames};
 use crate::types::id::ClusterId;
 use crate::types::time::{Duration, Instant, WallTime};
 use bytes::Bytes;
@@ -22,11 +22,11 @@ struct Meta {
     #[prost(fixed64, tag = "1")]
     sent: u64,
     #[prost(fixed64, tag = "2")]
-    heard: u64,
+    echoed: u64,
     #[prost(fixed64, tag = "3")]
-    kept: u64,
+    echo_delay: u64,
     #[prost(fixed64, tag = "4")]
-    wall: u64,
+    wall_clock: u64,
 }
 
 /// A connection heartbeat.
@@ -47,19 +47,24 @@ impl Heartbeat {
     pub fn encode(&self, cluster: ClusterId) -> Bytes {
         // Protobuf omits a zero field, and the meta must not be empty.
         let sent = self.sent.as_micros().max(1);
-        let (heard, kept, wall) = (self.heard.as_micros(), self.kept.as_micros(), self.wall.as_micros());
-        let meta = Meta { sent, heard, kept, wall };
-        cut(cluster, 0, FrameKind::Heartbeat, &meta, Bytes::new()).into_bytes()
+        let (echoed, echo_delay, wall_clock) = (self.heard.as_micros(), self.kept.as_micros(), self.wall.as_micros());
+        let meta = Meta { sent, echoed, echo_delay, wall_clock };
+        split_into_frames(cluster, 0, FrameKind::Heartbeat, &meta, Bytes::new()).into_bytes()
     }
 
     /// Decodes a heartbeat.
     ///
     /// # Errors
     /// Returns `Malformed` for an invalid payload.
-    pub(super) fn open(payload: Payload) -> Result<Self, FrameError> {
-        let Meta { sent, heard, kept, wall } = payload.read_alone()?;
-        let (sent, heard) = (Instant::from_micros(sent), Instant::from_micros(heard));
-        Ok(Self { sent, heard, kept: Duration::from_micros(kept), wall: WallTime::from_micros(wall) })
+    pub(super) fn decode(payload: Payload) -> Result<Self, FrameError> {
+        let Meta { sent, echoed, echo_delay, wall_clock } = payload.read_without_tail()?;
+        let (sent, echoed) = (Instant::from_micros(sent), Instant::from_micros(echoed));
+        Ok(Self {
+            sent,
+            heard: echoed,
+            kept: Duration::from_micros(echo_delay),
+            wall: WallTime::from_micros(wall_clock),
+        })
     }
 
     /// Returns the round-trip time for the side that receives this heartbeat at `now`. Returns `None` if it echoes none
@@ -81,21 +86,22 @@ mod tests {
     use bytes::BytesMut;
 
     #[test]
-    fn a_heartbeat_passes_between_messages_and_tells_the_round_trip() {
+    fn heartbeat_is_decoded_separately_and_yields_round_trip_time() {
         let cluster = ClusterId(5);
         let at = Instant::from_micros;
-        let wall = WallTime::from_micros(1_700_000_000_000_000);
-        let beat = Heartbeat { sent: at(7_000), heard: at(1_000), kept: Duration::from_micros(300), wall };
+        let wall_clock = WallTime::from_micros(1_700_000_000_000_000);
+        let heartbeat =
+            Heartbeat { sent: at(7_000), heard: at(1_000), kept: Duration::from_micros(300), wall: wall_clock };
         let mut decoder = Decoder::new(cluster, Limits::default());
-        let mut input = BytesMut::from(&beat.encode(cluster)[..]);
+        let mut input = BytesMut::from(&heartbeat.encode(cluster)[..]);
         assert_eq!(decoder.next(&mut input), Ok(None), "a heartbeat is not a message");
         assert!(input.is_empty());
-        assert_eq!(decoder.take_heartbeat(), Some(beat));
+        assert_eq!(decoder.take_heartbeat(), Some(heartbeat));
         assert_eq!(decoder.take_heartbeat(), None);
-        assert_eq!(beat.round_trip(at(1_500)), Some(Duration::from_micros(200)));
-        assert_eq!(beat.round_trip(at(1_100)), None, "the echo delay exceeds the elapsed time");
+        assert_eq!(heartbeat.round_trip(at(1_500)), Some(Duration::from_micros(200)));
+        assert_eq!(heartbeat.round_trip(at(1_100)), None, "the echo delay exceeds the elapsed time");
         assert_eq!(
-            Heartbeat { heard: Instant::ZERO, ..beat }.round_trip(at(1_500)),
+            Heartbeat { heard: Instant::ZERO, ..heartbeat }.round_trip(at(1_500)),
             None,
             "no heartbeat is echoed yet"
         );

@@ -12,8 +12,8 @@
 use super::error::FrameError;
 use super::fields::Payload;
 use super::format::HEADER_BYTES;
-use super::frame::{FrameKind, Header, cut};
-use crate::types::config::Founding;
+use super::frame::{FrameKind, Header, split_into_frames};
+use crate::types::config::BootstrapConfig;
 use crate::types::id::{ClusterId, NodeId};
 use alloc::borrow::ToOwned;
 use alloc::string::String;
@@ -35,13 +35,13 @@ struct Meta {
     #[prost(uint32, tag = "2")]
     to: u32,
     #[prost(fixed64, tag = "3")]
-    founding: u64,
+    bootstrap: u64,
     #[prost(string, tag = "4")]
     cluster_name: String,
     #[prost(string, tag = "5")]
     node_name: String,
     #[prost(string, tag = "6")]
-    applicant: String,
+    join_request: String,
 }
 
 /// The operator-assigned names of one side of a connection. Informational only.
@@ -64,7 +64,7 @@ pub struct Hello {
     pub from: NodeId,
     /// The node that the sender expects at the other end.
     pub to: NodeId,
-    /// The [`Founding::fingerprint`] of the sender's bootstrap configuration, whose members and keyspaces must be the
+    /// The [`BootstrapConfig::fingerprint`] of the sender's bootstrap configuration, whose members and keyspaces must be the
     /// same on all nodes.
     pub founding: u64,
 }
@@ -109,18 +109,18 @@ pub enum HelloError {
 
 impl Hello {
     /// Returns the hello of a peer that has no node ID yet and wants to discover the cluster's members.
-    pub fn of_nobody(cluster: ClusterId) -> Self {
+    pub fn anonymous(cluster: ClusterId) -> Self {
         Self { cluster, from: NodeId(0), to: NodeId(0), founding: 0 }
     }
 
-    /// Returns whether this hello was created by [`Self::of_nobody`].
-    pub fn is_of_nobody(&self) -> bool {
-        *self == Self::of_nobody(self.cluster)
+    /// Returns whether this hello was created by [`Self::anonymous`].
+    pub fn is_anonymous(&self) -> bool {
+        *self == Self::anonymous(self.cluster)
     }
 
     /// Creates the hello that node `from` sends to node `to`.
-    pub fn new(founding: &Founding, from: NodeId, to: NodeId) -> Self {
-        Self { cluster: founding.cluster(), from, to, founding: founding.fingerprint() }
+    pub fn new(bootstrap: &BootstrapConfig, from: NodeId, to: NodeId) -> Self {
+        Self { cluster: bootstrap.cluster(), from, to, founding: bootstrap.fingerprint() }
     }
 
     /// Encodes the hello as one frame.
@@ -130,11 +130,11 @@ impl Hello {
 
     /// Encodes the hello as one frame, including the sender's names.
     pub fn encode_with(&self, names: &Names) -> Bytes {
-        let Self { from, to, founding, .. } = *self;
-        let (cluster_name, node_name) = (cut_name(&names.cluster), cut_name(&names.node));
-        let applicant = names.applicant.clone();
-        let meta = Meta { from: from.0, to: to.0, founding, cluster_name, node_name, applicant };
-        cut(self.cluster, 0, FrameKind::Hello, &meta, Bytes::new()).into_bytes()
+        let Self { from, to, founding: bootstrap, .. } = *self;
+        let (cluster_name, node_name) = (truncate_name(&names.cluster), truncate_name(&names.node));
+        let join_request = names.applicant.clone();
+        let meta = Meta { from: from.0, to: to.0, bootstrap, cluster_name, node_name, join_request };
+        split_into_frames(self.cluster, 0, FrameKind::Hello, &meta, Bytes::new()).into_bytes()
     }
 
     /// Decodes a hello from the front of `input`. Returns `None` if more bytes are needed. The remaining input is left
@@ -159,10 +159,10 @@ impl Hello {
         }
         let mut payload = input.split_to(header.frame_bytes()).freeze();
         payload.advance(HEADER_BYTES);
-        let meta: Meta = Payload { meta_bytes: header.meta_bytes, bytes: payload }.read_alone()?;
-        let Meta { from, to, founding, cluster_name, node_name, applicant } = meta;
-        let hello = Self { cluster: header.cluster(), from: NodeId(from), to: NodeId(to), founding };
-        Ok(Some((hello, Names { cluster: cluster_name, node: node_name, applicant })))
+        let meta: Meta = Payload { meta_bytes: header.meta_bytes, bytes: payload }.read_without_tail()?;
+        let Meta { from, to, bootstrap, cluster_name, node_name, join_request } = meta;
+        let hello = Self { cluster: header.cluster(), from: NodeId(from), to: NodeId(to), founding: bootstrap };
+        Ok(Some((hello, Names { cluster: cluster_name, node: node_name, applicant: join_request })))
     }
 
     /// Validates the peer's hello and returns its node ID.
@@ -174,24 +174,24 @@ impl Hello {
     /// Returns a [`HelloError`] that describes the mismatch. The connection must be closed.
     pub fn accept(
         &self,
-        founding: &Founding,
+        bootstrap: &BootstrapConfig,
         me: NodeId,
         is_peer: impl FnOnce(NodeId) -> bool,
-        called: Option<NodeId>,
+        dialed: Option<NodeId>,
     ) -> Result<NodeId, HelloError> {
-        if self.cluster != founding.cluster() {
-            return Err(HelloError::OtherCluster { ours: founding.cluster(), theirs: self.cluster });
+        if self.cluster != bootstrap.cluster() {
+            return Err(HelloError::OtherCluster { ours: bootstrap.cluster(), theirs: self.cluster });
         }
-        if self.founding != founding.fingerprint() {
-            return Err(HelloError::OtherFounding { ours: founding.fingerprint(), theirs: self.founding });
+        if self.founding != bootstrap.fingerprint() {
+            return Err(HelloError::OtherFounding { ours: bootstrap.fingerprint(), theirs: self.founding });
         }
         if self.to != me {
             return Err(HelloError::NotForUs { ours: me, wanted: self.to });
         }
-        if let Some(called) = called
-            && self.from != called
+        if let Some(dialed) = dialed
+            && self.from != dialed
         {
-            return Err(HelloError::WrongNode { called, answered: self.from });
+            return Err(HelloError::WrongNode { called: dialed, answered: self.from });
         }
         if self.from == me || !is_peer(self.from) {
             return Err(HelloError::NotAMember { theirs: self.from });
@@ -200,7 +200,7 @@ impl Hello {
     }
 }
 
-fn cut_name(name: &str) -> String {
+fn truncate_name(name: &str) -> String {
     let end = (0..=NAME_BYTES_MAX.min(name.len())).rev().find(|&end| name.is_char_boundary(end));
     name[..end.unwrap_or(0)].to_owned()
 }

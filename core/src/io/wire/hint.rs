@@ -1,118 +1,133 @@
 //! Wire codec for [`HintMessage`].
 
-use super::configuration::{names_from, partition_from, partition_meta};
+use super::configuration::{decode_partition_config, decode_partition_ids, encode_partition_config};
 use super::error::{Fault, FrameError};
 use super::fields::{
-    Head, Outgoing, Payload, Travelling, key_from, malformed, message_from, version_from, version_meta,
+    Head, Outgoing, Payload, WireRecord, build_message, decode_key, decode_version, encode_version, malformed,
 };
 use super::frame::Encoded;
-use super::repair::{sums_from, sums_to_bytes};
-use super::replica::{route_from, route_meta};
-use crate::io::message::{Body, Compared, HintKind, HintMessage, Message};
+use super::repair::{decode_hashes, encode_hashes};
+use super::replica::{decode_route, encode_route};
+use crate::io::message::{Body, HintKind, HintMessage, Message, PartitionAtEpoch};
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-pub(super) fn seal(outgoing: &Outgoing, message: &HintMessage) -> Encoded {
+pub(super) fn encode(outgoing: &Outgoing, message: &HintMessage) -> Encoded {
     let head = outgoing.head;
     match message {
-        HintMessage::Keep { key, homes } => {
-            let homes = homes.iter().map(|home| home.0).collect();
-            outgoing.cut(&meta::Keep { head, key: key.bytes().clone(), homes }, Bytes::new())
+        HintMessage::Keep { key, homes: replicas } => {
+            let replicas = replicas.iter().map(|replica| replica.0).collect();
+            outgoing.to_frames(&meta::StoreHint { head, key: key.bytes().clone(), replicas }, Bytes::new())
         }
-        HintMessage::Offer => outgoing.cut(&meta::Offer { head }, Bytes::new()),
-        HintMessage::Grant { bytes } => outgoing.cut(&meta::Grant { head, bytes: *bytes }, Bytes::new()),
+        HintMessage::Offer => outgoing.to_frames(&meta::Offer { head }, Bytes::new()),
+        HintMessage::Grant { bytes } => outgoing.to_frames(&meta::Grant { head, bytes: *bytes }, Bytes::new()),
         HintMessage::Bring { number, epoch, key, record, route } => {
-            let Travelling { version, value_bytes, tombstone, whole, tail } = Travelling::of(record);
-            let (key, version) = (key.bytes().clone(), version_meta(head, version));
-            let (number, epoch, (hand_on, coordinator)) = (*number, epoch.0, route_meta(route));
-            let what =
-                meta::Bring { head, number, key, version, value_bytes, tombstone, whole, epoch, hand_on, coordinator };
-            outgoing.cut(&what, tail)
+            let WireRecord { version, value_bytes, tombstone, whole, tail } = WireRecord::of(record);
+            let (key, version) = (key.bytes().clone(), encode_version(head, version));
+            let (number, epoch, (forward_to, coordinator)) = (*number, epoch.0, encode_route(route));
+            let replay = meta::Replay {
+                head,
+                number,
+                key,
+                version,
+                value_bytes,
+                tombstone,
+                whole,
+                epoch,
+                forward_to,
+                coordinator,
+            };
+            outgoing.to_frames(&replay, tail)
         }
-        HintMessage::Taken { number } => outgoing.cut(&meta::Taken { head, number: *number }, Bytes::new()),
-        HintMessage::Done => outgoing.cut(&meta::Done { head }, Bytes::new()),
+        HintMessage::Taken { number } => outgoing.to_frames(&meta::ReplayAck { head, number: *number }, Bytes::new()),
+        HintMessage::Done => outgoing.to_frames(&meta::Done { head }, Bytes::new()),
         HintMessage::Moved { config } => {
-            outgoing.cut(&meta::Moved { head, config: Some(partition_meta(config)) }, Bytes::new())
+            outgoing.to_frames(&meta::Moved { head, config: Some(encode_partition_config(config)) }, Bytes::new())
         }
-        HintMessage::Weigh { of } => outgoing.cut(&weighed_meta(head, of, Vec::new()), Bytes::new()),
-        HintMessage::Weighed { of, leaves, sums } => {
-            outgoing.cut(&weighed_meta(head, of, leaves.to_vec()), sums_to_bytes(sums))
+        HintMessage::Weigh { of } => outgoing.to_frames(&leaf_hashes_meta(head, of, Vec::new()), Bytes::new()),
+        HintMessage::Weighed { of, leaves, sums: hashes } => {
+            outgoing.to_frames(&leaf_hashes_meta(head, of, leaves.to_vec()), encode_hashes(hashes))
         }
-        HintMessage::Fill { group, partition, life } | HintMessage::Filled { group, partition, life } => {
-            outgoing.cut(&copy_meta(head, (*group, *partition), *life), Bytes::new())
+        HintMessage::Fill { group, partition, life: generation }
+        | HintMessage::Filled { group, partition, life: generation } => {
+            outgoing.to_frames(&replica_generation_meta(head, (*group, *partition), *generation), Bytes::new())
         }
     }
 }
 
-fn copy_meta(head: Option<Head>, (group, partition): (GroupId, PartitionId), life: Epoch) -> meta::Copy {
-    meta::Copy { head, group: group.0.into(), partition: partition.0.into(), life: life.0 }
+fn replica_generation_meta(
+    head: Option<Head>,
+    (group, partition): (GroupId, PartitionId),
+    generation: Epoch,
+) -> meta::ReplicaGeneration {
+    meta::ReplicaGeneration { head, group: group.0.into(), partition: partition.0.into(), generation: generation.0 }
 }
 
-fn weighed_meta(head: Option<Head>, of: &Compared, leaves: Vec<u64>) -> meta::Weighed {
-    let Compared { group, partition, epoch } = *of;
-    meta::Weighed { head, group: group.0.into(), partition: partition.0.into(), epoch: epoch.0, leaves }
+fn leaf_hashes_meta(head: Option<Head>, of: &PartitionAtEpoch, leaves: Vec<u64>) -> meta::LeafHashes {
+    let PartitionAtEpoch { group, partition, epoch } = *of;
+    meta::LeafHashes { head, group: group.0.into(), partition: partition.0.into(), epoch: epoch.0, leaves }
 }
 
-pub(super) fn open(kind: HintKind, payload: Payload) -> Result<Message, FrameError> {
+pub(super) fn decode(kind: HintKind, payload: Payload) -> Result<Message, FrameError> {
     match kind {
         HintKind::Keep => {
-            let meta::Keep { head, key, homes } = payload.read_alone()?;
-            let (key, homes) = (key_from(key)?, homes.into_iter().map(NodeId).collect());
-            message_from(head, Body::Hint(HintMessage::Keep { key, homes }))
+            let meta::StoreHint { head, key, replicas } = payload.read_without_tail()?;
+            let (key, replicas) = (decode_key(key)?, replicas.into_iter().map(NodeId).collect());
+            build_message(head, Body::Hint(HintMessage::Keep { key, homes: replicas }))
         }
         HintKind::Offer => {
-            let meta::Offer { head } = payload.read_alone()?;
-            message_from(head, Body::Hint(HintMessage::Offer))
+            let meta::Offer { head } = payload.read_without_tail()?;
+            build_message(head, Body::Hint(HintMessage::Offer))
         }
         HintKind::Grant => {
-            let meta::Grant { head, bytes } = payload.read_alone()?;
-            message_from(head, Body::Hint(HintMessage::Grant { bytes }))
+            let meta::Grant { head, bytes } = payload.read_without_tail()?;
+            build_message(head, Body::Hint(HintMessage::Grant { bytes }))
         }
         HintKind::Bring => {
-            let (meta, tail) = payload.read::<meta::Bring>()?;
-            let version = version_from(meta.head, meta.version, "version", "version.hlc")?;
-            let meta::Bring { head, number, key, value_bytes, tombstone, whole, epoch, .. } = meta;
-            let route = route_from(meta.hand_on, meta.coordinator)?;
-            let record = Travelling { version, value_bytes, tombstone, whole, tail }.record()?;
-            let (key, record) = (key_from(key)?, record.ok_or(malformed("content", Fault::Absent))?);
-            message_from(head, Body::Hint(HintMessage::Bring { number, epoch: Epoch(epoch), key, record, route }))
+            let (meta, tail) = payload.read::<meta::Replay>()?;
+            let version = decode_version(meta.head, meta.version, "version", "version.hlc")?;
+            let meta::Replay { head, number, key, value_bytes, tombstone, whole, epoch, .. } = meta;
+            let route = decode_route(meta.forward_to, meta.coordinator)?;
+            let record = WireRecord { version, value_bytes, tombstone, whole, tail }.into_record()?;
+            let (key, record) = (decode_key(key)?, record.ok_or(malformed("content", Fault::Absent))?);
+            build_message(head, Body::Hint(HintMessage::Bring { number, epoch: Epoch(epoch), key, record, route }))
         }
         HintKind::Taken => {
-            let meta::Taken { head, number } = payload.read_alone()?;
-            message_from(head, Body::Hint(HintMessage::Taken { number }))
+            let meta::ReplayAck { head, number } = payload.read_without_tail()?;
+            build_message(head, Body::Hint(HintMessage::Taken { number }))
         }
         HintKind::Done => {
-            let meta::Done { head } = payload.read_alone()?;
-            message_from(head, Body::Hint(HintMessage::Done))
+            let meta::Done { head } = payload.read_without_tail()?;
+            build_message(head, Body::Hint(HintMessage::Done))
         }
         HintKind::Moved => {
-            let meta::Moved { head, config } = payload.read_alone()?;
-            let config = partition_from(config.ok_or(malformed("config", Fault::Absent))?)?;
-            message_from(head, Body::Hint(HintMessage::Moved { config }))
+            let meta::Moved { head, config } = payload.read_without_tail()?;
+            let config = decode_partition_config(config.ok_or(malformed("config", Fault::Absent))?)?;
+            build_message(head, Body::Hint(HintMessage::Moved { config }))
         }
         HintKind::Weigh | HintKind::Weighed => {
-            let (meta::Weighed { head, group, partition, epoch, leaves }, tail) = payload.read()?;
-            let (group, partition) = names_from(group, partition)?;
-            let of = Compared { group, partition, epoch: Epoch(epoch) };
+            let (meta::LeafHashes { head, group, partition, epoch, leaves }, tail) = payload.read()?;
+            let (group, partition) = decode_partition_ids(group, partition)?;
+            let of = PartitionAtEpoch { group, partition, epoch: Epoch(epoch) };
             let message = match kind {
                 HintKind::Weigh if tail.is_empty() => HintMessage::Weigh { of },
                 HintKind::Weigh => return Err(malformed("value", Fault::Unexpected)),
                 _ => {
                     let leaves = leaves.try_into().map_err(|_| malformed("leaves", Fault::Length))?;
-                    HintMessage::Weighed { of, leaves, sums: sums_from(tail)? }
+                    HintMessage::Weighed { of, leaves, sums: decode_hashes(tail)? }
                 }
             };
-            message_from(head, Body::Hint(message))
+            build_message(head, Body::Hint(message))
         }
         HintKind::Fill | HintKind::Filled => {
-            let meta::Copy { head, group, partition, life } = payload.read_alone()?;
-            let ((group, partition), life) = (names_from(group, partition)?, Epoch(life));
+            let meta::ReplicaGeneration { head, group, partition, generation } = payload.read_without_tail()?;
+            let ((group, partition), generation) = (decode_partition_ids(group, partition)?, Epoch(generation));
             let message = match kind {
-                HintKind::Fill => HintMessage::Fill { group, partition, life },
-                _ => HintMessage::Filled { group, partition, life },
+                HintKind::Fill => HintMessage::Fill { group, partition, life: generation },
+                _ => HintMessage::Filled { group, partition, life: generation },
             };
-            message_from(head, Body::Hint(message))
+            build_message(head, Body::Hint(message))
         }
     }
 }
@@ -127,7 +142,7 @@ mod meta {
 
     /// One generation of a partition's replica, the subject of `Fill` and `Filled`.
     #[derive(Clone, Copy, PartialEq, Message)]
-    pub(super) struct Copy {
+    pub(super) struct ReplicaGeneration {
         #[prost(message, optional, tag = "1")]
         pub(super) head: Option<Head>,
         #[prost(uint32, tag = "2")]
@@ -135,12 +150,12 @@ mod meta {
         #[prost(uint32, tag = "3")]
         pub(super) partition: u32,
         #[prost(uint64, tag = "4")]
-        pub(super) life: u64,
+        pub(super) generation: u64,
     }
 
     /// A request for Merkle leaf hashes, or its reply. The tail holds the hashes.
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Weighed {
+    pub(super) struct LeafHashes {
         #[prost(message, optional, tag = "1")]
         pub(super) head: Option<Head>,
         #[prost(uint32, tag = "2")]
@@ -154,13 +169,13 @@ mod meta {
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Keep {
+    pub(super) struct StoreHint {
         #[prost(message, optional, tag = "1")]
         pub(super) head: Option<Head>,
         #[prost(bytes = "bytes", tag = "2")]
         pub(super) key: Bytes,
         #[prost(uint32, repeated, tag = "3")]
-        pub(super) homes: Vec<u32>,
+        pub(super) replicas: Vec<u32>,
     }
 
     #[derive(Clone, Copy, PartialEq, Message)]
@@ -179,7 +194,7 @@ mod meta {
 
     /// The tail is the value.
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Bring {
+    pub(super) struct Replay {
         #[prost(message, optional, tag = "1")]
         pub(super) head: Option<Head>,
         #[prost(uint64, tag = "2")]
@@ -200,14 +215,14 @@ mod meta {
         pub(super) epoch: u64,
         /// The replicas that the receiver forwards the record to.
         #[prost(uint32, repeated, tag = "10")]
-        pub(super) hand_on: Vec<u32>,
+        pub(super) forward_to: Vec<u32>,
         /// The original sender, if the record was forwarded by another replica.
         #[prost(uint32, optional, tag = "11")]
         pub(super) coordinator: Option<u32>,
     }
 
     #[derive(Clone, Copy, PartialEq, Message)]
-    pub(super) struct Taken {
+    pub(super) struct ReplayAck {
         #[prost(message, optional, tag = "1")]
         pub(super) head: Option<Head>,
         #[prost(uint64, tag = "2")]

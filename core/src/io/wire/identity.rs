@@ -1,73 +1,83 @@
 //! Wire codec for [`IdentityMessage`].
 
 use super::error::FrameError;
-use super::fields::{Outgoing, Payload, detail, message_from, number};
+use super::fields::{Outgoing, Payload, build_message, conditional_field, decode_enum};
 use super::frame::Encoded;
 use crate::io::message::{Body, IdentityKind, IdentityMessage, IdentityRefusal, Message};
 use crate::types::id::{Boot, Incarnation, LogPosition};
 use bytes::Bytes;
 
-pub(super) fn seal(outgoing: &Outgoing, message: &IdentityMessage) -> Encoded {
+pub(super) fn encode(outgoing: &Outgoing, message: &IdentityMessage) -> Encoded {
     let head = outgoing.head;
     match *message {
-        IdentityMessage::Introduce { nonce, lineage, recovered, founding } => {
-            outgoing.cut(&meta::Introduce { head, nonce, recovered: recovered.0, founding, lineage }, Bytes::new())
-        }
+        IdentityMessage::Introduce { nonce, lineage, recovered, founding: bootstrap } => outgoing
+            .to_frames(&meta::Introduce { head, nonce, recovered: recovered.0, bootstrap, lineage }, Bytes::new()),
         IdentityMessage::Known { boot, nonce } => {
-            outgoing.cut(&meta::Known { head, boot: boot.0, nonce }, Bytes::new())
+            outgoing.to_frames(&meta::Known { head, boot: boot.0, nonce }, Bytes::new())
         }
         IdentityMessage::Refused { boot, nonce, reason } => {
-            let (reason, known, heard) = match reason {
+            let (reason, known, observed_position) = match reason {
                 IdentityRefusal::OtherIncarnation { known } => (meta::Reason::OtherIncarnation, Some(known.0), None),
                 IdentityRefusal::SeenTwice => (meta::Reason::SeenTwice, None, None),
-                IdentityRefusal::StateLost { heard } => (meta::Reason::StateLost, None, Some(heard.0)),
-                IdentityRefusal::OtherFounding => (meta::Reason::OtherFounding, None, None),
+                IdentityRefusal::StateLost { heard: observed_position } => {
+                    (meta::Reason::StateLost, None, Some(observed_position.0))
+                }
+                IdentityRefusal::OtherFounding => (meta::Reason::OtherBootstrap, None, None),
             };
             let reason = Some(reason.into());
-            outgoing.cut(&meta::Refused { head, boot: boot.0, nonce, reason, known, heard }, Bytes::new())
+            outgoing
+                .to_frames(&meta::Refused { head, boot: boot.0, nonce, reason, known, observed_position }, Bytes::new())
         }
-        IdentityMessage::AskIn { founding } => outgoing.cut(&meta::AskIn { head, founding }, Bytes::new()),
-        IdentityMessage::Stranger { boot } => outgoing.cut(&meta::Stranger { head, boot: boot.0 }, Bytes::new()),
+        IdentityMessage::AskIn { founding: bootstrap } => {
+            outgoing.to_frames(&meta::RejoinRequest { head, bootstrap }, Bytes::new())
+        }
+        IdentityMessage::Stranger { boot } => {
+            outgoing.to_frames(&meta::UnknownPeer { head, boot: boot.0 }, Bytes::new())
+        }
     }
 }
 
-pub(super) fn open(kind: IdentityKind, payload: Payload) -> Result<Message, FrameError> {
+pub(super) fn decode(kind: IdentityKind, payload: Payload) -> Result<Message, FrameError> {
     // Decode each kind directly into a message. An intermediate enum would be moved three times.
     match kind {
         IdentityKind::Introduce => {
-            let meta::Introduce { head, nonce, recovered, founding, lineage } = payload.read_alone()?;
+            let meta::Introduce { head, nonce, recovered, bootstrap, lineage } = payload.read_without_tail()?;
             let recovered = LogPosition(recovered);
-            message_from(head, Body::Identity(IdentityMessage::Introduce { nonce, lineage, recovered, founding }))
+            build_message(
+                head,
+                Body::Identity(IdentityMessage::Introduce { nonce, lineage, recovered, founding: bootstrap }),
+            )
         }
         IdentityKind::Known => {
-            let meta::Known { head, boot, nonce } = payload.read_alone()?;
-            message_from(head, Body::Identity(IdentityMessage::Known { boot: Boot(boot), nonce }))
+            let meta::Known { head, boot, nonce } = payload.read_without_tail()?;
+            build_message(head, Body::Identity(IdentityMessage::Known { boot: Boot(boot), nonce }))
         }
         IdentityKind::Refused => {
-            let refused: meta::Refused = payload.read_alone()?;
-            let (boot, nonce, reason) = (Boot(refused.boot), refused.nonce, refusal_from(&refused)?);
-            message_from(refused.head, Body::Identity(IdentityMessage::Refused { boot, nonce, reason }))
+            let refused: meta::Refused = payload.read_without_tail()?;
+            let (boot, nonce, reason) = (Boot(refused.boot), refused.nonce, decode_refusal(&refused)?);
+            build_message(refused.head, Body::Identity(IdentityMessage::Refused { boot, nonce, reason }))
         }
         IdentityKind::AskIn => {
-            let meta::AskIn { head, founding } = payload.read_alone()?;
-            message_from(head, Body::Identity(IdentityMessage::AskIn { founding }))
+            let meta::RejoinRequest { head, bootstrap } = payload.read_without_tail()?;
+            build_message(head, Body::Identity(IdentityMessage::AskIn { founding: bootstrap }))
         }
         IdentityKind::Stranger => {
-            let meta::Stranger { head, boot } = payload.read_alone()?;
-            message_from(head, Body::Identity(IdentityMessage::Stranger { boot: Boot(boot) }))
+            let meta::UnknownPeer { head, boot } = payload.read_without_tail()?;
+            build_message(head, Body::Identity(IdentityMessage::Stranger { boot: Boot(boot) }))
         }
     }
 }
 
-fn refusal_from(meta: &meta::Refused) -> Result<IdentityRefusal, FrameError> {
-    let reason = number::<meta::Reason>(meta.reason, "reason")?;
-    let known = Incarnation(detail(meta.known, reason == meta::Reason::OtherIncarnation, "known")?);
-    let heard = LogPosition(detail(meta.heard, reason == meta::Reason::StateLost, "heard")?);
+fn decode_refusal(meta: &meta::Refused) -> Result<IdentityRefusal, FrameError> {
+    let reason = decode_enum::<meta::Reason>(meta.reason, "reason")?;
+    let known = Incarnation(conditional_field(meta.known, reason == meta::Reason::OtherIncarnation, "known")?);
+    let observed_position =
+        LogPosition(conditional_field(meta.observed_position, reason == meta::Reason::StateLost, "heard")?);
     Ok(match reason {
         meta::Reason::OtherIncarnation => IdentityRefusal::OtherIncarnation { known },
         meta::Reason::SeenTwice => IdentityRefusal::SeenTwice,
-        meta::Reason::StateLost => IdentityRefusal::StateLost { heard },
-        meta::Reason::OtherFounding => IdentityRefusal::OtherFounding,
+        meta::Reason::StateLost => IdentityRefusal::StateLost { heard: observed_position },
+        meta::Reason::OtherBootstrap => IdentityRefusal::OtherFounding,
     })
 }
 
@@ -85,7 +95,7 @@ mod meta {
         #[prost(uint64, tag = "3")]
         pub(super) recovered: u64,
         #[prost(fixed64, tag = "4")]
-        pub(super) founding: u64,
+        pub(super) bootstrap: u64,
         #[prost(fixed64, tag = "5")]
         pub(super) lineage: u64,
     }
@@ -115,7 +125,7 @@ mod meta {
         pub(super) known: Option<u64>,
         /// Present only for `StateLost`.
         #[prost(uint64, optional, tag = "6")]
-        pub(super) heard: Option<u64>,
+        pub(super) observed_position: Option<u64>,
     }
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
@@ -124,19 +134,19 @@ mod meta {
         OtherIncarnation = 1,
         SeenTwice = 2,
         StateLost = 3,
-        OtherFounding = 4,
+        OtherBootstrap = 4,
     }
 
     #[derive(Clone, Copy, PartialEq, Message)]
-    pub(super) struct AskIn {
+    pub(super) struct RejoinRequest {
         #[prost(message, optional, tag = "1")]
         pub(super) head: Option<Head>,
         #[prost(fixed64, tag = "2")]
-        pub(super) founding: u64,
+        pub(super) bootstrap: u64,
     }
 
     #[derive(Clone, Copy, PartialEq, Message)]
-    pub(super) struct Stranger {
+    pub(super) struct UnknownPeer {
         #[prost(message, optional, tag = "1")]
         pub(super) head: Option<Head>,
         #[prost(uint64, tag = "2")]

@@ -4,18 +4,18 @@
 //! field, can still decode the tail.
 
 use super::error::{Fault, FrameError};
-use super::fields::{Outgoing, Payload, malformed, message_from, page, page_from};
+use super::fields::{Outgoing, Payload, build_message, decode_tail, encode_tail, malformed};
 use super::frame::Encoded;
 use crate::io::message::{Body, MembershipKind, MembershipMessage, Message};
 use crate::types::id::NodeId;
-use crate::types::member_state::{Presence, Rank, Rumour};
+use crate::types::member_state::{MemberState, Rank, Rumour};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// A membership update without its originator.
-type Said = (NodeId, Rank, Presence);
+type WireUpdate = (NodeId, Rank, MemberState);
 
-pub(super) fn seal(outgoing: &Outgoing, message: &MembershipMessage) -> Encoded {
+pub(super) fn encode(outgoing: &Outgoing, message: &MembershipMessage) -> Encoded {
     let head = outgoing.head;
     let (number, node, rumours) = match message {
         MembershipMessage::Ping { number, rumours } | MembershipMessage::Ack { number, rumours } => {
@@ -24,19 +24,23 @@ pub(super) fn seal(outgoing: &Outgoing, message: &MembershipMessage) -> Encoded 
         MembershipMessage::PingFor { number, node } => (*number, node.0, [].as_slice()),
         MembershipMessage::Asking { number } => (*number, 0, [].as_slice()),
     };
-    let said: Vec<Said> = rumours.iter().map(|rumour| (rumour.of, rumour.rank, rumour.presence)).collect();
-    let by = rumours.iter().map(|rumour| rumour.by.0).collect();
-    let tail = if said.is_empty() { Bytes::new() } else { page(&said) };
-    outgoing.cut(&meta::Membership { head, number, node, by }, tail)
+    let updates: Vec<WireUpdate> = rumours.iter().map(|rumour| (rumour.of, rumour.rank, rumour.presence)).collect();
+    let originators = rumours.iter().map(|rumour| rumour.by.0).collect();
+    let tail = if updates.is_empty() { Bytes::new() } else { encode_tail(&updates) };
+    outgoing.to_frames(&meta::Membership { head, number, node, originators }, tail)
 }
 
-pub(super) fn open(kind: MembershipKind, payload: Payload) -> Result<Message, FrameError> {
-    let (meta::Membership { head, number, node, by }, tail) = payload.read()?;
+pub(super) fn decode(kind: MembershipKind, payload: Payload) -> Result<Message, FrameError> {
+    let (meta::Membership { head, number, node, originators }, tail) = payload.read()?;
     let rumours = || -> Result<Vec<Rumour>, FrameError> {
-        let said: Vec<Said> = if tail.is_empty() { Vec::new() } else { page_from(&tail, "rumours")? };
+        let updates: Vec<WireUpdate> = if tail.is_empty() { Vec::new() } else { decode_tail(&tail, "rumours")? };
         // Older builds send no originators, so all their updates count as coming from one node.
-        let by = by.iter().copied().chain(core::iter::repeat(0)).map(NodeId);
-        Ok(said.into_iter().zip(by).map(|((of, rank, presence), by)| Rumour { of, rank, presence, by }).collect())
+        let originators = originators.iter().copied().chain(core::iter::repeat(0)).map(NodeId);
+        Ok(updates
+            .into_iter()
+            .zip(originators)
+            .map(|((of, rank, presence), originators)| Rumour { of, rank, presence, by: originators })
+            .collect())
     };
     let message = match kind {
         MembershipKind::Ping => MembershipMessage::Ping { number, rumours: rumours()? },
@@ -47,7 +51,7 @@ pub(super) fn open(kind: MembershipKind, payload: Payload) -> Result<Message, Fr
         MembershipKind::PingFor => MembershipMessage::PingFor { number, node: NodeId(node) },
         MembershipKind::Asking => MembershipMessage::Asking { number },
     };
-    message_from(head, Body::Membership(message))
+    build_message(head, Body::Membership(message))
 }
 
 /// Protobuf types. No validation happens here.
@@ -66,6 +70,6 @@ mod meta {
         #[prost(uint32, tag = "3")]
         pub(super) node: u32,
         #[prost(uint32, repeated, tag = "4")]
-        pub(super) by: Vec<u32>,
+        pub(super) originators: Vec<u32>,
     }
 }

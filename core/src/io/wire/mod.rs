@@ -80,5 +80,5 @@ use crate::types::id::ClusterId;
 /// # Panics
 /// Panics if the message's record exceeds `Config::RECORD_BYTES_LIMIT`. No coordinator accepts such a record.
 pub fn encode(cluster: ClusterId, stream: u32, message: &Message) -> Encoded {
-    body::seal(cluster, stream, message)
+    body::encode_message(cluster, stream, message)
 }

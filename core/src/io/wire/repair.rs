@@ -8,111 +8,112 @@
 //! key    length u16 | bytes | hash u64
 //! ```
 
-use super::configuration::names_from;
+use super::configuration::decode_partition_ids;
 use super::error::{Fault, FrameError};
-use super::fields::{Outgoing, Payload, key_from, malformed, message_from};
+use super::fields::{Outgoing, Payload, build_message, decode_key, malformed};
 use super::frame::Encoded;
-use crate::io::message::{Body, Compared, Message, RepairKind, RepairMessage, Root};
+use crate::io::message::{Body, Message, PartitionAtEpoch, RepairKind, RepairMessage, Root};
 use crate::types::id::{Epoch, GroupId, Key, PartitionId};
 use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-pub(super) fn seal(outgoing: &Outgoing, message: &RepairMessage) -> Encoded {
+pub(super) fn encode(outgoing: &Outgoing, message: &RepairMessage) -> Encoded {
     let (head, mut tail) = (outgoing.head, BytesMut::new());
-    let plain = meta::Repair { head, ..meta::Repair::default() };
-    let of_meta = |of: &Compared| meta::Repair {
+    let base = meta::Repair { head, ..meta::Repair::default() };
+    let with_partition = |of: &PartitionAtEpoch| meta::Repair {
         group: of.group.0.into(),
         partition: of.partition.0.into(),
         epoch: of.epoch.0,
-        ..plain.clone()
+        ..base.clone()
     };
     let meta = match message {
-        RepairMessage::Compare { sums } => {
-            put_sums(&mut tail, sums);
-            plain
+        RepairMessage::Compare { sums: hashes } => {
+            put_hashes(&mut tail, hashes);
+            base
         }
-        RepairMessage::Equal => plain,
+        RepairMessage::Equal => base,
         RepairMessage::Roots { roots, is_whole } => {
-            for Root { of: Compared { group, partition, epoch }, sum } in roots {
+            for Root { of: PartitionAtEpoch { group, partition, epoch }, sum: hash } in roots {
                 tail.put_u8(group.0);
                 tail.put_u16_le(partition.0);
                 tail.put_u64_le(epoch.0);
-                tail.put_u64_le(*sum);
+                tail.put_u64_le(*hash);
             }
-            meta::Repair { is_whole: *is_whole, ..plain }
+            meta::Repair { is_complete: *is_whole, ..base }
         }
-        RepairMessage::Ask { of, sums } => {
-            put_sums(&mut tail, sums);
-            of_meta(of)
+        RepairMessage::Ask { of, sums: hashes } => {
+            put_hashes(&mut tail, hashes);
+            with_partition(of)
         }
-        RepairMessage::Leaves { of, branches, sums } => {
-            put_sums(&mut tail, sums);
-            meta::Repair { branches: u32::from(*branches), ..of_meta(of) }
+        RepairMessage::Leaves { of, branches, sums: hashes } => {
+            put_hashes(&mut tail, hashes);
+            meta::Repair { branches: u32::from(*branches), ..with_partition(of) }
         }
-        RepairMessage::Listed { of } => of_meta(of),
+        RepairMessage::Listed { of } => with_partition(of),
         RepairMessage::List { of, leaves, after, until, keys } => {
-            for (key, number) in keys {
+            for (key, key_hash) in keys {
                 tail.put_u16_le(key.bytes().len() as u16);
                 tail.put_slice(key.bytes());
-                tail.put_u64_le(*number);
+                tail.put_u64_le(*key_hash);
             }
             let bytes = |key: &Option<Key>| key.as_ref().map(|key| key.bytes().clone());
-            meta::Repair { leaves: leaves.to_vec(), after: bytes(after), until: bytes(until), ..of_meta(of) }
+            meta::Repair { leaves: leaves.to_vec(), after: bytes(after), until: bytes(until), ..with_partition(of) }
         }
     };
-    outgoing.cut(&meta, tail.freeze())
+    outgoing.to_frames(&meta, tail.freeze())
 }
 
-fn put_sums(tail: &mut BytesMut, sums: &[u64]) {
-    sums.iter().for_each(|&sum| tail.put_u64_le(sum));
+fn put_hashes(tail: &mut BytesMut, hashes: &[u64]) {
+    hashes.iter().for_each(|&hash| tail.put_u64_le(hash));
 }
 
-pub(super) fn sums_to_bytes(sums: &[u64]) -> Bytes {
-    let mut tail = BytesMut::with_capacity(8 * sums.len());
-    put_sums(&mut tail, sums);
+pub(super) fn encode_hashes(hashes: &[u64]) -> Bytes {
+    let mut tail = BytesMut::with_capacity(8 * hashes.len());
+    put_hashes(&mut tail, hashes);
     tail.freeze()
 }
 
-pub(super) fn sums_from(tail: Bytes) -> Result<Vec<u64>, FrameError> {
-    all(tail, |bytes| bytes.try_get_u64_le().ok()).ok_or(malformed("list", Fault::Unreadable))
+pub(super) fn decode_hashes(tail: Bytes) -> Result<Vec<u64>, FrameError> {
+    decode_list(tail, |bytes| bytes.try_get_u64_le().ok()).ok_or(malformed("list", Fault::Unreadable))
 }
 
-pub(super) fn open(kind: RepairKind, payload: Payload) -> Result<Message, FrameError> {
+pub(super) fn decode(kind: RepairKind, payload: Payload) -> Result<Message, FrameError> {
     let (meta, tail) = payload.read::<meta::Repair>()?;
     if matches!(kind, RepairKind::Equal | RepairKind::Listed) && !tail.is_empty() {
         return Err(malformed("value", Fault::Unexpected));
     }
-    let list = || malformed("list", Fault::Unreadable);
+    let invalid_list = || malformed("list", Fault::Unreadable);
     let message = match kind {
-        RepairKind::Compare => RepairMessage::Compare { sums: sums_from(tail)? },
+        RepairKind::Compare => RepairMessage::Compare { sums: decode_hashes(tail)? },
         RepairKind::Equal => RepairMessage::Equal,
-        RepairKind::Roots => {
-            RepairMessage::Roots { roots: all(tail, take_root).ok_or_else(list)?, is_whole: meta.is_whole }
-        }
-        RepairKind::Ask => RepairMessage::Ask { of: of_from(&meta)?, sums: sums_from(tail)? },
+        RepairKind::Roots => RepairMessage::Roots {
+            roots: decode_list(tail, take_root).ok_or_else(invalid_list)?,
+            is_whole: meta.is_complete,
+        },
+        RepairKind::Ask => RepairMessage::Ask { of: decode_partition(&meta)?, sums: decode_hashes(tail)? },
         RepairKind::Leaves => {
             let branches = u16::try_from(meta.branches).map_err(|_| malformed("branches", Fault::OutOfRange))?;
-            RepairMessage::Leaves { of: of_from(&meta)?, branches, sums: sums_from(tail)? }
+            RepairMessage::Leaves { of: decode_partition(&meta)?, branches, sums: decode_hashes(tail)? }
         }
         RepairKind::List => {
-            let of = of_from(&meta)?;
+            let of = decode_partition(&meta)?;
             let leaves = meta.leaves.try_into().map_err(|_| malformed("leaves", Fault::Length))?;
-            let key = |bytes: Option<Bytes>| bytes.map(key_from).transpose();
-            let keys = all(tail, take_key).ok_or_else(list)?;
+            let key = |bytes: Option<Bytes>| bytes.map(decode_key).transpose();
+            let keys = decode_list(tail, take_key).ok_or_else(invalid_list)?;
             RepairMessage::List { of, leaves, after: key(meta.after)?, until: key(meta.until)?, keys }
         }
-        RepairKind::Listed => RepairMessage::Listed { of: of_from(&meta)? },
+        RepairKind::Listed => RepairMessage::Listed { of: decode_partition(&meta)? },
     };
-    message_from(meta.head, Body::Repair(message))
+    build_message(meta.head, Body::Repair(message))
 }
 
-fn of_from(meta: &meta::Repair) -> Result<Compared, FrameError> {
-    let (group, partition) = names_from(meta.group, meta.partition)?;
-    Ok(Compared { group, partition, epoch: Epoch(meta.epoch) })
+fn decode_partition(meta: &meta::Repair) -> Result<PartitionAtEpoch, FrameError> {
+    let (group, partition) = decode_partition_ids(meta.group, meta.partition)?;
+    Ok(PartitionAtEpoch { group, partition, epoch: Epoch(meta.epoch) })
 }
 
 /// Decodes items until the input ends. Returns `None` if an item is invalid or incomplete.
-fn all<T>(mut bytes: Bytes, take: impl Fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
+fn decode_list<T>(mut bytes: Bytes, take: impl Fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
     let mut items = Vec::new();
     while !bytes.is_empty() {
         items.push(take(&mut bytes)?);
@@ -122,7 +123,7 @@ fn all<T>(mut bytes: Bytes, take: impl Fn(&mut Bytes) -> Option<T>) -> Option<Ve
 
 fn take_root(bytes: &mut Bytes) -> Option<Root> {
     let (group, partition) = (GroupId(bytes.try_get_u8().ok()?), PartitionId(bytes.try_get_u16_le().ok()?));
-    let of = Compared { group, partition, epoch: Epoch(bytes.try_get_u64_le().ok()?) };
+    let of = PartitionAtEpoch { group, partition, epoch: Epoch(bytes.try_get_u64_le().ok()?) };
     Some(Root { of, sum: bytes.try_get_u64_le().ok()? })
 }
 
@@ -159,6 +160,6 @@ mod meta {
         #[prost(bytes = "bytes", optional, tag = "8")]
         pub(super) until: Option<Bytes>,
         #[prost(bool, tag = "9")]
-        pub(super) is_whole: bool,
+        pub(super) is_complete: bool,
     }
 }

@@ -1,12 +1,12 @@
 //! Merkle diff: narrows a mismatch with one peer from partitions to leaves to keys.
 
-use super::{Purpose, Repair, compared, knows_all, scan};
+use super::{ReadPurpose, Repair, comparable_tree, has_all_hashes, scan_partition};
 use crate::io::effect::RepairNotice;
-use crate::io::message::{Body, Compared, HintMessage, RepairMessage, Root};
+use crate::io::message::{Body, HintMessage, PartitionAtEpoch, RepairMessage, Root};
 use crate::io::timers::RepairTimer;
 use crate::state::context::Context;
-use crate::state::merkle::{BRANCHES, LEAVES, Place, has};
-use crate::types::coverage::{marks, sometimes};
+use crate::state::merkle::{BRANCHES, LEAVES, PartitionRef, contains_leaf};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Key, NodeId};
 use crate::types::row::RowValue;
 use crate::types::time::{Duration, Instant};
@@ -18,18 +18,18 @@ use serde::{Deserialize, Serialize};
 
 /// State of a Merkle diff that this node initiated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Sifting {
-    pub(super) with: NodeId,
-    pub(super) began: Instant,
+pub(super) struct MerkleDiff {
+    pub(super) peer: NodeId,
+    pub(super) started_at: Instant,
     /// Time of the last progress, used to detect a stalled diff.
-    last: Instant,
+    last_progress: Instant,
     /// Partitions whose roots differ. The first one is being compared.
-    differ: VecDeque<Compared>,
+    differing: VecDeque<PartitionAtEpoch>,
     /// True if both nodes have hashes for every shared partition and every difference so far was transient, caused by a
     /// write in flight.
-    is_same: bool,
+    is_in_sync: bool,
     /// XOR of the local and remote leaf hashes in the first of the two passes.
-    first_look: Option<Vec<u64>>,
+    first_pass: Option<Vec<u64>>,
     /// Bitmap of the leaves that still differ. `after` is the last key listed so far.
     leaves: [u64; 4],
     after: Option<Bytes>,
@@ -37,152 +37,177 @@ pub(super) struct Sifting {
 
 /// A peer's key list, held while this node scans the same key range to compare it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Matching {
+pub(super) struct KeyListComparison {
     from: NodeId,
-    of: Compared,
+    partition_id: PartitionAtEpoch,
     leaves: [u64; 4],
     until: Option<Key>,
-    theirs: BTreeMap<Key, u64>,
+    remote_hashes: BTreeMap<Key, u64>,
     /// Keys that are missing or different on the peer.
-    they_lack: Vec<Key>,
+    missing_remotely: Vec<Key>,
     /// Keys that are missing or different on this node.
-    we_lack: Vec<Key>,
+    missing_locally: Vec<Key>,
 }
 
-impl Sifting {
+impl MerkleDiff {
     pub(super) fn new(with: NodeId, began: Instant) -> Self {
         Self {
-            with,
-            began,
-            last: began,
-            differ: VecDeque::new(),
-            is_same: true,
-            first_look: None,
+            peer: with,
+            started_at: began,
+            last_progress: began,
+            differing: VecDeque::new(),
+            is_in_sync: true,
+            first_pass: None,
             leaves: [0; 4],
             after: None,
         }
     }
 
-    pub(super) fn is_stuck(&self, now: Instant, patience: Duration) -> bool {
-        now > self.last + patience
+    pub(super) fn is_stalled(&self, now: Instant, timeout: Duration) -> bool {
+        now > self.last_progress + timeout
     }
 }
 
-impl Matching {
-    pub(super) fn new(from: NodeId, of: Compared, leaves: [u64; 4], until: Option<Key>, keys: Vec<(Key, u64)>) -> Self {
-        let theirs = keys.into_iter().collect();
-        Self { from, of, leaves, until, theirs, they_lack: Vec::new(), we_lack: Vec::new() }
+impl KeyListComparison {
+    pub(super) fn new(
+        from: NodeId,
+        of: PartitionAtEpoch,
+        leaves: [u64; 4],
+        until: Option<Key>,
+        keys: Vec<(Key, u64)>,
+    ) -> Self {
+        let remote_hashes = keys.into_iter().collect();
+        Self {
+            from,
+            partition_id: of,
+            leaves,
+            until,
+            remote_hashes,
+            missing_remotely: Vec::new(),
+            missing_locally: Vec::new(),
+        }
     }
 
-    pub(super) fn place(&self) -> Place {
-        (self.of.group, self.of.partition)
+    pub(super) fn partition(&self) -> PartitionRef {
+        (self.partition_id.group, self.partition_id.partition)
     }
 }
 
 impl Repair {
-    fn sifting(&mut self, cx: &Context<'_>, with: NodeId) -> Option<&mut Sifting> {
-        let sifting = self.sifting.as_mut().filter(|sifting| sifting.with == with)?;
-        sifting.last = cx.instant();
-        Some(sifting)
+    fn active_diff(&mut self, cx: &Context<'_>, with: NodeId) -> Option<&mut MerkleDiff> {
+        let diff = self.current_diff.as_mut().filter(|diff| diff.peer == with)?;
+        diff.last_progress = cx.instant();
+        Some(diff)
     }
 
-    pub(super) fn on_roots(&mut self, cx: &mut Context<'_>, from: NodeId, roots: &[Root], is_whole: bool) {
-        let differ =
-            roots.iter().filter(|root| compared(cx, from, root.of).is_some_and(|tree| tree.root() != root.sum));
-        let differ: VecDeque<Compared> = differ.map(|root| root.of).collect();
-        let is_whole = is_whole && knows_all(cx, from);
-        let Some(sifting) = self.sifting(cx, from) else { return };
-        sifting.differ = differ;
-        sifting.is_same = is_whole;
+    pub(super) fn on_roots(&mut self, cx: &mut Context<'_>, from: NodeId, roots: &[Root], is_complete: bool) {
+        let differing =
+            roots.iter().filter(|root| comparable_tree(cx, from, root.of).is_some_and(|tree| tree.root() != root.sum));
+        let differing: VecDeque<PartitionAtEpoch> = differing.map(|root| root.of).collect();
+        let is_complete = is_complete && has_all_hashes(cx, from);
+        let Some(diff) = self.active_diff(cx, from) else { return };
+        diff.differing = differing;
+        diff.is_in_sync = is_complete;
         self.next_partition(cx);
     }
 
     fn next_partition(&mut self, cx: &mut Context<'_>) {
-        let Some(sifting) = &mut self.sifting else { return };
-        (sifting.first_look, sifting.after) = (None, None);
-        if sifting.differ.is_empty() {
+        let Some(diff) = &mut self.current_diff else { return };
+        (diff.first_pass, diff.after) = (None, None);
+        if diff.differing.is_empty() {
             // Any differences were caused by writes in flight.
-            if sifting.is_same {
-                self.found_equal(cx);
+            if diff.is_in_sync {
+                self.record_in_sync(cx);
             }
-            self.ended(cx);
+            self.finish_comparison(cx);
         } else {
-            self.ask_leaves(cx);
+            self.request_leaves(cx);
         }
     }
 
-    pub(super) fn ask_leaves(&mut self, cx: &mut Context<'_>) {
-        if let Some(Sifting { with, differ, .. }) = &self.sifting
-            && let Some(&of) = differ.front()
-            && let Some(tree) = compared(cx, *with, of)
+    pub(super) fn request_leaves(&mut self, cx: &mut Context<'_>) {
+        if let Some(MerkleDiff { peer: with, differing, .. }) = &self.current_diff
+            && let Some(&of) = differing.front()
+            && let Some(tree) = comparable_tree(cx, *with, of)
         {
-            let sums = tree.branches();
-            cx.send(*with, Body::Repair(RepairMessage::Ask { of, sums }));
+            let hashes = tree.branches();
+            cx.send(*with, Body::Repair(RepairMessage::Ask { of, sums: hashes }));
         }
     }
 
-    pub(super) fn on_leaves(&mut self, cx: &mut Context<'_>, from: NodeId, of: Compared, branches: u16, sums: &[u64]) {
-        let Some(tree) = compared(cx, from, of) else { return };
-        let mut theirs = sums.chunks(LEAVES / BRANCHES);
+    pub(super) fn on_leaves(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        of: PartitionAtEpoch,
+        branches: u16,
+        hashes: &[u64],
+    ) {
+        let Some(tree) = comparable_tree(cx, from, of) else { return };
+        let mut remote_branches = hashes.chunks(LEAVES / BRANCHES);
         let mut differences = Vec::with_capacity(LEAVES);
         for branch in 0..BRANCHES {
             // The peer omits branches that match.
-            let told = if branches & 1 << branch != 0 { theirs.next() } else { None };
-            let difference =
-                |(at, ours): (usize, u64)| told.map_or(0, |told| ours ^ told.get(at).copied().unwrap_or(0));
+            let remote_leaves = if branches & 1 << branch != 0 { remote_branches.next() } else { None };
+            let difference = |(at, local_hash): (usize, u64)| {
+                remote_leaves.map_or(0, |remote_leaves| local_hash ^ remote_leaves.get(at).copied().unwrap_or(0))
+            };
             differences.extend(tree.branch(branch).enumerate().map(difference));
         }
-        let again = cx.instant() + cx.shared.config.resend_interval;
-        let Some(sifting) = self.sifting(cx, from).filter(|sifting| sifting.differ.front() == Some(&of)) else {
+        let second_pass_at = cx.instant() + cx.shared.config.resend_interval;
+        let Some(diff) = self.active_diff(cx, from).filter(|diff| diff.differing.front() == Some(&of)) else {
             return;
         };
-        let Some(before) = sifting.first_look.take() else {
+        let Some(before) = diff.first_pass.take() else {
             if differences.iter().all(|&difference| difference == 0) {
-                sifting.differ.pop_front();
+                diff.differing.pop_front();
                 return self.next_partition(cx);
             }
-            sifting.first_look = Some(differences);
-            return cx.shared.timers.set(RepairTimer::LookAgain, again);
+            diff.first_pass = Some(differences);
+            return cx.shared.timers.set(RepairTimer::LookAgain, second_pass_at);
         };
-        sifting.is_same &= (0..LEAVES).all(|leaf| differences[leaf] == 0 || before[leaf] == 0);
+        diff.is_in_sync &= (0..LEAVES).all(|leaf| differences[leaf] == 0 || before[leaf] == 0);
         // A difference that changed between the passes comes from a write in flight. The next round checks that leaf
         // again.
-        let lasts = |leaf: &usize| differences[*leaf] != 0 && differences[*leaf] == before[*leaf];
+        let is_persistent = |leaf: &usize| differences[*leaf] != 0 && differences[*leaf] == before[*leaf];
         let mut leaves = [0; 4];
-        (0..LEAVES).filter(lasts).for_each(|leaf| leaves[leaf / 64] |= 1 << (leaf % 64));
-        sifting.leaves = leaves;
+        (0..LEAVES).filter(is_persistent).for_each(|leaf| leaves[leaf / 64] |= 1 << (leaf % 64));
+        diff.leaves = leaves;
         if leaves == [0; 4] {
-            sifting.differ.pop_front();
+            diff.differing.pop_front();
             sometimes!(cx, "merkle diff: a difference disappeared without repair");
             return self.next_partition(cx);
         }
-        self.equal.remove(&from);
-        self.list_on(cx, of, None);
+        self.in_sync_peers.remove(&from);
+        self.scan_next_keys(cx, of, None);
     }
 
     /// Skips the current partition because it cannot be read locally.
-    pub(super) fn pass_over(&mut self, cx: &mut Context<'_>) {
-        let Some(sifting) = &mut self.sifting else { return };
-        let Some(of) = sifting.differ.pop_front() else { return };
-        sifting.is_same = false;
-        cx.shared.hashes.give_up((of.group, of.partition));
+    pub(super) fn skip_partition(&mut self, cx: &mut Context<'_>) {
+        let Some(diff) = &mut self.current_diff else { return };
+        let Some(of) = diff.differing.pop_front() else { return };
+        diff.is_in_sync = false;
+        cx.shared.merkle.mark_unreadable((of.group, of.partition));
         self.next_partition(cx);
     }
 
     /// Scans the next page of keys for the leaves that differ.
-    fn list_on(&mut self, cx: &mut Context<'_>, of: Compared, after: Option<Bytes>) {
-        let token = scan(cx, of, after);
-        self.at_disk.insert(token, Purpose::List);
+    fn scan_next_keys(&mut self, cx: &mut Context<'_>, of: PartitionAtEpoch, after: Option<Bytes>) {
+        let token = scan_partition(cx, of, after);
+        self.pending_reads.insert(token, ReadPurpose::ListKeys);
     }
 
-    pub(super) fn list(&mut self, cx: &mut Context<'_>, rows: &[(Bytes, RowValue)], resume: Option<Bytes>) {
-        let Some(Sifting { with, differ, leaves, after, last, .. }) = &mut self.sifting else { return };
-        let Some(&of) = differ.front() else { return };
-        let hashes = &cx.shared.hashes;
-        let numbered = rows.iter().map(|(key, value)| (key, hashes.number(key, value)));
-        let listed = numbered.filter(|(_, (leaf, _))| has(leaves, *leaf));
+    pub(super) fn send_key_list(&mut self, cx: &mut Context<'_>, rows: &[(Bytes, RowValue)], resume: Option<Bytes>) {
+        let Some(MerkleDiff { peer: with, differing, leaves, after, last_progress, .. }) = &mut self.current_diff
+        else {
+            return;
+        };
+        let Some(&of) = differing.front() else { return };
+        let hashes = &cx.shared.merkle;
+        let hashed = rows.iter().map(|(key, value)| (key, hashes.leaf_and_entry_hash(key, value)));
+        let listed = hashed.filter(|(_, (leaf, _))| contains_leaf(leaves, *leaf));
         let key = |bytes: &Bytes| Key::new(bytes.clone()).expect("a data row has a valid key");
-        let keys = listed.map(|(name, (_, number))| (key(name), number)).collect();
+        let keys = listed.map(|(name, (_, key_hash))| (key(name), key_hash)).collect();
         let list = RepairMessage::List {
             of,
             leaves: *leaves,
@@ -190,76 +215,82 @@ impl Repair {
             until: resume.as_ref().map(key),
             keys,
         };
-        (*after, *last) = (resume, cx.instant());
+        (*after, *last_progress) = (resume, cx.instant());
         cx.send(*with, Body::Repair(list));
     }
 
-    pub(super) fn on_listed(&mut self, cx: &mut Context<'_>, from: NodeId, of: Compared) {
-        let Some(sifting) = self.sifting(cx, from).filter(|sifting| sifting.differ.front() == Some(&of)) else {
+    pub(super) fn on_listed(&mut self, cx: &mut Context<'_>, from: NodeId, of: PartitionAtEpoch) {
+        let Some(diff) = self.active_diff(cx, from).filter(|diff| diff.differing.front() == Some(&of)) else {
             return;
         };
-        match sifting.after.clone() {
-            Some(after) => self.list_on(cx, of, Some(after)),
+        match diff.after.clone() {
+            Some(after) => self.scan_next_keys(cx, of, Some(after)),
             None => {
-                sifting.differ.pop_front();
+                diff.differing.pop_front();
                 self.next_partition(cx);
             }
         }
     }
 
     /// Scans the next page of local records to compare with a peer's key list.
-    pub(super) fn read_on(&mut self, cx: &mut Context<'_>, matching: Matching, after: Option<Bytes>) {
-        let token = scan(cx, matching.of, after);
-        self.at_disk.insert(token, Purpose::Match(Box::new(matching)));
-    }
-
-    pub(super) fn matched(
+    pub(super) fn scan_for_comparison(
         &mut self,
         cx: &mut Context<'_>,
-        mut matching: Matching,
+        comparison: KeyListComparison,
+        after: Option<Bytes>,
+    ) {
+        let token = scan_partition(cx, comparison.partition_id, after);
+        self.pending_reads.insert(token, ReadPurpose::CompareKeys(Box::new(comparison)));
+    }
+
+    pub(super) fn compare_scanned_keys(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut comparison: KeyListComparison,
         rows: Vec<(Bytes, RowValue)>,
         resume: Option<Bytes>,
     ) {
-        let is_listed = |key: &Bytes| matching.until.as_ref().is_none_or(|until| key <= until.bytes());
+        let is_listed = |key: &Bytes| comparison.until.as_ref().is_none_or(|until| key <= until.bytes());
         for (name, value) in rows.into_iter().take_while(|(key, _)| is_listed(key)) {
-            let (leaf, number) = cx.shared.hashes.number(&name, &value);
-            if !has(&matching.leaves, leaf) {
+            let (leaf, key_hash) = cx.shared.merkle.leaf_and_entry_hash(&name, &value);
+            if !contains_leaf(&comparison.leaves, leaf) {
                 continue;
             }
             let key = Key::new(name).expect("a data row has a valid key");
-            match matching.theirs.remove(&key) {
-                Some(theirs) if theirs == number => {}
+            match comparison.remote_hashes.remove(&key) {
+                Some(remote_hash) if remote_hash == key_hash => {}
                 Some(_) => {
-                    matching.we_lack.push(key.clone());
-                    matching.they_lack.push(key);
+                    comparison.missing_locally.push(key.clone());
+                    comparison.missing_remotely.push(key);
                 }
-                None => matching.they_lack.push(key),
+                None => comparison.missing_remotely.push(key),
             }
         }
         match resume.filter(is_listed) {
-            Some(after) => self.read_on(cx, matching, Some(after)),
-            None => conclude(cx, matching),
+            Some(after) => self.scan_for_comparison(cx, comparison, Some(after)),
+            None => hint_differing_keys(cx, comparison),
         }
     }
 }
 
 /// Creates a hint for each key that differs, so that hinted handoff repairs it, and acknowledges the key list.
-fn conclude(cx: &mut Context<'_>, matching: Matching) {
-    let Matching { from, of, theirs, they_lack, mut we_lack, .. } = matching;
-    we_lack.extend(theirs.into_keys());
-    sometimes!(cx, !we_lack.is_empty(), "merkle diff: the local replica is missing a write");
-    sometimes!(cx, !they_lack.is_empty(), "merkle diff: the remote replica is missing a write");
-    cx.notice(RepairNotice::Differed { with: from, keys: (we_lack.len() + they_lack.len()) as u64 });
+fn hint_differing_keys(cx: &mut Context<'_>, comparison: KeyListComparison) {
+    let KeyListComparison { from, partition_id: of, remote_hashes, missing_remotely, mut missing_locally, .. } =
+        comparison;
+    missing_locally.extend(remote_hashes.into_keys());
+    sometimes!(cx, !missing_locally.is_empty(), "merkle diff: the local replica is missing a write");
+    sometimes!(cx, !missing_remotely.is_empty(), "merkle diff: the remote replica is missing a write");
+    cx.notice(RepairNotice::Differed { with: from, keys: (missing_locally.len() + missing_remotely.len()) as u64 });
     let me = cx.shared.me;
-    for (keeper, lacks, keys) in [(from, me, we_lack), (me, from, they_lack)] {
+    for (holder, target, keys) in [(from, me, missing_locally), (me, from, missing_remotely)] {
         for key in keys {
-            cx.send(keeper, Body::Hint(HintMessage::Keep { key, homes: Vec::from([lacks]) }));
+            cx.send(holder, Body::Hint(HintMessage::Keep { key, homes: Vec::from([target]) }));
         }
     }
     cx.send(from, Body::Repair(RepairMessage::Listed { of }));
 }
 
-marks! {
+coverage_points! {
     "merkle diff: a difference disappeared without repair",
     "merkle diff: the remote replica is missing a write",
     "merkle diff: the local replica is missing a write",

@@ -7,16 +7,16 @@
 //! A retry is matched to its earlier update, on this head or any later one, because updates propagate down the chain. A
 //! request that is older than the retained stubs may have been applied, and is not applied again.
 
-use super::link::{Held, Known, Link, Order, Stage};
-use super::read::held_in;
-use super::{Asking, Chain, Storing, chain_id};
+use super::link::{Link, LinkState, PendingUpdate, RequestStatus, WriteRequest};
+use super::read::stored_state;
+use super::{Chain, ReplicaInstance, StorePurpose, chain_id};
 use crate::io::effect::ChainNotice;
-use crate::io::message::{Body, ChainAnswer, ChainMessage, There};
+use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::context::Context;
-use crate::state::merkle::Place;
+use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::Update;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::dedup::Verdict;
 use crate::types::id::{Key, NodeId, Owner};
 use crate::types::row::Row;
@@ -24,137 +24,156 @@ use crate::types::version::{Content, Version};
 
 impl Chain {
     /// Handles a write request from a coordinator.
-    pub(super) fn order(&mut self, cx: &mut Context<'_>, place: Place, key: Key, order: Order) {
+    pub(super) fn on_write_request(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        key: Key,
+        order: WriteRequest,
+    ) {
         let me = cx.shared.me;
-        let open = self.links.get_mut(&place).filter(|link| link.stage == Stage::Open);
+        let open = self.links.get_mut(&partition).filter(|link| link.stage == LinkState::Open);
         let Some(link) = open.filter(|link| link.members.head() == Some(me)) else {
             // This node is not the serving head; the coordinator will look up the head again.
-            return Self::be_there(cx, place, order.from);
+            return Self::send_keepalive(cx, partition, order.from);
         };
-        match link.known(&order, &key) {
-            Known::New => {}
-            Known::Waits => return Self::be_there(cx, place, order.from),
-            Known::Ordered(outcome) => return Self::answer_again(cx, link, &order, outcome),
-            Known::Forgotten => {
-                return Self::answer(cx, order.from, order.once, ChainAnswer::Unknown);
+        match link.request_status(&order, &key) {
+            RequestStatus::New => {}
+            RequestStatus::Queued => return Self::send_keepalive(cx, partition, order.from),
+            RequestStatus::Sequenced(outcome) => return Self::on_retry(cx, link, &order, outcome),
+            RequestStatus::Evicted => {
+                return Self::answer(cx, order.from, order.request_id, ChainAnswer::Unknown);
             }
         }
         let bytes = order.attempt.bytes() + key.bytes().len();
-        if self.bytes + bytes > cx.shared.config.waiting_bytes_max {
+        if self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max {
             // The coordinator retries, and by then there may be space.
-            return Self::be_there(cx, place, order.from);
+            return Self::send_keepalive(cx, partition, order.from);
         }
-        let waiting = link.looking.entry(key.clone()).or_default();
-        waiting.push_back(order);
-        if waiting.len() == 1 {
-            self.go_on(cx, place, key, None);
+        let queue = link.awaiting_read.entry(key.clone()).or_default();
+        queue.push_back(order);
+        if queue.len() == 1 {
+            self.sequence_queued(cx, partition, key, None);
         }
     }
 
     /// Handles a retry of a request that already has a sequence number.
-    fn answer_again(cx: &mut Context<'_>, link: &mut Link, order: &Order, verdict: Verdict) {
-        let place = verdict.version.hlc.as_ticks();
-        if place <= link.committed {
+    fn on_retry(cx: &mut Context<'_>, link: &mut Link, order: &WriteRequest, verdict: Verdict) {
+        let sequence = verdict.version.hlc.as_ticks();
+        if sequence <= link.committed {
             sometimes!(cx, "chain: a request is retried after it committed");
             sometimes!(cx, order.named.is_some(), "chain: a client retries a request id that has committed");
-            let answer = answer_of(verdict, None);
-            return Self::answer(cx, order.from, order.once, answer);
+            let answer = to_answer(verdict, None);
+            return Self::answer(cx, order.from, order.request_id, answer);
         }
-        let held = link.updates.get_mut(&place).expect("an uncommitted update is still in memory");
-        let asks = (order.from, order.once);
-        if held.update.once != order.once {
-            if !held.also.contains(&asks) {
-                held.also.push(asks);
+        let entry = link.updates.get_mut(&sequence).expect("an uncommitted update is still in memory");
+        let requester = (order.from, order.request_id);
+        if entry.update.once != order.request_id {
+            if !entry.other_requesters.contains(&requester) {
+                entry.other_requesters.push(requester);
             }
-        } else if held.asked_by.is_none() {
+        } else if entry.requester.is_none() {
             sometimes!(cx, "chain: a retried request was sequenced by an earlier head");
-            held.asked_by = Some((order.from, None));
+            entry.requester = Some((order.from, None));
         }
-        Self::be_there(cx, (link.of.group, link.of.partition), order.from);
+        Self::send_keepalive(cx, (link.chain.group, link.chain.partition), order.from);
     }
 
     /// Tells a coordinator that this node is alive, and at which epoch, when there is no result to send.
-    fn be_there(cx: &mut Context<'_>, place: Place, to: NodeId) {
-        cx.send(to, Body::Chain(ChainMessage::Behind { of: chain_id(&cx.shared.cluster, place) }));
+    fn send_keepalive(cx: &mut Context<'_>, partition: PartitionRef, to: NodeId) {
+        cx.send(to, Body::Chain(ChainMessage::Behind { of: chain_id(&cx.shared.cluster, partition) }));
     }
 
     /// Handles completion of the read of a key's current value, successful or not.
-    pub(super) fn on_looked(&mut self, cx: &mut Context<'_>, place: Place, key: Key, outcome: StoreOutcome) {
-        match held_in(outcome) {
-            Ok(held) => self.go_on(cx, place, key, Some(held)),
-            Err(()) => self.damaged(cx, place),
+    pub(super) fn on_key_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        key: Key,
+        outcome: StoreOutcome,
+    ) {
+        match stored_state(outcome) {
+            Ok(current) => self.sequence_queued(cx, partition, key, Some(current)),
+            Err(()) => self.mark_damaged(cx, partition),
         }
     }
 
     /// Sequences the requests queued for a key, until one needs a read of the current value.
-    fn go_on(&mut self, cx: &mut Context<'_>, place: Place, key: Key, mut found: Option<Option<(Version, Content)>>) {
+    fn sequence_queued(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        key: Key,
+        mut found: Option<Option<(Version, Content)>>,
+    ) {
         loop {
-            let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-            let waiting = link.looking.get_mut(&key).expect("the key has queued requests");
-            let Some(order) = waiting.front() else {
-                link.looking.remove(&key);
+            let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+            let queue = link.awaiting_read.get_mut(&key).expect("the key has queued requests");
+            let Some(order) = queue.front() else {
+                link.awaiting_read.remove(&key);
                 return;
             };
-            let (born, looks) = (link.born, order.attempt.looks());
-            let held = link.newest(&key).map(Link::held_by).or(found.take());
-            if looks && held.is_none() {
-                let row = Row::data(place.0, place.1, key.clone());
+            let (born, needs_read) = (link.instance, order.attempt.needs_read());
+            let current = link.newest(&key).map(Link::written_state).or(found.take());
+            if needs_read && current.is_none() {
+                let row = Row::data(partition.0, partition.1, key.clone());
                 let token = cx.store(Owner::Chain, StoreOp::Read { row });
-                self.storing.insert(token, (Asking { place, born }, Storing::Look(key)));
+                self.in_flight
+                    .insert(token, (ReplicaInstance { partition, instance: born }, StorePurpose::ReadForWrite(key)));
                 return;
             }
-            let waiting = link.looking.get_mut(&key).expect("checked above");
-            let order = waiting.pop_front().expect("checked above");
-            self.give_place(cx, place, &key, order, held.clone());
-            found = held;
+            let queue = link.awaiting_read.get_mut(&key).expect("checked above");
+            let order = queue.pop_front().expect("checked above");
+            self.assign_sequence(cx, partition, &key, order, current.clone());
+            found = current;
         }
     }
 
-    fn give_place(
+    fn assign_sequence(
         &mut self,
         cx: &mut Context<'_>,
-        place: Place,
+        partition: PartitionRef,
         key: &Key,
-        order: Order,
-        held: Option<Option<(Version, Content)>>,
+        order: WriteRequest,
+        current: Option<Option<(Version, Content)>>,
     ) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        let version = Update::version_at(link.last() + 1, cx.actor(), link.of.epoch);
-        let Order { from, once, named, attempt } = order;
-        let known = held.as_ref().and_then(Option::as_ref);
-        let content = attempt.on(known, cx.shared.config.value_bytes_max);
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        let version = Update::version_at(link.last_sequence() + 1, cx.actor(), link.chain.epoch);
+        let WriteRequest { from, request_id, named, attempt } = order;
+        let stored = current.as_ref().and_then(Option::as_ref);
+        let content = attempt.evaluate(stored, cx.shared.config.value_bytes_max);
         let is_met = content.is_some();
         sometimes!(cx, !is_met, "chain: a condition fails");
-        let there = held.filter(|_| attempt.tells).map(|held| match held {
-            Some((version, Content::Value(value))) => There { version, value: Some(value) },
-            Some((version, Content::Tombstone)) => There { version, value: None },
-            None => There { version: Version::ABSENT, value: None },
+        let previous = current.filter(|_| attempt.tells).map(|current| match current {
+            Some((version, Content::Value(value))) => ObservedValue { version, value: Some(value) },
+            Some((version, Content::Tombstone)) => ObservedValue { version, value: None },
+            None => ObservedValue { version: Version::ABSENT, value: None },
         });
-        cx.account(|| ChainNotice::Ordered { once, key: key.clone(), version, is_met });
-        let update = Update { version, once, named, key: key.clone(), content, is_met };
-        self.take(cx, place, update, Some((from, there)));
+        cx.trace_request(|| ChainNotice::Ordered { once: request_id, key: key.clone(), version, is_met });
+        let update = Update { version, once: request_id, named, key: key.clone(), content, is_met };
+        self.accept_update(cx, partition, update, Some((from, previous)));
     }
 
     /// Sends a committed update's result to all coordinators waiting for it.
-    pub(super) fn answer_done(cx: &mut Context<'_>, held: &mut Held) {
-        let verdict = Verdict::of(&held.update);
-        if let Some((to, there)) = held.asked_by.take() {
-            Self::answer(cx, to, held.update.once, answer_of(verdict, there));
+    pub(super) fn reply_committed(cx: &mut Context<'_>, entry: &mut PendingUpdate) {
+        let verdict = Verdict::of(&entry.update);
+        if let Some((to, previous)) = entry.requester.take() {
+            Self::answer(cx, to, entry.update.once, to_answer(verdict, previous));
         }
-        for (to, once) in core::mem::take(&mut held.also) {
-            Self::answer(cx, to, once, answer_of(verdict, None));
+        for (to, request_id) in core::mem::take(&mut entry.other_requesters) {
+            Self::answer(cx, to, request_id, to_answer(verdict, None));
         }
     }
 }
 
-fn answer_of(Verdict { version, is_met }: Verdict, there: Option<There>) -> ChainAnswer {
+fn to_answer(Verdict { version, is_met }: Verdict, previous: Option<ObservedValue>) -> ChainAnswer {
     match is_met {
-        true => ChainAnswer::Done { version, before: there },
-        false => ChainAnswer::Unmet { held: there },
+        true => ChainAnswer::Done { version, before: previous },
+        false => ChainAnswer::Unmet { held: previous },
     }
 }
 
-marks! {
+coverage_points! {
     "chain: a client retries a request id that has committed",
     "chain: a condition fails",
     "chain: a request is retried after it committed",

@@ -10,19 +10,19 @@
 //!
 //! Source: the order of steps is that for adding a tail in van Renesse and Schneider, section 3.3.
 
-use super::link::{Joining, Link, NextPage, OnDisk, Stage};
-use super::{Asking, Chain, Storing, page_steps};
+use super::link::{Joining, Link, LinkState, PendingCheckpoint, WriteState};
+use super::{Chain, ReplicaInstance, StorePurpose, checkpoint_steps};
 use crate::cluster::{Change, Stage as Move};
-use crate::io::message::{Base, Body, ChainMessage};
-use crate::io::storage_op::{Done, SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
+use crate::io::message::{Body, ChainMessage, JoinBase};
+use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ChainTimer;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::{Place, in_turn};
-use crate::types::chain_update::{Forgotten, Page, Update, forget, row_at, updates};
-use crate::types::coverage::{marks, sometimes};
-use crate::types::dedup::NAME_BYTES;
+use crate::state::merkle::{PartitionRef, round_robin_ranges};
+use crate::types::chain_update::{ChainCheckpoint, Forgotten, Update, forget, row_at, update_range};
+use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::dedup::CLIENT_KEY_BYTES;
 use crate::types::id::{Key, NodeId, Owner};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowRange, RowValue};
 use crate::types::time::{Duration, Instant};
 use crate::types::version::Record;
@@ -31,193 +31,215 @@ use alloc::vec::Vec;
 
 /// Maximum number of partitions to send rejoin requests for at once, round-robin. There may be thousands, and no more
 /// than this could join concurrently.
-const KNOCKS_TOGETHER: usize = 64;
+const REJOIN_REQUESTS_MAX: usize = 64;
 
 impl Chain {
     /// Handles a change to the replica sets or replica states of some partitions.
-    pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<Place>) {
-        for &place in partitions {
-            if !cx.shared.cluster.is_chain(place.0) {
+    pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<PartitionRef>) {
+        for &partition in partitions {
+            if !cx.shared.cluster.is_chain(partition.0) {
                 continue;
             }
-            self.proposed = None;
-            self.adopt(cx.shared, place, cx.instant());
-            self.begin(cx, place);
-            self.ask_anew(cx, place);
+            self.last_proposed_at = None;
+            self.sync_membership(cx.shared, partition, cx.instant());
+            self.resume(cx, partition);
+            self.resend_partition_requests(cx, partition);
         }
-        self.look_later(cx);
+        self.schedule_check_if_needed(cx);
     }
 
     /// Updates this node's role in a partition's chain to match the current epoch.
-    pub(super) fn adopt(&mut self, shared: &NodeState, place: Place, now: Instant) {
-        let replicas = shared.cluster.replicas(place.0, place.1);
-        let (members, home) = (replicas.chain(), replicas.home(shared.me));
-        self.knocks.remove(&place);
+    pub(super) fn sync_membership(&mut self, shared: &NodeState, partition: PartitionRef, now: Instant) {
+        let replicas = shared.cluster.replicas(partition.0, partition.1);
+        let (members, replica) = (replicas.chain(), replicas.replica_on(shared.me));
+        self.rejoin_requests.remove(&partition);
         let is_member = members.all().any(|member| member == shared.me);
-        match home.is_some() && !is_member {
-            true => self.out.insert(place),
-            false => self.out.remove(&place),
+        match replica.is_some() && !is_member {
+            true => self.excluded.insert(partition),
+            false => self.excluded.remove(&partition),
         };
-        let of = super::chain_id(&shared.cluster, place);
-        match (self.links.get_mut(&place), home.filter(|_| is_member)) {
-            (Some(link), Some(home)) if link.life == home.life => {
-                link.forget_early();
-                (link.of, link.members, link.heard) = (of, members, now);
-                (link.handed, link.has, link.theirs, link.lags) = (0, 0, 0, None);
+        let chain = super::chain_id(&shared.cluster, partition);
+        match (self.links.get_mut(&partition), replica.filter(|_| is_member)) {
+            (Some(link), Some(replica)) if link.generation == replica.life => {
+                link.clear_buffered();
+                (link.chain, link.members, link.successor_heard_at) = (chain, members, now);
+                (link.sent_up_to, link.successor_received, link.successor_stored, link.successor_lag) = (0, 0, 0, None);
                 let serves = link.members.serving.contains(&shared.me);
                 match &link.stage {
-                    Stage::Joining(_) if serves && link.is_whole() => link.stage = Stage::Open,
+                    LinkState::Joining(_) if serves && link.is_join_durable() => link.stage = LinkState::Open,
                     // Catch-up progress from an earlier epoch is no longer valid.
-                    Stage::Joining(_) => self.renew(place, now),
-                    Stage::Opening | Stage::Open | Stage::Damaged => {}
+                    LinkState::Joining(_) => self.reload(partition, now),
+                    LinkState::Opening | LinkState::Open | LinkState::Damaged => {}
                 }
             }
-            (_, Some(home)) => {
-                self.born += 1;
-                let link = Link::new(self.born, home.life, of, members, now);
-                self.replace(place, Some(link));
+            (_, Some(replica)) => {
+                self.last_instance += 1;
+                let link = Link::new(self.last_instance, replica.life, chain, members, now);
+                self.replace_link(partition, Some(link));
             }
-            (_, None) => self.replace(place, None),
+            (_, None) => self.replace_link(partition, None),
         }
     }
 
     /// Replaces a link with a new instance, to be reloaded from disk.
-    fn renew(&mut self, place: Place, now: Instant) {
-        self.born += 1;
-        let Link { life, of, members, .. } = &self.links[&place];
-        let link = Link::new(self.born, *life, *of, members.clone(), now);
-        self.replace(place, Some(link));
+    fn reload(&mut self, partition: PartitionRef, now: Instant) {
+        self.last_instance += 1;
+        let Link { generation, chain, members, .. } = &self.links[&partition];
+        let link = Link::new(self.last_instance, *generation, *chain, members.clone(), now);
+        self.replace_link(partition, Some(link));
     }
 
-    fn replace(&mut self, place: Place, link: Option<Link>) {
-        let before = match link {
-            Some(link) => self.links.insert(place, link),
-            None => self.links.remove(&place),
+    fn replace_link(&mut self, partition: PartitionRef, link: Option<Link>) {
+        let previous = match link {
+            Some(link) => self.links.insert(partition, link),
+            None => self.links.remove(&partition),
         };
-        self.bytes -= before.map_or(0, |link| link.held_bytes);
+        self.unapplied_bytes -= previous.map_or(0, |link| link.unapplied_bytes);
     }
 
     /// Resumes work in a new epoch: loads a new link from disk, or forwards the uncommitted updates of an open one.
-    fn begin(&mut self, cx: &mut Context<'_>, place: Place) {
-        let Some(link) = self.links.get_mut(&place) else { return };
+    fn resume(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let Some(link) = self.links.get_mut(&partition) else { return };
         match &link.stage {
-            Stage::Opening => self.open(cx, place, None),
-            Stage::Open => {
-                link.reading.ask_anew();
-                Self::confirm(cx, link);
+            LinkState::Opening => self.open(cx, partition, None),
+            LinkState::Open => {
+                link.pending_reads.restart_confirmation();
+                Self::start_confirmation(cx, link);
                 let committed = link.committed;
-                self.hand_on(cx, place, committed);
+                self.forward(cx, partition, committed);
             }
-            Stage::Joining(_) | Stage::Damaged => {}
+            LinkState::Joining(_) | LinkState::Damaged => {}
         }
     }
 
-    fn open(&mut self, cx: &mut Context<'_>, place: Place, after: Option<bytes::Bytes>) {
-        if cx.shared.clearing == Some(place) {
+    fn open(&mut self, cx: &mut Context<'_>, partition: PartitionRef, after: Option<bytes::Bytes>) {
+        if cx.shared.clearing == Some(partition) {
             // The partition moved away and back. Open it after cleanup has finished deleting the old copy.
             sometimes!(cx, "joining: a partition moves back before its old copy is deleted");
             return;
         }
-        if cx.shared.lost.contains_key(&place) && self.links[&place].members.serving != [cx.shared.me] {
+        if cx.shared.damaged_partitions.contains_key(&partition)
+            && self.links[&partition].members.serving != [cx.shared.me]
+        {
             // The other members exclude this damaged copy and then stream the whole partition to it.
             sometimes!(cx, "joining: a chain replica has lost rows");
             return;
         }
-        let op = StoreOp::Scan { range: updates(place.0, place.1), after, bytes_max: SCAN_BYTES_MAX };
+        let op = StoreOp::Scan { range: update_range(partition.0, partition.1), after, bytes_max: SCAN_BYTES_MAX };
         let token = cx.store(Owner::Chain, op);
-        self.storing.insert(token, (Asking { place, born: self.links[&place].born }, Storing::Open));
+        self.in_flight.insert(
+            token,
+            (ReplicaInstance { partition, instance: self.links[&partition].instance }, StorePurpose::Open),
+        );
     }
 
     /// Handles one scanned chunk of the update log.
-    pub(super) fn on_opened(&mut self, cx: &mut Context<'_>, place: Place, outcome: StoreOutcome) {
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return self.damaged(cx, place) };
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        let before = link.held_bytes;
+    pub(super) fn on_opened(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
+        let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return self.mark_damaged(cx, partition) };
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        let before = link.unapplied_bytes;
         let mut gap = None;
-        for (name, value) in rows {
-            let at = name.first_chunk().map(|place| u64::from_be_bytes(*place));
-            let RowValue::Bytes(bytes) = value else { return self.damaged(cx, place) };
-            if name.len() == NAME_BYTES {
-                if !link.clients.read(&name, &bytes) {
-                    return self.damaged(cx, place);
+        for (row_key, value) in rows {
+            let at = row_key.first_chunk().map(|partition| u64::from_be_bytes(*partition));
+            let RowValue::Bytes(bytes) = value else { return self.mark_damaged(cx, partition) };
+            if row_key.len() == CLIENT_KEY_BYTES {
+                if !link.clients.load_row(&row_key, &bytes) {
+                    return self.mark_damaged(cx, partition);
                 }
                 continue;
             }
-            match (at, Page::decode(&bytes), Update::decode(&bytes)) {
-                (Some(0), Some(page), _) => link.page = page,
-                (Some(at), _, Some(update)) if at == update.place() && at <= link.page.settled => {
-                    link.remember(&update)
+            match (at, ChainCheckpoint::decode(&bytes), Update::decode(&bytes)) {
+                (Some(0), Some(checkpoint), _) => link.checkpoint = checkpoint,
+                (Some(at), _, Some(update)) if at == update.sequence() && at <= link.checkpoint.settled => {
+                    link.record_result(&update)
                 }
-                (Some(at), _, Some(update)) if at == update.place() && at == link.last() + 1 && gap.is_none() => {
-                    link.take(update, None);
-                    link.updates.get_mut(&at).expect("the update was just inserted").disk = OnDisk::Has;
+                (Some(at), _, Some(update))
+                    if at == update.sequence() && at == link.last_sequence() + 1 && gap.is_none() =>
+                {
+                    link.append(update, None);
+                    link.updates.get_mut(&at).expect("the update was just inserted").disk = WriteState::Durable;
                 }
                 // An earlier update was never written, so this one was never forwarded.
-                (Some(at), _, Some(update)) if at == update.place() => gap = gap.or(Some(link.last())),
-                _ => return self.damaged(cx, place),
+                (Some(at), _, Some(update)) if at == update.sequence() => gap = gap.or(Some(link.last_sequence())),
+                _ => return self.mark_damaged(cx, partition),
             }
         }
-        (link.committed, link.stored) = (link.page.settled, link.last());
-        self.bytes += link.held_bytes - before;
+        (link.committed, link.stored) = (link.checkpoint.settled, link.last_sequence());
+        self.unapplied_bytes += link.unapplied_bytes - before;
         match (gap, resume) {
-            (Some(last), _) => self.clear(cx, place, last),
-            (None, Some(after)) => self.open(cx, place, Some(after)),
-            (None, None) => self.opened(cx, place),
+            (Some(last), _) => self.clear(cx, partition, last),
+            (None, Some(after)) => self.open(cx, partition, Some(after)),
+            (None, None) => self.finish_opening(cx, partition),
         }
     }
 
     /// Deletes the updates after sequence number `from`.
-    fn clear(&mut self, cx: &mut Context<'_>, place: Place, from: u64) {
-        let range = updates(place.0, place.1);
+    fn clear(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: u64) {
+        let range = update_range(partition.0, partition.1);
         let step = Step::DeleteRange { range, after: Some(row_at(range, from).key), bytes_max: SCAN_BYTES_MAX };
         let token = cx.store(Owner::Chain, StoreOp::step(step));
-        self.storing.insert(token, (Asking { place, born: self.links[&place].born }, Storing::Clear { from }));
+        self.in_flight.insert(
+            token,
+            (ReplicaInstance { partition, instance: self.links[&partition].instance }, StorePurpose::Clear { from }),
+        );
     }
 
-    pub(super) fn on_cleared(&mut self, cx: &mut Context<'_>, place: Place, from: u64, outcome: StoreOutcome) {
+    pub(super) fn on_cleared(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        from: u64,
+        outcome: StoreOutcome,
+    ) {
         match outcome {
-            StoreOutcome::Applied { done: Several { first: Done::Cleared { resume: Some(_) }, .. }, .. } => {
-                self.clear(cx, place, from);
+            StoreOutcome::Applied {
+                done: NonEmpty { first: StepOutcome::Cleared { resume: Some(_) }, .. }, ..
+            } => {
+                self.clear(cx, partition, from);
             }
             StoreOutcome::Applied { .. } => {
-                match &mut self.links.get_mut(&place).expect("the caller has checked that the link exists").stage {
-                    Stage::Joining(joining) => joining.is_cleared = true,
-                    _ => self.opened(cx, place),
+                match &mut self.links.get_mut(&partition).expect("the caller has checked that the link exists").stage {
+                    LinkState::Joining(joining) => joining.is_cleared = true,
+                    _ => self.finish_opening(cx, partition),
                 }
             }
-            _ => self.damaged(cx, place),
+            _ => self.mark_damaged(cx, partition),
         }
     }
 
     /// Starts serving or joining, now that the whole update log has been loaded.
-    fn opened(&mut self, cx: &mut Context<'_>, place: Place) {
+    fn finish_opening(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let me = cx.shared.me;
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         if link.members.serving.contains(&me) {
-            link.stage = Stage::Open;
+            link.stage = LinkState::Open;
             // A partition that was never written has no updates in flight.
-            if link.last() > 0 {
-                self.ready(cx, place);
+            if link.last_sequence() > 0 {
+                self.send_ready(cx, partition);
             }
-            return self.begin(cx, place);
+            return self.resume(cx, partition);
         }
-        let above = link.page.lacks.unwrap_or(link.page.settled);
-        let is_based = link.page.joined == link.of.epoch;
+        let above = link.checkpoint.lacks.unwrap_or(link.checkpoint.settled);
+        let is_based = link.checkpoint.joined == link.chain.epoch;
         sometimes!(cx, is_based, "joining: a node restarts while joining");
-        link.stage = Stage::Joining(Joining { above, is_cleared: is_based, is_based, ..Joining::default() });
+        link.stage =
+            LinkState::Joining(Joining { above, is_cleared: is_based, has_base: is_based, ..Joining::default() });
         if is_based {
-            return self.ready(cx, place);
+            return self.send_ready(cx, partition);
         }
         // The latest updates were never seen committed here; the other members know their outcome.
-        self.bytes -= link.held_bytes;
+        self.unapplied_bytes -= link.unapplied_bytes;
         link.drop_updates();
-        self.clear(cx, place, 0);
+        self.clear(cx, partition, 0);
     }
 
-    fn ready(&self, cx: &mut Context<'_>, place: Place) {
-        let link = &self.links[&place];
-        if let Some(before) = link.members.before(cx.shared.me) {
-            cx.send(before, Body::Chain(ChainMessage::Ready { of: link.of, up_to: link.stored, stored: link.stored }));
+    fn send_ready(&self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let link = &self.links[&partition];
+        if let Some(predecessor) = link.members.predecessor(cx.shared.me) {
+            cx.send(
+                predecessor,
+                Body::Chain(ChainMessage::Ready { of: link.chain, up_to: link.stored, stored: link.stored }),
+            );
         }
     }
 
@@ -225,135 +247,152 @@ impl Chain {
     pub(super) fn on_fetch(
         &mut self,
         cx: &mut Context<'_>,
-        place: Place,
+        partition: PartitionRef,
         from: NodeId,
         above: u64,
         after: Option<Key>,
     ) {
         let me = cx.shared.me;
-        let open = self.links.get_mut(&place).filter(|link| link.stage == Stage::Open);
+        let open = self.links.get_mut(&partition).filter(|link| link.stage == LinkState::Open);
         let Some(link) = open.filter(|link| link.members.joins == Some(from)) else { return };
-        if link.members.before(from) != Some(me) {
+        if link.members.predecessor(from) != Some(me) {
             return;
         }
-        link.heard = cx.instant();
-        link.fetched = Some((from, above, after));
-        if link.page.settled < link.committed {
+        link.successor_heard_at = cx.instant();
+        link.pending_fetch = Some((from, above, after));
+        if link.checkpoint.settled < link.committed {
             // Committed updates must be applied to the data rows before the scan.
-            return self.settle(cx, place);
+            return self.apply_committed(cx, partition);
         }
-        self.go_on_fetching(cx, place);
+        self.continue_fetch(cx, partition);
     }
 
     /// Scans rows for a joining member, once all committed updates have been applied.
-    pub(super) fn go_on_fetching(&mut self, cx: &mut Context<'_>, place: Place) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        if link.page.settled < link.committed && link.fetched.is_some() {
-            return self.settle(cx, place);
+    pub(super) fn continue_fetch(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        if link.checkpoint.settled < link.committed && link.pending_fetch.is_some() {
+            return self.apply_committed(cx, partition);
         }
-        let Some((to, above, after)) = link.fetched.take() else { return };
-        let born = link.born;
-        let (range, from) = (RowRange::data(place.0, place.1), after.as_ref().map(|key| key.bytes().clone()));
+        let Some((to, above, after)) = link.pending_fetch.take() else { return };
+        let instance = link.instance;
+        let (range, from) = (RowRange::data(partition.0, partition.1), after.as_ref().map(|key| key.bytes().clone()));
         let bytes_max = cx.shared.config.hint_window_bytes;
         let token = cx.store(Owner::Chain, StoreOp::Scan { range, after: from, bytes_max });
-        self.storing.insert(token, (Asking { place, born }, Storing::Fetch { to, above, after }));
+        self.in_flight
+            .insert(token, (ReplicaInstance { partition, instance }, StorePurpose::Fetch { to, above, after }));
     }
 
     pub(super) fn on_fetched(
         &mut self,
         cx: &mut Context<'_>,
-        place: Place,
+        partition: PartitionRef,
         to: NodeId,
         above: u64,
         after: Option<Key>,
         outcome: StoreOutcome,
     ) {
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return self.damaged(cx, place) };
-        let link = &self.links[&place];
+        let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return self.mark_damaged(cx, partition) };
+        let link = &self.links[&partition];
         let key = |bytes| Key::new(bytes).expect("a data row has a valid key");
-        let lacks = |record: &Record| record.summary().newest().hlc.as_ticks() > above;
-        let rows = rows.into_iter().filter_map(|(name, value)| Some((key(name), value.into_record()?)));
-        let rows: Vec<(Key, Record)> = rows.filter(|(_, record)| lacks(record)).collect();
-        let mut forgotten: Forgotten = link.page.forgotten.clone();
-        link.remembered().for_each(|once| forget(&mut forgotten, once));
+        let is_missing = |record: &Record| record.summary().newest().hlc.as_ticks() > above;
+        let rows = rows.into_iter().filter_map(|(row_key, value)| Some((key(row_key), value.into_record()?)));
+        let rows: Vec<(Key, Record)> = rows.filter(|(_, record)| is_missing(record)).collect();
+        let mut forgotten: Forgotten = link.checkpoint.forgotten.clone();
+        link.recorded_requests().for_each(|request_id| forget(&mut forgotten, request_id));
         // The client table is sent only with the first chunk.
         let clients = if after.is_none() { link.clients.all() } else { Vec::new() };
-        let (settled, stored, strangers) = (link.page.settled, link.stored, link.page.strangers.clone());
-        let base = Base { settled, stored, forgotten, strangers, clients };
-        let (of, resume) = (link.of, resume.map(key));
-        cx.send(to, Body::Chain(ChainMessage::Rows { of, after, rows, resume, base }));
+        let (settled, stored, evicted_clients) =
+            (link.checkpoint.settled, link.stored, link.checkpoint.strangers.clone());
+        let base = JoinBase { settled, stored, forgotten, strangers: evicted_clients, clients };
+        let (chain, resume) = (link.chain, resume.map(key));
+        cx.send(to, Body::Chain(ChainMessage::Rows { of: chain, after, rows, resume, base }));
     }
 
     /// Handles a chunk of missed rows from the predecessor.
     pub(super) fn on_rows(
         &mut self,
         cx: &mut Context<'_>,
-        place: Place,
+        partition: PartitionRef,
         from: NodeId,
         (after, resume): (Option<Key>, Option<Key>),
         rows: Vec<(Key, Record)>,
-        base: Base,
+        base: JoinBase,
     ) {
         let me = cx.shared.me;
-        let Some(link) = self.links.get_mut(&place).filter(|link| link.members.before(me) == Some(from)) else {
+        let Some(link) = self.links.get_mut(&partition).filter(|link| link.members.predecessor(me) == Some(from))
+        else {
             return;
         };
-        let Stage::Joining(joining) = &mut link.stage else { return };
+        let LinkState::Joining(joining) = &mut link.stage else { return };
         // Accept only one reply per request.
-        if joining.after != after || joining.has_all || joining.asked.take().is_none() {
+        if joining.resume_after != after || joining.has_all_rows || joining.requested_at.take().is_none() {
             return;
         }
-        (joining.is_writing, joining.until) = (true, joining.until.max(base.stored));
-        joining.patience = Duration::ZERO;
+        (joining.is_writing, joining.required_up_to) = (true, joining.required_up_to.max(base.stored));
+        joining.backoff = Duration::ZERO;
         let mut steps = Vec::new();
-        let has_page = !joining.is_based;
-        if has_page {
-            let Base { settled, forgotten, strangers, clients, stored: _ } = base;
-            let page = Page { settled, lacks: Some(joining.above), joined: link.of.epoch, forgotten, strangers };
+        let has_checkpoint = !joining.has_base;
+        if has_checkpoint {
+            let JoinBase { settled, forgotten, strangers: evicted_clients, clients, stored: _ } = base;
+            let checkpoint = ChainCheckpoint {
+                settled,
+                lacks: Some(joining.above),
+                joined: link.chain.epoch,
+                forgotten,
+                strangers: evicted_clients,
+            };
             let clients = clients.into_iter().map(|(client, results)| (client, Some(results))).collect();
-            let next = NextPage { page, clients };
-            steps.extend(page_steps(link.of, &next));
-            link.next_page = Some(next);
+            let next = PendingCheckpoint { checkpoint, clients };
+            steps.extend(checkpoint_steps(link.chain, &next));
+            link.pending_checkpoint = Some(next);
         }
-        let merge = |(key, record): (Key, Record)| Step::Merge { row: Row::data(place.0, place.1, key), record };
+        let merge =
+            |(key, record): (Key, Record)| Step::Merge { row: Row::data(partition.0, partition.1, key), record };
         steps.extend(rows.into_iter().map(merge));
-        let Some(steps) = Several::of(steps) else { return self.on_rows_stored(cx, place, resume, None) };
-        let born = link.born;
+        let Some(steps) = NonEmpty::of(steps) else { return self.on_rows_stored(cx, partition, resume, None) };
+        let instance = link.instance;
         let token = cx.store(Owner::Chain, StoreOp::Apply { steps });
-        self.storing.insert(token, (Asking { place, born }, Storing::Rows { resume, has_page }));
+        self.in_flight
+            .insert(token, (ReplicaInstance { partition, instance }, StorePurpose::Rows { resume, has_checkpoint }));
     }
 
     /// Handles completion of the base checkpoint's write. From then on this member accepts updates.
-    pub(super) fn on_base(&mut self, cx: &mut Context<'_>, place: Place, failed: Option<StoreError>) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        let NextPage { page, clients } = link.next_page.take().expect("a checkpoint write was in flight");
-        let Stage::Joining(joining) = &mut link.stage else { return };
+    pub(super) fn on_base_written(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        failed: Option<StoreError>,
+    ) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        let PendingCheckpoint { checkpoint, clients } =
+            link.pending_checkpoint.take().expect("a checkpoint write was in flight");
+        let LinkState::Joining(joining) = &mut link.stage else { return };
         if failed.is_none() {
-            joining.is_based = true;
-            (link.committed, link.stored, link.page) = (page.settled, page.settled, page);
-            link.clients.take(clients);
-            self.ready(cx, place);
+            joining.has_base = true;
+            (link.committed, link.stored, link.checkpoint) = (checkpoint.settled, checkpoint.settled, checkpoint);
+            link.clients.apply(clients);
+            self.send_ready(cx, partition);
         }
     }
 
     pub(super) fn on_rows_stored(
         &mut self,
         cx: &mut Context<'_>,
-        place: Place,
+        partition: PartitionRef,
         resume: Option<Key>,
         failed: Option<StoreError>,
     ) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        if let Stage::Joining(joining) = &mut link.stage {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        if let LinkState::Joining(joining) = &mut link.stage {
             joining.is_writing = false;
             if failed.is_some() {
                 // Fetch the same chunk again, after a delay, because the disk may be full.
-                (joining.asked, joining.patience) = (Some(cx.instant()), cx.shared.config.resend_interval);
+                (joining.requested_at, joining.backoff) = (Some(cx.instant()), cx.shared.config.resend_interval);
                 return;
             }
-            (joining.has_all, joining.after) = (resume.is_none(), resume);
+            (joining.has_all_rows, joining.resume_after) = (resume.is_none(), resume);
         }
-        self.look_at(cx, place);
+        self.check_link(cx, partition);
     }
 
     /// Runs the periodic check, which resends to silent peers. Returns the configuration change to propose, if any.
@@ -361,123 +400,132 @@ impl Chain {
         &mut self,
         cx: &mut Context<'_>,
         ChainTimer::Look: ChainTimer,
-        counts: bool,
+        is_serving: bool,
     ) -> Option<Change> {
-        self.note_delay(cx);
+        self.detect_local_pause(cx);
         // A node that is not serving sends no more requests, but still completes the open ones.
-        self.look_at_requests(cx, counts);
-        if !counts {
-            self.look_soon(cx);
+        self.check_requests(cx, is_serving);
+        if !is_serving {
+            self.schedule_check(cx);
             return None;
         }
-        let restless: Vec<Place> =
-            self.links.iter().filter(|(_, link)| link.has_work()).map(|(place, _)| *place).collect();
-        restless.into_iter().for_each(|place| self.look_at(cx, place));
-        self.settle_some(cx);
-        self.note_who_is_away(cx);
-        self.knock(cx);
+        let active: Vec<PartitionRef> =
+            self.links.iter().filter(|(_, link)| link.has_work()).map(|(partition, _)| *partition).collect();
+        active.into_iter().for_each(|partition| self.check_link(cx, partition));
+        self.apply_idle_partitions(cx);
+        self.refresh_failure_state(cx);
+        self.send_rejoin_requests(cx);
         let change = self.propose(cx);
-        self.look_later(cx);
+        self.schedule_check_if_needed(cx);
         change
     }
 
     /// Does the pending work of one link.
-    fn look_at(&mut self, cx: &mut Context<'_>, place: Place) {
+    fn check_link(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
-        let link = self.links.get_mut(&place).expect("the link exists");
-        let of = link.of;
+        let link = self.links.get_mut(&partition).expect("the link exists");
+        let chain = link.chain;
         let serves = link.members.serving.contains(&cx.shared.me);
         match &mut link.stage {
             // A member that is not serving is never excluded, so it retries itself. Its disk may have been full only
             // briefly.
-            Stage::Damaged
-                if !serves && link.failing.is_none_or(|since| now >= since + cx.shared.config.election_timeout) =>
+            LinkState::Damaged
+                if !serves
+                    && link.failing_since.is_none_or(|since| now >= since + cx.shared.config.election_timeout) =>
             {
-                self.renew(place, now);
+                self.reload(partition, now);
             }
-            Stage::Opening if !self.storing.values().any(|(asking, _)| asking.place == place) => {
-                self.open(cx, place, None);
+            LinkState::Opening if !self.in_flight.values().any(|(instance, _)| instance.partition == partition) => {
+                self.open(cx, partition, None);
             }
-            Stage::Joining(joining)
+            LinkState::Joining(joining)
                 if joining.is_cleared
-                    && !joining.has_all
+                    && !joining.has_all_rows
                     && !joining.is_writing
-                    && joining.asked.is_none_or(|asked| now >= asked + joining.patience) =>
+                    && joining.requested_at.is_none_or(|requested_at| now >= requested_at + joining.backoff) =>
             {
-                let longest = cx.shared.config.request_timeout.max(resend);
-                joining.asked = Some(now);
-                joining.patience = (joining.patience + joining.patience).clamp(resend, longest);
-                let (above, after) = (joining.above, joining.after.clone());
-                if let Some(before) = link.members.before(cx.shared.me) {
-                    cx.send(before, Body::Chain(ChainMessage::Fetch { of, above, after }));
+                let max_backoff = cx.shared.config.request_timeout.max(resend);
+                joining.requested_at = Some(now);
+                joining.backoff = (joining.backoff + joining.backoff).clamp(resend, max_backoff);
+                let (above, after) = (joining.above, joining.resume_after.clone());
+                if let Some(predecessor) = link.members.predecessor(cx.shared.me) {
+                    cx.send(predecessor, Body::Chain(ChainMessage::Fetch { of: chain, above, after }));
                 }
             }
             _ => {}
         }
-        let link = self.links.get_mut(&place).expect("the link exists");
-        if matches!(link.stage, Stage::Opening | Stage::Damaged) {
+        let link = self.links.get_mut(&partition).expect("the link exists");
+        if matches!(link.stage, LinkState::Opening | LinkState::Damaged) {
             return;
         }
-        link.take_failed().into_iter().for_each(|at| self.write(cx, place, at));
-        let link = self.links.get_mut(&place).expect("the link exists");
+        link.take_failed().into_iter().for_each(|at| self.write(cx, partition, at));
+        let link = self.links.get_mut(&partition).expect("the link exists");
         let committed = link.committed;
-        if now >= link.again {
-            link.again = now + resend;
-            Self::confirm_again(cx, link);
+        if now >= link.resend_at {
+            link.resend_at = now + resend;
+            Self::resend_confirmation(cx, link);
             if link.stored > committed {
                 sometimes!(cx, "chain: updates are resent");
-                let from = committed.max(link.has);
-                self.hand_on(cx, place, from);
+                let from = committed.max(link.successor_received);
+                self.forward(cx, partition, from);
             }
-        } else if link.stored > committed && now >= link.heard + half(cx.shared.config.election_timeout) {
+        } else if link.stored > committed && now >= link.successor_heard_at + half(cx.shared.config.election_timeout) {
             // Probe the silent successor by resending one update.
-            let next = link.members.behind(cx.shared.me).zip(link.updates.get(&(committed + 1)));
-            if let Some((next, held)) = next {
-                cx.send(next, Body::Chain(ChainMessage::Append { of, update: held.update.clone() }));
+            let next = link.members.successor(cx.shared.me).zip(link.updates.get(&(committed + 1)));
+            if let Some((next, entry)) = next {
+                cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: entry.update.clone() }));
             }
         }
-        self.links.get_mut(&place).expect("the link exists").note_lag(now);
-        self.complete(cx, place);
+        self.links.get_mut(&partition).expect("the link exists").track_lag(now);
+        self.finish_join(cx, partition);
     }
 
     /// Persists that a joining member has caught up, if it has.
-    fn complete(&mut self, cx: &mut Context<'_>, place: Place) {
-        let link = self.links.get_mut(&place).expect("the link exists");
-        if link.has_joined() && link.page.lacks.is_some() && link.next_page.is_none() {
-            let next = NextPage { page: Page { lacks: None, ..link.page.clone() }, ..NextPage::default() };
-            let steps = Several::of(page_steps(link.of, &next).collect()).expect("a checkpoint has at least one step");
-            link.next_page = Some(next);
-            self.write_page(cx, place, steps);
+    fn finish_join(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let link = self.links.get_mut(&partition).expect("the link exists");
+        if link.has_caught_up() && link.checkpoint.lacks.is_some() && link.pending_checkpoint.is_none() {
+            let next = PendingCheckpoint {
+                checkpoint: ChainCheckpoint { lacks: None, ..link.checkpoint.clone() },
+                ..PendingCheckpoint::default()
+            };
+            let steps = NonEmpty::of(checkpoint_steps(link.chain, &next).collect())
+                .expect("a checkpoint has at least one step");
+            link.pending_checkpoint = Some(next);
+            self.write_checkpoint(cx, partition, steps);
         }
     }
 
     /// Sends rejoin requests for the chains that this node is excluded from.
-    fn knock(&mut self, cx: &mut Context<'_>) {
+    fn send_rejoin_requests(&mut self, cx: &mut Context<'_>) {
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
-        if self.knocked.is_some_and(|last| now < last + resend) {
+        if self.last_rejoin_at.is_some_and(|last| now < last + resend) {
             return;
         }
-        self.knocked = Some(now);
-        let turn = in_turn(self.knocked_for).into_iter().flat_map(|range| self.out.range(range));
-        let turn = turn.filter(|place| !cx.shared.lost.contains_key(place)).copied().take(KNOCKS_TOGETHER);
-        let turn: Vec<Place> = turn.collect();
-        self.knocked_for = turn.last().copied().or(self.knocked_for);
-        for place in turn {
-            let replicas = cx.shared.cluster.replicas(place.0, place.1);
+        self.last_rejoin_at = Some(now);
+        let batch =
+            round_robin_ranges(self.last_rejoin_partition).into_iter().flat_map(|range| self.excluded.range(range));
+        let batch = batch
+            .filter(|partition| !cx.shared.damaged_partitions.contains_key(partition))
+            .copied()
+            .take(REJOIN_REQUESTS_MAX);
+        let batch: Vec<PartitionRef> = batch.collect();
+        self.last_rejoin_partition = batch.last().copied().or(self.last_rejoin_partition);
+        for partition in batch {
+            let replicas = cx.shared.cluster.replicas(partition.0, partition.1);
             let last = replicas.chain().serving.last().copied();
             if let Some(last) = last.filter(|_| replicas.stage() == Move::Settled) {
-                let of = super::chain_id(&cx.shared.cluster, place);
-                cx.send(last, Body::Chain(ChainMessage::Knock { of }));
+                let chain = super::chain_id(&cx.shared.cluster, partition);
+                cx.send(last, Body::Chain(ChainMessage::Knock { of: chain }));
             }
         }
     }
 }
 
-pub(super) fn half(span: Duration) -> Duration {
-    Duration::from_micros(span.as_micros() / 2)
+pub(super) fn half(duration: Duration) -> Duration {
+    Duration::from_micros(duration.as_micros() / 2)
 }
 
-marks! {
+coverage_points! {
     "chain: updates are resent",
     "joining: a chain replica has lost rows",
     "joining: a partition moves back before its old copy is deleted",

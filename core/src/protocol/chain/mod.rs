@@ -39,139 +39,139 @@ mod requests;
 
 use crate::cluster::ClusterState;
 use crate::io::effect::ChainNotice;
-use crate::io::message::{Body, ChainAnswer, ChainId, ChainMessage, ConfigurationMessage, There};
+use crate::io::message::{Body, ChainAnswer, ChainId, ChainMessage, ConfigurationMessage, ObservedValue};
 use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ChainTimer;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::Place;
-use crate::types::chain_update::{Update, row_at, updates};
-use crate::types::coverage::{Marks, marks, sometimes};
+use crate::state::merkle::PartitionRef;
+use crate::types::chain_update::{Update, row_at, update_range};
+use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
 use crate::types::dedup::row_of;
 use crate::types::id::{Key, NodeId, Owner, RequestId, StoreToken};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use link::{Held, Link, NextPage, OnDisk, Order, Stage};
-use read_queue::Reader;
-use requests::Request;
+use link::{Link, LinkState, PendingCheckpoint, PendingUpdate, WriteRequest, WriteState};
+use read_queue::ReadRequest;
+use requests::ChainRequest;
 use serde::{Deserialize, Serialize};
 
 /// How long after the last read a member keeps renewing its read lease.
-const READ_FOR: Duration = Duration::from_secs(1);
+const LEASE_RENEWAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// Maximum number of idle partitions whose committed updates are applied per timer tick.
-const SETTLED_TOGETHER: usize = 16;
+const APPLY_PARTITIONS_MAX: usize = 16;
 
 /// Maximum bytes of updates sent to the successor in one burst.
-const AGAIN_BYTES: usize = 1 << 20;
+const BURST_BYTES_MAX: usize = 1 << 20;
 
 /// The chain replication state of this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Chain {
-    links: BTreeMap<Place, Link>,
-    born: u64,
+    links: BTreeMap<PartitionRef, Link>,
+    last_instance: u64,
     /// Partitions whose chain this node is assigned to but currently excluded from.
-    out: BTreeSet<Place>,
-    storing: BTreeMap<StoreToken, (Asking, Storing)>,
+    excluded: BTreeSet<PartitionRef>,
+    in_flight: BTreeMap<StoreToken, (ReplicaInstance, StorePurpose)>,
     /// Bytes of updates not yet applied to the data rows.
-    bytes: usize,
-    started: u64,
-    requests: BTreeMap<u64, Request>,
-    asked_bytes: usize,
+    unapplied_bytes: usize,
+    request_counter: u64,
+    requests: BTreeMap<u64, ChainRequest>,
+    request_bytes: usize,
     /// The time since which each member has been unreachable.
-    away: BTreeMap<NodeId, Instant>,
+    unreachable_since: BTreeMap<NodeId, Instant>,
     /// Heads that have not responded to resent requests, with the times of the first and the last resend.
-    mute: BTreeMap<NodeId, (Instant, Instant)>,
+    unresponsive_heads: BTreeMap<NodeId, (Instant, Instant)>,
     /// The time of this node's last rejoin request.
-    knocked: Option<Instant>,
+    last_rejoin_at: Option<Instant>,
     /// The partition of that request.
-    knocked_for: Option<Place>,
+    last_rejoin_partition: Option<PartitionRef>,
     /// For each partition, the excluded member that wants to rejoin and the time of its last request.
-    knocks: BTreeMap<Place, (NodeId, Instant)>,
+    rejoin_requests: BTreeMap<PartitionRef, (NodeId, Instant)>,
     /// Members that failed to respond while joining, with the time until which they are not readmitted.
-    shunned: BTreeMap<NodeId, Instant>,
+    rejoin_backoff: BTreeMap<NodeId, Instant>,
     /// The time of the last read on this node.
-    read_at: Option<Instant>,
+    last_read_at: Option<Instant>,
     /// The time of the last proposed configuration change.
-    proposed: Option<Instant>,
+    last_proposed_at: Option<Instant>,
     /// The time for which the next check is scheduled.
-    due: Option<Instant>,
+    next_check_at: Option<Instant>,
 }
 
 /// Identifies the replica instance that issued a storage operation.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Asking {
-    place: Place,
-    born: u64,
+struct ReplicaInstance {
+    partition: PartitionRef,
+    instance: u64,
 }
 
 /// The purpose of a storage operation in flight.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum Storing {
+enum StorePurpose {
     /// Loading the update rows from the start.
     Open,
     /// Deleting updates that are not known to be committed, or that follow a gap.
     Clear { from: u64 },
     /// Writing an update, possibly with a checkpoint.
-    Update { at: u64, has_page: bool },
+    Update { at: u64, has_checkpoint: bool },
     /// Writing a checkpoint.
-    Page,
+    Checkpoint,
     /// Reading a key to evaluate a write.
-    Look(Key),
+    ReadForWrite(Key),
     /// Reading a key for a client.
-    Read(Reader),
+    Read(ReadRequest),
     /// Reading rows for a joining member.
     Fetch { to: NodeId, above: u64, after: Option<Key> },
     /// Writing rows fetched while joining.
-    Rows { resume: Option<Key>, has_page: bool },
+    Rows { resume: Option<Key>, has_checkpoint: bool },
 }
 
 /// Returns the id of a partition's chain at this node's current epoch.
-fn chain_id(cluster: &ClusterState, (group, partition): Place) -> ChainId {
+fn chain_id(cluster: &ClusterState, (group, partition): PartitionRef) -> ChainId {
     ChainId { group, partition, epoch: cluster.partition_epoch(group, partition) }
 }
 
 /// Returns the interval between checks for pending work.
-fn pause(cx: &Context<'_>) -> Duration {
-    let patience = cx.shared.config.election_timeout.as_micros() / 4;
-    match patience {
+fn check_interval(cx: &Context<'_>) -> Duration {
+    let quarter_timeout = cx.shared.config.election_timeout.as_micros() / 4;
+    match quarter_timeout {
         0 => cx.shared.config.resend_interval,
-        _ => cx.shared.config.resend_interval.min(Duration::from_micros(patience.max(1_000))),
+        _ => cx.shared.config.resend_interval.min(Duration::from_micros(quarter_timeout.max(1_000))),
     }
 }
 
 impl Chain {
     /// Recovers the local chain replicas. Requests are numbered from `request_counter`.
-    pub(crate) fn recover(shared: &NodeState, started: u64) -> Self {
-        let mut chain = Self { started, ..Self::default() };
+    pub(crate) fn recover(shared: &NodeState, request_counter: u64) -> Self {
+        let mut chain = Self { request_counter, ..Self::default() };
         if shared.cluster.has_chains() {
-            let places: Vec<Place> =
-                shared.cluster.places().filter(|(group, _)| shared.cluster.is_chain(*group)).collect();
-            places.into_iter().for_each(|place| chain.adopt(shared, place, Instant::ZERO));
+            let partitions: Vec<PartitionRef> =
+                shared.cluster.all_partitions().filter(|(group, _)| shared.cluster.is_chain(*group)).collect();
+            partitions.into_iter().for_each(|partition| chain.sync_membership(shared, partition, Instant::ZERO));
         }
         chain
     }
 
     /// Returns whether a key belongs to a chain keyspace.
-    pub(crate) fn keeps(shared: &NodeState, key: &Key) -> bool {
+    pub(crate) fn owns_key(shared: &NodeState, key: &Key) -> bool {
         shared.cluster.has_chains()
-            && shared.cluster.place(key).is_some_and(|place| shared.cluster.is_chain(place.group))
+            && shared.cluster.locate(key).is_some_and(|partition| shared.cluster.is_chain(partition.group))
     }
 
     /// Returns whether there is work to do after a restart.
     pub(crate) fn has_work(&self) -> bool {
-        !self.links.is_empty() || !self.out.is_empty()
+        !self.links.is_empty() || !self.excluded.is_empty()
     }
 
     /// Returns whether any accepted update is, or may be, not yet applied to the data rows.
-    pub(crate) fn is_settling(&self) -> bool {
-        self.links.values().any(|link| link.stage == Stage::Opening || !link.updates.is_empty())
+    pub(crate) fn has_unapplied_updates(&self) -> bool {
+        self.links.values().any(|link| link.stage == LinkState::Opening || !link.updates.is_empty())
     }
 
     /// See [`crate::Node::unapplied_keys`].
-    pub(crate) fn unapplied_keys(&self, place: Place) -> Option<BTreeMap<Key, bool>> {
-        self.links.get(&place).filter(|link| link.stage == Stage::Open).map(Link::unapplied_keys)
+    pub(crate) fn unapplied_keys(&self, partition: PartitionRef) -> Option<BTreeMap<Key, bool>> {
+        self.links.get(&partition).filter(|link| link.stage == LinkState::Open).map(Link::unapplied_keys)
     }
 
     /// Returns the number of client requests awaiting a reply.
@@ -180,70 +180,72 @@ impl Chain {
     }
 
     /// Returns the number of partitions that this node should serve but does not yet.
-    pub(crate) fn out(&self) -> usize {
-        self.out.len() + self.links.values().filter(|link| matches!(link.stage, Stage::Joining(_))).count()
+    pub(crate) fn excluded(&self) -> usize {
+        self.excluded.len() + self.links.values().filter(|link| matches!(link.stage, LinkState::Joining(_))).count()
     }
 
     /// Returns whether the read lease should be renewed. It is renewed only while this node serves reads.
     pub(crate) fn wants_lease(&self, cx: &Context<'_>) -> bool {
-        self.is_read(cx) && cx.shared.lease.is_ending(cx.instant(), &cx.shared.config)
+        self.has_recent_reads(cx) && cx.shared.lease.needs_renewal(cx.instant(), &cx.shared.config)
     }
 
-    fn is_read(&self, cx: &Context<'_>) -> bool {
-        self.read_at.is_some_and(|at| cx.instant() < at + READ_FOR)
+    fn has_recent_reads(&self, cx: &Context<'_>) -> bool {
+        self.last_read_at.is_some_and(|at| cx.instant() < at + LEASE_RENEWAL_WINDOW)
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: ChainMessage) {
-        if message.shows_hearing() {
-            self.mute.remove(&from);
+        if message.proves_sender_receives() {
+            self.unresponsive_heads.remove(&from);
         }
-        if let Some(of) = message.of()
-            && !self.is_of_our_time(cx, from, of, &message)
+        if let Some(chain) = message.of()
+            && !self.has_current_epoch(cx, from, chain, &message)
         {
             return;
         }
-        let place = message.of().map_or_else(Default::default, |of| (of.group, of.partition));
+        let partition_ref = message.of().map_or_else(Default::default, |chain| (chain.group, chain.partition));
         match message {
-            ChainMessage::Order { once, named, key, attempt, .. } => {
-                self.order(cx, place, key, Order { from, once, named, attempt });
+            ChainMessage::Order { once: request_id, named, key, attempt, .. } => {
+                self.on_write_request(cx, partition_ref, key, WriteRequest { from, request_id, named, attempt });
             }
-            ChainMessage::Read { request, key, .. } => self.read(cx, place, Reader { from, request, key }),
+            ChainMessage::Read { request, key, .. } => {
+                self.on_read_request(cx, partition_ref, ReadRequest { from, request, key })
+            }
             ChainMessage::Answer { request, answer } => self.on_answer(cx, request, answer),
-            ChainMessage::Append { update, .. } => self.on_append(cx, place, from, update),
-            ChainMessage::Committed { up_to, .. } => self.on_committed(cx, place, from, up_to),
-            ChainMessage::Ready { up_to, stored, .. } => self.on_ready(cx, place, from, (up_to, stored)),
-            ChainMessage::Confirm { of, round } => {
-                self.hear_doubt(cx, place, from);
-                cx.send(from, Body::Chain(ChainMessage::Confirmed { of, round }));
+            ChainMessage::Append { update, .. } => self.on_append(cx, partition_ref, from, update),
+            ChainMessage::Committed { up_to, .. } => self.on_committed(cx, partition_ref, from, up_to),
+            ChainMessage::Ready { up_to, stored, .. } => self.on_ready(cx, partition_ref, from, (up_to, stored)),
+            ChainMessage::Confirm { of: chain, round } => {
+                self.on_head_suspected(cx, partition_ref, from);
+                cx.send(from, Body::Chain(ChainMessage::Confirmed { of: chain, round }));
             }
-            ChainMessage::Confirmed { round, .. } => self.on_confirmed(cx, place, from, round),
-            ChainMessage::Knock { .. } => drop(self.knocks.insert(place, (from, cx.instant()))),
-            ChainMessage::Fetch { above, after, .. } => self.on_fetch(cx, place, from, above, after),
+            ChainMessage::Confirmed { round, .. } => self.on_confirmed(cx, partition_ref, from, round),
+            ChainMessage::Knock { .. } => drop(self.rejoin_requests.insert(partition_ref, (from, cx.instant()))),
+            ChainMessage::Fetch { above, after, .. } => self.on_fetch(cx, partition_ref, from, above, after),
             ChainMessage::Rows { after, rows, resume, base, .. } => {
-                self.on_rows(cx, place, from, (after, resume), rows, base);
+                self.on_rows(cx, partition_ref, from, (after, resume), rows, base);
             }
             ChainMessage::Behind { .. } => {}
         }
-        self.look_later(cx);
+        self.schedule_check_if_needed(cx);
     }
 
     /// Returns whether a message has this node's epoch for the chain. On a mismatch, the side that is behind gets the
     /// newer configuration.
-    fn is_of_our_time(&self, cx: &mut Context<'_>, from: NodeId, of: ChainId, message: &ChainMessage) -> bool {
+    fn has_current_epoch(&self, cx: &mut Context<'_>, from: NodeId, chain: ChainId, message: &ChainMessage) -> bool {
         let cluster = &cx.shared.cluster;
-        if !cluster.could_name(of.group, of.partition) || !cluster.is_chain(of.group) {
+        if !cluster.has_partition(chain.group, chain.partition) || !cluster.is_chain(chain.group) {
             return false;
         }
-        let known = chain_id(cluster, (of.group, of.partition));
-        if of.epoch < known.epoch {
+        let current = chain_id(cluster, (chain.group, chain.partition));
+        if chain.epoch < current.epoch {
             sometimes!(cx, "chain: a message has a stale epoch");
-            let config = cx.shared.cluster.partition_config(of.group, of.partition);
+            let config = cx.shared.cluster.partition_config(chain.group, chain.partition);
             cx.send(from, Body::Configuration(ConfigurationMessage::Newer { config }));
-        } else if of.epoch > known.epoch && !matches!(message, ChainMessage::Behind { .. }) {
+        } else if chain.epoch > current.epoch && !matches!(message, ChainMessage::Behind { .. }) {
             sometimes!(cx, "chain: a message has an epoch that is not known yet");
-            cx.send(from, Body::Chain(ChainMessage::Behind { of: known }));
+            cx.send(from, Body::Chain(ChainMessage::Behind { of: current }));
         }
-        of.epoch == known.epoch
+        chain.epoch == current.epoch
     }
 
     fn answer(cx: &mut Context<'_>, to: NodeId, request: RequestId, answer: ChainAnswer) {
@@ -251,131 +253,140 @@ impl Chain {
     }
 
     /// Handles an update from the predecessor.
-    fn on_append(&mut self, cx: &mut Context<'_>, place: Place, from: NodeId, update: Update) {
+    fn on_append(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, update: Update) {
         let me = cx.shared.me;
-        let Some(link) = self.links.get_mut(&place) else { return };
-        let takes = match &link.stage {
-            Stage::Open => true,
-            Stage::Joining(joining) => joining.is_based,
-            Stage::Opening | Stage::Damaged => false,
+        let Some(link) = self.links.get_mut(&partition) else { return };
+        let accepts = match &link.stage {
+            LinkState::Open => true,
+            LinkState::Joining(joining) => joining.has_base,
+            LinkState::Opening | LinkState::Damaged => false,
         };
-        if !takes || link.members.before(me) != Some(from) {
+        if !accepts || link.members.predecessor(me) != Some(from) {
             return;
         }
-        let at = update.place();
-        if at <= link.last() {
-            if let Some(held) = link.updates.get(&at) {
+        let at = update.sequence();
+        if at <= link.last_sequence() {
+            if let Some(entry) = link.updates.get(&at) {
                 assert!(
-                    held.update.version == update.version,
+                    entry.update.version == update.version,
                     "all members must have the same update at a sequence number"
                 );
             }
             // A duplicate means that the predecessor is waiting for a response: report progress.
-            let of = link.of;
-            let word = match at <= link.committed {
-                true => ChainMessage::Committed { of, up_to: link.committed },
-                false => ChainMessage::Ready { of, up_to: link.last(), stored: link.stored },
+            let chain = link.chain;
+            let reply = match at <= link.committed {
+                true => ChainMessage::Committed { of: chain, up_to: link.committed },
+                false => ChainMessage::Ready { of: chain, up_to: link.last_sequence(), stored: link.stored },
             };
-            return cx.send(from, Body::Chain(word));
+            return cx.send(from, Body::Chain(reply));
         }
-        sometimes!(cx, at > link.last() + 1, "chain: an update arrives out of order");
-        let mut next = link.in_turn(update);
+        sometimes!(cx, at > link.last_sequence() + 1, "chain: an update arrives out of order");
+        let mut next = link.accept_or_buffer(update);
         while let Some(update) = next {
-            self.take(cx, place, update, None);
-            next = self.links.get_mut(&place).expect("the link was found above").next_early();
+            self.accept_update(cx, partition, update, None);
+            next = self.links.get_mut(&partition).expect("the link was found above").pop_buffered();
         }
     }
 
     /// Accepts and persists the next update. The same write may apply committed updates to the data rows.
-    fn take(&mut self, cx: &mut Context<'_>, place: Place, update: Update, asked_by: Option<(NodeId, Option<There>)>) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        self.bytes += update.bytes();
-        let at = update.place();
-        if link.committed == link.last() {
-            (link.heard, link.again) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
+    fn accept_update(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        update: Update,
+        requester: Option<(NodeId, Option<ObservedValue>)>,
+    ) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        self.unapplied_bytes += update.bytes();
+        let at = update.sequence();
+        if link.committed == link.last_sequence() {
+            (link.successor_heard_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
         }
-        link.take(update, asked_by);
-        self.write(cx, place, at);
-        self.look_later(cx);
+        link.append(update, requester);
+        self.write(cx, partition, at);
+        self.schedule_check_if_needed(cx);
     }
 
-    fn write(&mut self, cx: &mut Context<'_>, place: Place, at: u64) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        let row = row_at(updates(place.0, place.1), at);
+    fn write(&mut self, cx: &mut Context<'_>, partition: PartitionRef, at: u64) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        let row = row_at(update_range(partition.0, partition.1), at);
         let value = link.updates[&at].update.encode();
-        let mut steps = Several::one(Step::Put { row, value });
-        if link.is_much_unsettled() {
-            steps.more = settling(link).unwrap_or_default();
+        let mut steps = NonEmpty::one(Step::Put { row, value });
+        if link.should_apply() {
+            steps.more = apply_steps(link).unwrap_or_default();
         }
-        let has_page = !steps.more.is_empty();
+        let has_checkpoint = !steps.more.is_empty();
         let token = cx.store(Owner::Chain, StoreOp::Apply { steps });
-        self.storing.insert(token, (Asking { place, born: link.born }, Storing::Update { at, has_page }));
+        self.in_flight.insert(
+            token,
+            (ReplicaInstance { partition, instance: link.instance }, StorePurpose::Update { at, has_checkpoint }),
+        );
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let (Asking { place, born }, storing) =
-            self.storing.remove(&token).expect("each storage operation completes exactly once");
-        if self.links.get(&place).is_none_or(|link| link.born != born) {
-            if let Storing::Read(reader) = storing {
+        let (ReplicaInstance { partition, instance }, purpose) =
+            self.in_flight.remove(&token).expect("each storage operation completes exactly once");
+        if self.links.get(&partition).is_none_or(|link| link.instance != instance) {
+            if let StorePurpose::Read(reader) = purpose {
                 Self::answer(cx, reader.from, reader.request, ChainAnswer::Elsewhere);
             }
             return;
         }
         let failed = if let StoreOutcome::Failed { error } = outcome { Some(error) } else { None };
-        match storing {
-            Storing::Open => self.on_opened(cx, place, outcome),
-            Storing::Clear { from } => self.on_cleared(cx, place, from, outcome),
-            Storing::Update { at, has_page } => {
-                if has_page || failed == Some(StoreError::Corrupt) {
-                    self.on_page(cx, place, failed);
+        match purpose {
+            StorePurpose::Open => self.on_opened(cx, partition, outcome),
+            StorePurpose::Clear { from } => self.on_cleared(cx, partition, from, outcome),
+            StorePurpose::Update { at, has_checkpoint } => {
+                if has_checkpoint || failed == Some(StoreError::Corrupt) {
+                    self.on_checkpoint_written(cx, partition, failed);
                 }
-                self.on_written(cx, place, at, failed.is_none());
+                self.on_written(cx, partition, at, failed.is_none());
             }
-            Storing::Page => self.on_page(cx, place, failed),
-            Storing::Look(key) => self.on_looked(cx, place, key, outcome),
-            Storing::Read(reader) => self.on_read(cx, place, reader, outcome),
-            Storing::Fetch { to, above, after } => self.on_fetched(cx, place, to, above, after, outcome),
-            Storing::Rows { resume, has_page } => {
-                if has_page {
-                    self.on_base(cx, place, failed);
+            StorePurpose::Checkpoint => self.on_checkpoint_written(cx, partition, failed),
+            StorePurpose::ReadForWrite(key) => self.on_key_read(cx, partition, key, outcome),
+            StorePurpose::Read(reader) => self.on_read(cx, partition, reader, outcome),
+            StorePurpose::Fetch { to, above, after } => self.on_fetched(cx, partition, to, above, after, outcome),
+            StorePurpose::Rows { resume, has_checkpoint } => {
+                if has_checkpoint {
+                    self.on_base_written(cx, partition, failed);
                 }
-                self.on_rows_stored(cx, place, resume, failed);
+                self.on_rows_stored(cx, partition, resume, failed);
             }
         }
-        self.look_later(cx);
+        self.schedule_check_if_needed(cx);
     }
 
     /// Handles completion of an update's write, successful or not.
-    fn on_written(&mut self, cx: &mut Context<'_>, place: Place, at: u64, is_durable: bool) {
-        let Some(link) = self.links.get_mut(&place).filter(|link| link.stage != Stage::Damaged) else { return };
-        let held = link.updates.get_mut(&at).expect("an update cannot commit before it is durable here");
+    fn on_written(&mut self, cx: &mut Context<'_>, partition: PartitionRef, at: u64, is_durable: bool) {
+        let Some(link) = self.links.get_mut(&partition).filter(|link| link.stage != LinkState::Damaged) else { return };
+        let entry = link.updates.get_mut(&at).expect("an update cannot commit before it is durable here");
         if !is_durable {
             sometimes!(cx, "chain: writing an update fails");
-            held.disk = OnDisk::Failed;
-            link.failing.get_or_insert(cx.instant());
+            entry.disk = WriteState::Failed;
+            link.failing_since.get_or_insert(cx.instant());
             return;
         }
-        held.disk = OnDisk::Has;
+        entry.disk = WriteState::Durable;
         let from = link.stored;
-        while link.updates.get(&(link.stored + 1)).is_some_and(|held| held.disk == OnDisk::Has) {
+        while link.updates.get(&(link.stored + 1)).is_some_and(|entry| entry.disk == WriteState::Durable) {
             link.stored += 1;
         }
-        if link.stored == link.last() {
-            link.failing = None;
+        if link.stored == link.last_sequence() {
+            link.failing_since = None;
         }
-        self.hand_on(cx, place, from);
+        self.forward(cx, partition, from);
     }
 
     /// Forwards the durable updates after sequence number `from` to the successor. On the tail, commits them instead.
-    fn hand_on(&mut self, cx: &mut Context<'_>, place: Place, from: u64) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        let (of, me, up_to) = (link.of, cx.shared.me, link.stored);
-        let Some(next) = link.members.behind(me) else {
+    fn forward(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: u64) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        let (chain, me, up_to) = (link.chain, cx.shared.me, link.stored);
+        let Some(next) = link.members.successor(me) else {
             if link.members.all().next_back() == Some(me) && up_to > link.committed {
-                cx.account(|| ChainNotice::Committed { of, up_to });
+                cx.trace_request(|| ChainNotice::Committed { of: chain, up_to });
                 let others = link.members.all().filter(|member| *member != me);
-                others.for_each(|member| cx.send(member, Body::Chain(ChainMessage::Committed { of, up_to })));
-                self.commit(cx, place, up_to);
+                others.for_each(|member| cx.send(member, Body::Chain(ChainMessage::Committed { of: chain, up_to })));
+                self.commit(cx, partition, up_to);
             }
             return;
         };
@@ -383,106 +394,108 @@ impl Chain {
             return;
         }
         let mut bytes = 0;
-        for (at, Held { update, .. }) in link.updates.range(from + 1..=up_to) {
+        for (at, PendingUpdate { update, .. }) in link.updates.range(from + 1..=up_to) {
             // The successor reports its progress after these, which triggers the next burst.
-            if bytes > AGAIN_BYTES {
+            if bytes > BURST_BYTES_MAX {
                 break;
             }
             bytes += update.bytes();
-            link.handed = *at;
-            cx.send(next, Body::Chain(ChainMessage::Append { of, update: update.clone() }));
+            link.sent_up_to = *at;
+            cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: update.clone() }));
         }
     }
 
     /// Handles the tail's notification that all updates up to `up_to` are committed.
-    fn on_committed(&mut self, cx: &mut Context<'_>, place: Place, from: NodeId, up_to: u64) {
-        let Some(link) = self.links.get_mut(&place) else { return };
-        if Some(from) == link.members.behind(cx.shared.me) {
-            link.heard = cx.instant();
+    fn on_committed(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, up_to: u64) {
+        let Some(link) = self.links.get_mut(&partition) else { return };
+        if Some(from) == link.members.successor(cx.shared.me) {
+            link.successor_heard_at = cx.instant();
         }
         // Never commit beyond the local log, which may have lost updates undetected.
         let up_to = up_to.min(link.stored);
-        if up_to > link.committed && matches!(link.stage, Stage::Open | Stage::Joining(_)) {
-            self.commit(cx, place, up_to);
+        if up_to > link.committed && matches!(link.stage, LinkState::Open | LinkState::Joining(_)) {
+            self.commit(cx, partition, up_to);
         }
     }
 
     /// Marks all updates up to `up_to` as committed, and answers the requests waiting for them.
-    fn commit(&mut self, cx: &mut Context<'_>, place: Place, up_to: u64) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
+    fn commit(&mut self, cx: &mut Context<'_>, partition: PartitionRef, up_to: u64) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let from = core::mem::replace(&mut link.committed, up_to);
-        (link.heard, link.again) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
-        for (_, held) in link.updates.range_mut(from + 1..=up_to) {
-            Self::answer_done(cx, held);
+        (link.successor_heard_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
+        for (_, entry) in link.updates.range_mut(from + 1..=up_to) {
+            Self::reply_committed(cx, entry);
         }
-        self.wake_readers(cx, place);
+        self.wake_readers(cx, partition);
     }
 
     /// Handles a progress report from the successor.
-    fn on_ready(&mut self, cx: &mut Context<'_>, place: Place, from: NodeId, (up_to, stored): (u64, u64)) {
-        let Some(link) = self.links.get_mut(&place) else { return };
-        if link.members.behind(cx.shared.me) == Some(from) && link.stage == Stage::Open {
-            link.heard = cx.instant();
-            (link.has, link.theirs) = (up_to, stored);
+    fn on_ready(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, (up_to, stored): (u64, u64)) {
+        let Some(link) = self.links.get_mut(&partition) else { return };
+        if link.members.successor(cx.shared.me) == Some(from) && link.stage == LinkState::Open {
+            link.successor_heard_at = cx.instant();
+            (link.successor_received, link.successor_stored) = (up_to, stored);
             // Missing updates are in flight or will be resent on a timer. Resending on every report would create
             // duplicates, each of which triggers another report.
-            if up_to >= link.handed {
-                let from = up_to.max(link.page.settled);
-                self.hand_on(cx, place, from);
+            if up_to >= link.sent_up_to {
+                let from = up_to.max(link.checkpoint.settled);
+                self.forward(cx, partition, from);
             }
         }
     }
 
     /// Applies committed updates on partitions that have no new write to carry them. Handles few partitions at a time,
     /// because clients wait meanwhile.
-    fn settle_some(&mut self, cx: &mut Context<'_>) {
+    fn apply_idle_partitions(&mut self, cx: &mut Context<'_>) {
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
-        let waits = |link: &Link| link.committed > link.page.settled && now >= link.settled_at + resend;
-        let waiting = self.links.iter().filter(|(_, link)| waits(link));
-        let mut waiting: Vec<(Instant, Place)> = waiting.map(|(place, link)| (link.settled_at, *place)).collect();
+        let is_due = |link: &Link| link.committed > link.checkpoint.settled && now >= link.applied_at + resend;
+        let waiting = self.links.iter().filter(|(_, link)| is_due(link));
+        let mut waiting: Vec<(Instant, PartitionRef)> =
+            waiting.map(|(partition, link)| (link.applied_at, *partition)).collect();
         waiting.sort_unstable();
-        waiting.into_iter().take(SETTLED_TOGETHER).for_each(|(_, place)| self.settle(cx, place));
+        waiting.into_iter().take(APPLY_PARTITIONS_MAX).for_each(|(_, partition)| self.apply_committed(cx, partition));
     }
 
     /// Applies one partition's committed updates to the data rows.
-    fn settle(&mut self, cx: &mut Context<'_>, place: Place) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        let Some(steps) = settling(link).and_then(Several::of) else { return };
-        self.write_page(cx, place, steps);
+    fn apply_committed(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        let Some(steps) = apply_steps(link).and_then(NonEmpty::of) else { return };
+        self.write_checkpoint(cx, partition, steps);
     }
 
-    fn write_page(&mut self, cx: &mut Context<'_>, place: Place, steps: Several<Step>) {
-        let link = &self.links[&place];
-        assert!(link.next_page.is_some(), "the next checkpoint must be set before it is written");
+    fn write_checkpoint(&mut self, cx: &mut Context<'_>, partition: PartitionRef, steps: NonEmpty<Step>) {
+        let link = &self.links[&partition];
+        assert!(link.pending_checkpoint.is_some(), "the next checkpoint must be set before it is written");
         let token = cx.store(Owner::Chain, StoreOp::Apply { steps });
-        self.storing.insert(token, (Asking { place, born: link.born }, Storing::Page));
+        self.in_flight
+            .insert(token, (ReplicaInstance { partition, instance: link.instance }, StorePurpose::Checkpoint));
     }
 
     /// Handles completion of an operation that may have written a checkpoint.
-    fn on_page(&mut self, cx: &mut Context<'_>, place: Place, failed: Option<StoreError>) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
+    fn on_checkpoint_written(&mut self, cx: &mut Context<'_>, partition: PartitionRef, failed: Option<StoreError>) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         if failed == Some(StoreError::Corrupt) {
-            return self.damaged(cx, place);
+            return self.mark_damaged(cx, partition);
         }
-        let Some(page) = link.next_page.take() else { return };
-        link.settled_at = cx.instant();
+        let Some(checkpoint) = link.pending_checkpoint.take() else { return };
+        link.applied_at = cx.instant();
         if failed.is_none() {
-            let before = link.held_bytes;
-            link.turn_page(page);
-            self.bytes -= before - link.held_bytes;
-            self.go_on_fetching(cx, place);
+            let before = link.unapplied_bytes;
+            link.install_checkpoint(checkpoint);
+            self.unapplied_bytes -= before - link.unapplied_bytes;
+            self.continue_fetch(cx, partition);
         }
     }
 
     /// Stops serving a partition after a read failed. Its updates and data rows may be lost.
-    fn damaged(&mut self, cx: &mut Context<'_>, place: Place) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
+    fn mark_damaged(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         // A new instance id makes the storage operations still in flight obsolete.
-        self.born += 1;
-        (link.born, link.stage) = (self.born, Stage::Damaged);
-        (link.next_page, link.failing) = (None, Some(cx.instant()));
-        let readers: Vec<Reader> = link.reading.take_readers().collect();
-        link.looking.clear();
+        self.last_instance += 1;
+        (link.instance, link.stage) = (self.last_instance, LinkState::Damaged);
+        (link.pending_checkpoint, link.failing_since) = (None, Some(cx.instant()));
+        let readers: Vec<ReadRequest> = link.pending_reads.take_readers().collect();
+        link.awaiting_read.clear();
         for reader in readers {
             Self::answer(cx, reader.from, reader.request, ChainAnswer::Elsewhere);
         }
@@ -490,33 +503,34 @@ impl Chain {
 
     /// Schedules a check after a peer became unreachable, since it may have to be removed from a chain.
     pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>) {
-        self.look_later(cx);
+        self.schedule_check_if_needed(cx);
     }
 
-    fn look_later(&mut self, cx: &mut Context<'_>) {
-        if !cx.shared.timers.is_set(ChainTimer::Look) && self.is_restless(cx) {
-            self.look_soon(cx);
+    fn schedule_check_if_needed(&mut self, cx: &mut Context<'_>) {
+        if !cx.shared.timers.is_set(ChainTimer::Look) && self.needs_check(cx) {
+            self.schedule_check(cx);
         }
     }
 
-    fn look_soon(&mut self, cx: &mut Context<'_>) {
-        let at = cx.instant() + pause(cx);
-        self.due = Some(at);
+    fn schedule_check(&mut self, cx: &mut Context<'_>) {
+        let at = cx.instant() + check_interval(cx);
+        self.next_check_at = Some(at);
         cx.shared.timers.set(ChainTimer::Look, at);
     }
 
-    fn is_restless(&self, cx: &Context<'_>) -> bool {
-        let is_away = |node: NodeId| !cx.shared.liveness.reachable(node);
-        let lacks = |link: &Link| link.members.all().any(is_away) && link.members.all().count() > 1;
+    fn needs_check(&self, cx: &Context<'_>) -> bool {
+        let is_unreachable = |node: NodeId| !cx.shared.reachability.is_reachable(node);
+        let has_unreachable_member =
+            |link: &Link| link.members.all().any(is_unreachable) && link.members.all().count() > 1;
         !self.requests.is_empty()
-            || self.is_read(cx)
-            || !self.out.is_empty()
-            || !self.knocks.is_empty()
-            || !self.mute.is_empty()
-            || self.links.values().any(|link| link.has_work() || lacks(link))
+            || self.has_recent_reads(cx)
+            || !self.excluded.is_empty()
+            || !self.rejoin_requests.is_empty()
+            || !self.unresponsive_heads.is_empty()
+            || self.links.values().any(|link| link.has_work() || has_unreachable_member(link))
     }
 
-    pub(crate) fn invariants(&self, shared: &NodeState) {
+    pub(crate) fn check_invariants(&self, shared: &NodeState) {
         assert!(
             self.requests.is_empty() || shared.timers.is_set(ChainTimer::Look),
             "pending requests have a timer set"
@@ -524,39 +538,45 @@ impl Chain {
     }
 
     /// Checks the invariants of every local replica.
-    pub(crate) fn scan(&self) {
-        self.links.values().for_each(Link::invariants);
-        assert!(self.links.values().map(|link| link.held_bytes).sum::<usize>() == self.bytes);
+    pub(crate) fn check_all_invariants(&self) {
+        self.links.values().for_each(Link::check_invariants);
+        assert!(self.links.values().map(|link| link.unapplied_bytes).sum::<usize>() == self.unapplied_bytes);
     }
 }
 
 /// Returns the steps that apply all committed updates and advance the checkpoint. Returns `None` if there are none or a
 /// checkpoint is already being written.
-fn settling(link: &mut Link) -> Option<Vec<Step>> {
-    let (from, up_to) = (link.page.settled, link.committed);
-    if up_to == from || link.next_page.is_some() || !matches!(link.stage, Stage::Open | Stage::Joining(_)) {
+fn apply_steps(link: &mut Link) -> Option<Vec<Step>> {
+    let (from, up_to) = (link.checkpoint.settled, link.committed);
+    if up_to == from
+        || link.pending_checkpoint.is_some()
+        || !matches!(link.stage, LinkState::Open | LinkState::Joining(_))
+    {
         return None;
     }
-    let next = link.page_at(up_to);
-    let range = updates(link.of.group, link.of.partition);
+    let next = link.checkpoint_at(up_to);
+    let range = update_range(link.chain.group, link.chain.partition);
     let mut steps = Vec::from([Step::Settle { range, after: from, up_to }]);
-    steps.extend(page_steps(link.of, &next));
-    link.next_page = Some(next);
+    steps.extend(checkpoint_steps(link.chain, &next));
+    link.pending_checkpoint = Some(next);
     Some(steps)
 }
 
 /// Returns the steps that write a checkpoint and the client rows that change with it.
-fn page_steps(of: ChainId, NextPage { page, clients }: &NextPage) -> impl Iterator<Item = Step> {
-    let range = updates(of.group, of.partition);
-    let page = Step::Put { row: row_at(range, 0), value: page.encode() };
+fn checkpoint_steps(
+    chain: ChainId,
+    PendingCheckpoint { checkpoint, clients }: &PendingCheckpoint,
+) -> impl Iterator<Item = Step> {
+    let range = update_range(chain.group, chain.partition);
+    let checkpoint = Step::Put { row: row_at(range, 0), value: checkpoint.encode() };
     let clients = clients.iter().map(move |(client, results)| match (row_of(range, client), results) {
         (row, Some(results)) => Step::Put { row, value: results.encode() },
         (row, None) => Step::Delete { row },
     });
-    core::iter::once(page).chain(clients)
+    core::iter::once(checkpoint).chain(clients)
 }
 
-marks! {
+coverage_points! {
     "chain: writing an update fails",
     "chain: an update arrives out of order",
     "chain: a message has an epoch that is not known yet",
@@ -564,5 +584,11 @@ marks! {
 }
 
 /// The coverage tables of this module.
-pub(crate) const TABLES: &[&Marks] =
-    &[&MARKS, &head::MARKS, &join::MARKS, &eviction::MARKS, &read::MARKS, &requests::MARKS];
+pub(crate) const TABLES: &[&CoverageTable] = &[
+    &COVERAGE_POINTS,
+    &head::COVERAGE_POINTS,
+    &join::COVERAGE_POINTS,
+    &eviction::COVERAGE_POINTS,
+    &read::COVERAGE_POINTS,
+    &requests::COVERAGE_POINTS,
+];

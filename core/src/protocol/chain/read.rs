@@ -13,120 +13,136 @@
 //! Source: Terrace and Freedman, *Object Storage on CRAQ* (USENIX ATC 2009), section 2.3. In CRAQ a member asks the
 //! tail which version is committed; here it waits for the tail's commit notification, which is sent anyway.
 
-use super::link::{Link, Stage};
-use super::read_queue::{Reader, Reading};
-use super::{Asking, Chain, Storing};
+use super::link::{Link, LinkState};
+use super::read_queue::{PendingReads, ReadRequest};
+use super::{Chain, ReplicaInstance, StorePurpose};
 use crate::io::effect::ChainNotice;
 use crate::io::message::{Body, ChainAnswer, ChainMessage};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::context::Context;
-use crate::state::merkle::Place;
-use crate::types::coverage::{marks, sometimes};
+use crate::state::merkle::PartitionRef;
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::NodeId;
 use crate::types::row::{Row, RowValue};
-use crate::types::version::{Content, Record, Stamped, Version};
+use crate::types::version::{Content, Record, Version, VersionedValue};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 impl Chain {
     /// Handles a read request from a coordinator.
-    pub(super) fn read(&mut self, cx: &mut Context<'_>, place: Place, reader: Reader) {
+    pub(super) fn on_read_request(&mut self, cx: &mut Context<'_>, partition: PartitionRef, reader: ReadRequest) {
         let me = cx.shared.me;
-        let open = self.links.get_mut(&place).filter(|link| link.stage == Stage::Open);
+        let open = self.links.get_mut(&partition).filter(|link| link.stage == LinkState::Open);
         let Some(link) = open.filter(|link| link.members.serving.contains(&me)) else {
             return Self::answer(cx, reader.from, reader.request, ChainAnswer::Elsewhere);
         };
-        if let Some(newest) = link.newest(&reader.key).map(|update| update.place()).filter(|at| *at > link.committed) {
+        if let Some(newest) = link.newest(&reader.key).map(|update| update.sequence()).filter(|at| *at > link.committed)
+        {
             sometimes!(cx, "reading: a key's latest update is not committed yet");
-            return link.reading.behind.push((newest, reader));
+            return link.pending_reads.awaiting_commit.push((newest, reader));
         }
-        self.look_up(cx, place, reader);
+        self.look_up(cx, partition, reader);
     }
 
     /// Looks up the value in the committed updates, or else on disk.
-    fn look_up(&mut self, cx: &mut Context<'_>, place: Place, reader: Reader) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        match link.newest_committed(&reader.key).and_then(Link::held_by) {
-            Some(held) => self.found(cx, place, reader, Some(held)),
+    fn look_up(&mut self, cx: &mut Context<'_>, partition: PartitionRef, reader: ReadRequest) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        match link.newest_committed(&reader.key).and_then(Link::written_state) {
+            Some(current) => self.reply_when_confirmed(cx, partition, reader, Some(current)),
             None => {
-                let row = Row::data(place.0, place.1, reader.key.clone());
-                let asking = Asking { place, born: link.born };
+                let row = Row::data(partition.0, partition.1, reader.key.clone());
+                let instance = ReplicaInstance { partition, instance: link.instance };
                 let token = cx.store(crate::types::id::Owner::Chain, StoreOp::Read { row });
-                self.storing.insert(token, (asking, Storing::Read(reader)));
+                self.in_flight.insert(token, (instance, StorePurpose::Read(reader)));
             }
         }
     }
 
-    pub(super) fn on_read(&mut self, cx: &mut Context<'_>, place: Place, reader: Reader, outcome: StoreOutcome) {
-        match held_in(outcome) {
-            Ok(held) => self.found(cx, place, reader, held),
+    pub(super) fn on_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        reader: ReadRequest,
+        outcome: StoreOutcome,
+    ) {
+        match stored_state(outcome) {
+            Ok(current) => self.reply_when_confirmed(cx, partition, reader, current),
             Err(()) => {
-                self.damaged(cx, place);
+                self.mark_damaged(cx, partition);
                 Self::answer(cx, reader.from, reader.request, ChainAnswer::Elsewhere);
             }
         }
     }
 
     /// Replies with the value once this node's membership is certain.
-    fn found(&mut self, cx: &mut Context<'_>, place: Place, reader: Reader, held: Option<(Version, Content)>) {
-        let (version, value) = match held {
+    fn reply_when_confirmed(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        reader: ReadRequest,
+        current: Option<(Version, Content)>,
+    ) {
+        let (version, value) = match current {
             Some((version, Content::Value(value))) => (version, Some(value)),
             Some((version, Content::Tombstone)) => (version, None),
             None => (Version::ABSENT, None),
         };
         let answer = ChainAnswer::Found { version, value };
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
-        self.read_at = Some(cx.instant());
-        let is_sure = cx.shared.lease.holds(cx.instant(), cx.shared.cluster.epoch());
-        sometimes!(cx, is_sure, "reading: a member serves a local read under its lease");
-        if is_sure || link.members.all().count() == 1 {
-            let of = link.of;
-            cx.account(|| ChainNotice::AnsweredAlone { of });
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        self.last_read_at = Some(cx.instant());
+        let has_lease = cx.shared.lease.is_valid(cx.instant(), cx.shared.cluster.epoch());
+        sometimes!(cx, has_lease, "reading: a member serves a local read under its lease");
+        if has_lease || link.members.all().count() == 1 {
+            let chain = link.chain;
+            cx.trace_request(|| ChainNotice::AnsweredAlone { of: chain });
             return Self::answer(cx, reader.from, reader.request, answer);
         }
-        link.reading.doubted.push((reader, answer));
-        Self::confirm(cx, link);
+        link.pending_reads.unconfirmed.push((reader, answer));
+        Self::start_confirmation(cx, link);
     }
 
     /// Starts a round that asks all other members to confirm the epoch, unless one is in flight or no read needs it.
-    pub(super) fn confirm(cx: &mut Context<'_>, link: &mut Link) {
-        let Reading { doubted, asked, round, .. } = &mut link.reading;
-        if asked.is_some() || doubted.is_empty() {
+    pub(super) fn start_confirmation(cx: &mut Context<'_>, link: &mut Link) {
+        let PendingReads { unconfirmed, confirming, round, .. } = &mut link.pending_reads;
+        if confirming.is_some() || unconfirmed.is_empty() {
             return;
         }
         *round += 1;
         let others: BTreeSet<NodeId> = link.members.all().filter(|member| *member != cx.shared.me).collect();
-        let question = ChainMessage::Confirm { of: link.of, round: *round };
-        others.iter().for_each(|member| cx.send(*member, Body::Chain(question.clone())));
-        *asked = Some((others, core::mem::take(doubted)));
+        let request = ChainMessage::Confirm { of: link.chain, round: *round };
+        others.iter().for_each(|member| cx.send(*member, Body::Chain(request.clone())));
+        *confirming = Some((others, core::mem::take(unconfirmed)));
     }
 
     /// Resends the confirmation request to the members that have not replied.
-    pub(super) fn confirm_again(cx: &mut Context<'_>, link: &Link) {
-        let Some((missing, _)) = &link.reading.asked else { return };
-        let question = ChainMessage::Confirm { of: link.of, round: link.reading.round };
-        missing.iter().for_each(|member| cx.send(*member, Body::Chain(question.clone())));
+    pub(super) fn resend_confirmation(cx: &mut Context<'_>, link: &Link) {
+        let Some((missing, _)) = &link.pending_reads.confirming else { return };
+        let request = ChainMessage::Confirm { of: link.chain, round: link.pending_reads.round };
+        missing.iter().for_each(|member| cx.send(*member, Body::Chain(request.clone())));
     }
 
-    pub(super) fn on_confirmed(&mut self, cx: &mut Context<'_>, place: Place, from: NodeId, round: u64) {
-        let Some(link) = self.links.get_mut(&place).filter(|link| link.reading.round == round) else { return };
-        let Some((missing, _)) = &mut link.reading.asked else { return };
+    pub(super) fn on_confirmed(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, round: u64) {
+        let Some(link) = self.links.get_mut(&partition).filter(|link| link.pending_reads.round == round) else {
+            return;
+        };
+        let Some((missing, _)) = &mut link.pending_reads.confirming else { return };
         missing.remove(&from);
         if missing.is_empty() {
-            let (_, answers) = link.reading.asked.take().expect("checked above");
+            let (_, answers) = link.pending_reads.confirming.take().expect("checked above");
             for (reader, answer) in answers {
                 Self::answer(cx, reader.from, reader.request, answer);
             }
-            Self::confirm(cx, link);
+            Self::start_confirmation(cx, link);
         }
     }
 
     /// Resumes the reads that were waiting for updates that have now committed.
-    pub(super) fn wake_readers(&mut self, cx: &mut Context<'_>, place: Place) {
-        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
+    pub(super) fn wake_readers(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let committed = link.committed;
-        let woken: Vec<(u64, Reader)> = link.reading.behind.extract_if(.., |(at, _)| *at <= committed).collect();
-        woken.into_iter().for_each(|(_, reader)| self.look_up(cx, place, reader));
+        let woken: Vec<(u64, ReadRequest)> =
+            link.pending_reads.awaiting_commit.extract_if(.., |(at, _)| *at <= committed).collect();
+        woken.into_iter().for_each(|(_, reader)| self.look_up(cx, partition, reader));
     }
 }
 
@@ -134,12 +150,12 @@ impl Chain {
 ///
 /// # Errors
 /// The row is unreadable or is not a chain record.
-pub(super) fn held_in(outcome: StoreOutcome) -> Result<Option<(Version, Content)>, ()> {
+pub(super) fn stored_state(outcome: StoreOutcome) -> Result<Option<(Version, Content)>, ()> {
     match outcome {
         StoreOutcome::Found { value: None } => Ok(None),
-        StoreOutcome::Found { value: Some(RowValue::Record(Record::Stamped(Stamped { version, content, .. }))) } => {
-            Ok(Some((version, content)))
-        }
+        StoreOutcome::Found {
+            value: Some(RowValue::Record(Record::Stamped(VersionedValue { version, content, .. }))),
+        } => Ok(Some((version, content))),
         StoreOutcome::Found { .. } | StoreOutcome::Failed { .. } => Err(()),
         StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => {
             unreachable!("a single-row read cannot return a scan or write outcome")
@@ -147,7 +163,7 @@ pub(super) fn held_in(outcome: StoreOutcome) -> Result<Option<(Version, Content)
     }
 }
 
-marks! {
+coverage_points! {
     "reading: a member serves a local read under its lease",
     "reading: a key's latest update is not committed yet",
 }

@@ -1,7 +1,7 @@
 //! Dot assignment: a put to a `siblings` key becomes a durable event on one replica before any other node sees it.
 //!
 //! The replica assigns the put's version, and its own storage records the put as an event of the key
-//! (`Siblings::mint`). The resulting record is sent to the other replicas only once that is durable. If it were sent
+//! (`Siblings::apply_put`). The resulting record is sent to the other replicas only once that is durable. If it were sent
 //! earlier, a crash could lose the event locally, and the replica's next event would appear to supersede it: a node
 //! that received both would drop the first.
 //!
@@ -12,15 +12,15 @@
 //! Sources: riak_kv#679 (a lost event whose counter was reused), #1046 and #1188 (sibling explosion from one put that
 //! several replicas had assigned dots to).
 
-use super::{Coordinator, Goal, Phase, sloppy};
+use super::{Coordinator, Phase, RequestKind, sloppy};
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
-use crate::io::message::Wanted;
-use crate::io::storage_op::{Done, Step, StoreError, StoreOp, StoreOutcome};
-use crate::state::context::{Context, Held, ToSelf};
-use crate::types::coverage::{marks, sometimes};
+use crate::io::message::QueryDetail;
+use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
+use crate::state::context::{Context, FallbackRecord, ToSelf};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{NodeId, Owner, RequestId, StoreToken};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::version::{Actor, Put, Record, Siblings, Summary, Version};
 use alloc::boxed::Box;
@@ -31,90 +31,93 @@ use super::admission::rejection;
 impl Coordinator {
     /// Returns the actor that assigns dots for the request's partition on this node: the local replica if it is in
     /// sync, or the node itself if it acts as a fallback because no replica is reachable.
-    pub(super) fn minter(&mut self, cx: &mut Context<'_>, request: RequestId) -> Option<Actor> {
+    pub(super) fn dot_actor(&mut self, cx: &mut Context<'_>, request: RequestId) -> Option<Actor> {
         let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
-        match cx.shared.cluster.replicas(pending.group, pending.partition).home(cx.shared.me) {
-            Some(home) => home.counted.then(|| cx.actor().of_copy(home.life)),
+        match cx.shared.cluster.replicas(pending.group, pending.partition).replica_on(cx.shared.me) {
+            Some(replica) => replica.counted.then(|| cx.actor().for_generation(replica.life)),
             None => {
-                let stands_in = sloppy::stands_in(cx, pending);
-                sometimes!(cx, stands_in, "dots: a fallback assigns a dot because no replica is reachable");
-                stands_in.then(|| cx.actor())
+                let is_fallback = sloppy::is_local_fallback(cx, pending);
+                sometimes!(cx, is_fallback, "dots: a fallback assigns a dot because no replica is reachable");
+                is_fallback.then(|| cx.actor())
             }
         }
     }
 
     /// Stores a put that has its version. On a fallback, hints for the replicas must be written with it.
-    pub(super) fn mint(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
+    pub(super) fn assign_dot(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
         let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
-        let place = (pending.group, pending.partition);
-        let replicas = cx.shared.cluster.replicas(place.0, place.1);
+        let partition = (pending.group, pending.partition);
+        let replicas = cx.shared.cluster.replicas(partition.0, partition.1);
         pending.epoch = replicas.epoch;
-        pending.phase = Phase::Mint;
-        if replicas.home(cx.shared.me).is_some() {
-            return self.mint_with(cx, request, version, Vec::new());
+        pending.phase = Phase::AssignDot;
+        if replicas.replica_on(cx.shared.me).is_some() {
+            return self.store_put_locally(cx, request, version, Vec::new());
         }
-        let homes = replicas.homes().map(|home| home.node).collect();
-        let held = Held { place, key: pending.key.clone(), bytes: pending.written_bytes(), homes };
-        cx.shared.to_self.push_back(ToSelf::Mint { request, version, held });
+        let replicas = replicas.replicas().map(|replica| replica.node).collect();
+        let fallback =
+            FallbackRecord { partition, key: pending.key.clone(), bytes: pending.write_bytes(), targets: replicas };
+        cx.shared.to_self.push_back(ToSelf::AssignDot { request, version, fallback });
     }
 
     /// Continues on a fallback with the hint steps, or forwards the put if the hint quota is exhausted.
-    pub(crate) fn mint_for_homes(
+    pub(crate) fn assign_dot_as_fallback(
         &mut self,
         cx: &mut Context<'_>,
         request: RequestId,
         version: Version,
-        notes: Option<Vec<Step>>,
+        hint_steps: Option<Vec<Step>>,
     ) {
-        match notes {
-            Some(notes) => self.mint_with(cx, request, version, notes),
-            None => self.mint_elsewhere(cx, request, version),
+        match hint_steps {
+            Some(hint_steps) => self.store_put_locally(cx, request, version, hint_steps),
+            None => self.withdraw_and_forward(cx, request, version),
         }
     }
 
     /// Issues a put to local storage, atomically with the steps in `more`.
-    fn mint_with(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version, more: Vec<Step>) {
+    fn store_put_locally(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version, more: Vec<Step>) {
         let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
-        let Goal::Write(write) = &pending.goal else { unreachable!("only writes are assigned a dot") };
-        let ends = Self::ends(cx, write.lasts);
+        let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes are assigned a dot") };
+        let expires_at = Self::expiry_time(cx, write.lifetime);
         let config = &cx.shared.config;
-        let is_home = cx.shared.cluster.replicas(pending.group, pending.partition).home(cx.shared.me).is_some();
+        let is_replica =
+            cx.shared.cluster.replicas(pending.group, pending.partition).replica_on(cx.shared.me).is_some();
         // During a move, up to twice as many replicas may assign dots.
-        let copies = cx.shared.cluster.place(&pending.key).map_or(1, |place| u32::from(place.keyspace.n));
+        let replica_count = cx.shared.cluster.locate(&pending.key).map_or(1, |location| u32::from(location.keyspace.n));
         let put = Put {
             version,
             content: write.content.clone(),
-            ends,
+            ends: expires_at,
             seen: write.seen.clone(),
             values_max: config.siblings_max,
-            bytes_max: config.record_bytes_max / (2 * copies),
-            is_alone: !is_home,
+            bytes_max: config.record_bytes_max / (2 * replica_count),
+            is_alone: !is_replica,
         };
-        let kind = if is_home { RowKind::Data } else { RowKind::Hint };
+        let kind = if is_replica { RowKind::Data } else { RowKind::Hint };
         let (group, partition) = (pending.group, pending.partition);
         let row = RowRange { kind, group, partition }.row(pending.key.bytes().clone());
-        let steps = Several { first: Step::Mint { row, put: Box::new(put) }, more };
+        let steps = NonEmpty { first: Step::Mint { row, put: Box::new(put) }, more };
         let token = cx.store(Owner::Coordinator, StoreOp::Apply { steps });
-        self.minting.insert(token, (request, version));
+        self.assigning_dots.insert(token, (request, version));
     }
 
     /// Forwards a put that this node has no space for and has stored nothing of.
-    fn mint_elsewhere(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        cx.account(|| CoordinatorNotice::Withdrawn { request, version });
+    fn withdraw_and_forward(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
+        cx.trace_request(|| CoordinatorNotice::Withdrawn { request, version });
         let pending = self.pending(request).expect("a request is kept while its put is in storage");
         let need = pending.need.at_least();
-        pending.phase = Phase::AwaitStamp { floor: Version::ABSENT };
+        pending.phase = Phase::AwaitTimestamp { floor: Version::ABSENT };
         self.forward(cx, request, Unavailable::TooManyRefusals { have: 0, need });
     }
 
     /// Handles completion of a dot assignment in local storage.
-    pub(crate) fn on_minted(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let (request, version) = self.minting.remove(&token).expect("each storage operation completes exactly once");
-        let minted = match outcome {
-            StoreOutcome::Applied { done: Several { first: Done::Minted(minted), .. }, .. } => *minted,
+    pub(crate) fn on_dot_assigned(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
+        let (request, version) =
+            self.assigning_dots.remove(&token).expect("each storage operation completes exactly once");
+        let assigned = match outcome {
+            StoreOutcome::Applied { done: NonEmpty { first: StepOutcome::Minted(assigned), .. }, .. } => *assigned,
             StoreOutcome::Failed { error: StoreError::Full } => {
                 sometimes!(cx, "dots: the disk is full");
-                return self.mint_elsewhere(cx, request, version);
+                return self.withdraw_and_forward(cx, request, version);
             }
             // The put is in the log and may still appear after a restart.
             StoreOutcome::Failed { error: StoreError::Corrupt | StoreError::Io } => {
@@ -125,67 +128,67 @@ impl Coordinator {
             }
             other => unreachable!("a dot assignment cannot have the outcome {other:?}"),
         };
-        match minted.seen {
-            Some(seen) => self.spread(cx, request, minted.record, seen),
+        match assigned.seen {
+            Some(seen) => self.replicate_put(cx, request, assigned.record, seen),
             None => {
                 sometimes!(cx, "dots: a key has too many siblings");
-                cx.account(|| CoordinatorNotice::Withdrawn { request, version });
-                let values = minted.record.values().len();
+                cx.trace_request(|| CoordinatorNotice::Withdrawn { request, version });
+                let values = assigned.record.values().len();
                 let refusal = Outcome::Refused(RequestRefusal::TooManySiblings { values });
                 self.answer(cx, request, rejection(refusal, None));
-                self.end(cx, request);
+                self.finish(cx, request);
             }
         }
     }
 
     /// Replicates a put that is now durable locally, by sending the key's whole record to the other replicas.
-    fn spread(&mut self, cx: &mut Context<'_>, request: RequestId, record: Siblings, seen: Summary) {
+    fn replicate_put(&mut self, cx: &mut Context<'_>, request: RequestId, record: Siblings, seen: Summary) {
         let pending = self.pending(request).expect("a request is kept while its put is in storage");
-        let minted_under = pending.epoch;
-        let mut tally = Self::tally(cx, pending);
-        if pending.epoch == minted_under {
+        let assigned_epoch = pending.epoch;
+        let mut tally = Self::new_tally(cx, pending);
+        if pending.epoch == assigned_epoch {
             tally.ack(cx.shared.me);
         } else {
             sometimes!(cx, "dots: the replicas changed during the assignment");
         }
-        self.store_minted(cx, request, (seen.newest(), seen), tally, record.into());
+        self.begin_store_with_dot(cx, request, (seen.newest(), seen), tally, record.into());
     }
 
     /// Starts the store phase for a record that contains the put, sending it to the replicas that have not acked.
-    fn store_minted(
+    fn begin_store_with_dot(
         &mut self,
         cx: &mut Context<'_>,
         request: RequestId,
-        minted: (Version, Summary),
+        assigned: (Version, Summary),
         tally: Tally,
         record: Record,
     ) {
         let pending = self.pending(request).expect("only a request in flight can be stored");
-        let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes are assigned a dot") };
-        let version = minted.0;
-        write.minted = Some(Box::new(minted));
+        let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes are assigned a dot") };
+        let version = assigned.0;
+        write.assigned = Some(Box::new(assigned));
         if let Some(id) = pending.id.clone() {
-            self.operations.chose(&id, version);
+            self.operations.set_version(&id, version);
         }
-        let is_enough = tally.verdict() == Verdict::Reached;
-        self.begin(cx, request, Phase::Store { tally, record, write_back: false });
-        if is_enough {
-            self.store_done(cx, request);
+        let has_quorum = tally.verdict() == Verdict::Reached;
+        self.begin_phase(cx, request, Phase::Store { tally, record, write_back: false });
+        if has_quorum {
+            self.on_store_quorum(cx, request);
         }
     }
 
     /// Starts the retry of a put that already has a dot. The existing event is looked up, not recreated: the retry may
     /// lack the original causal context, and without it the put would supersede nothing.
-    pub(super) fn find_again(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
+    pub(super) fn begin_retry_lookup(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
         let pending = self.pending(request).expect("only a request in flight can be retried");
-        let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes have a version") };
+        let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes have a version") };
         write.presented = Some(version);
-        self.query(cx, request, Wanted::Record);
+        self.begin_query(cx, request, QueryDetail::Record);
     }
 
     /// Continues a retry after its query phase. If a replica has the put, the merged record is stored on a quorum;
     /// otherwise the outcome is unknown.
-    pub(super) fn found_again(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
+    pub(super) fn on_retry_lookup_done(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
         let pending = self.pending(request).expect("only a request in flight can finish a query");
         let Phase::Query(query) = &pending.phase else { unreachable!("the request is in its query phase") };
         let event = Summary::of_event(version);
@@ -193,30 +196,30 @@ impl Coordinator {
         let Some(Record::Siblings(record)) = found else {
             let rejection = rejection(Outcome::Unknown, Some(version));
             self.answer(cx, request, rejection);
-            return self.end(cx, request);
+            return self.finish(cx, request);
         };
-        let holders: Vec<NodeId> = query.holders().collect();
-        let mut tally = Self::tally(cx, pending);
+        let holders: Vec<NodeId> = query.up_to_date_nodes().collect();
+        let mut tally = Self::new_tally(cx, pending);
         for holder in holders {
             tally.ack(holder);
         }
-        let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes have a version") };
-        let seen = record.seen_by(version, &write.seen);
-        self.store_minted(cx, request, (version, seen), tally, Record::Siblings(record));
+        let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes have a version") };
+        let seen = record.context_after_write(version, &write.seen);
+        self.begin_store_with_dot(cx, request, (version, seen), tally, Record::Siblings(record));
     }
 
     /// Replies `Unknown` to the callers of a put whose deadline passed while it was in storage. The put itself
     /// continues.
-    pub(super) fn tell_unminted(&mut self, cx: &mut Context<'_>, request: RequestId) {
+    pub(super) fn respond_unknown(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let pending = self.pending(request).expect("only a request in flight has a timer");
-        let calls = core::mem::take(&mut pending.calls);
+        let calls = core::mem::take(&mut pending.callers);
         for call in calls {
             self.respond(cx, call, ClientResponse::of(Outcome::Unknown, Version::ABSENT));
         }
     }
 }
 
-marks! {
+coverage_points! {
     "dots: a key has too many siblings",
     "dots: a storage error leaves a put's outcome unknown",
     "dots: a fallback assigns a dot because no replica is reachable",

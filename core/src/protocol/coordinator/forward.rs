@@ -18,14 +18,14 @@
 //! State: each request records its delegate and the replicas that declined. Writes forwarded by peers are tracked in
 //! `forwarded`.
 
-use super::forwarded::Met;
-use super::{Coordinator, Goal, Phase, Write, sloppy};
-use crate::cluster::Home;
+use super::forwarded::ForwardStatus;
+use super::{Coordinator, Phase, RequestKind, Write, sloppy};
+use crate::cluster::ReplicaSlot;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{ClientRequest, Command, Lifetime};
-use crate::io::message::{Body, ForwardMessage, ForwardedEnd, Sender, Wanted};
+use crate::io::message::{Body, ForwardMessage, ForwardOutcome, QueryDetail, Sender};
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Boot, CallId, Incarnation, NodeId, RequestId};
 use crate::types::keyspace::{Consistency, Need, Versions};
 use crate::types::version::{CausalContext, Content, Version};
@@ -37,16 +37,16 @@ pub(crate) enum Caller {
     /// A client of this node.
     Client(CallId),
     /// A node that forwarded the write, with its id for that write.
-    Node { node: NodeId, once: RequestId },
+    Node { node: NodeId, origin: RequestId },
 }
 
 /// The boot of the replica that coordinates a forwarded write, and the id under which it knows the write.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Delegate {
-    pub(super) home: NodeId,
+    pub(super) replica: NodeId,
     incarnation: Incarnation,
     boot: Boot,
-    once: RequestId,
+    origin: RequestId,
 }
 
 impl Coordinator {
@@ -54,53 +54,59 @@ impl Coordinator {
     /// otherwise uses the local clock.
     pub(super) fn begin_write(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let pending = self.pending(request).expect("only a request in flight can start a write");
-        let Goal::Write(write) = &pending.goal else { unreachable!("only writes get a version") };
-        let &Write { versions, lasts, has_seen_far, has_asked, ref content, ref seen, .. } = write;
+        let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes get a version") };
+        let &Write { versions, lifetime, has_future_context, has_queried, ref content, ref seen, .. } = write;
         let floor = seen.newest();
-        let deletes_unseen = *content == Content::Tombstone && seen.is_absent() && !has_asked;
+        let is_blind_delete = *content == Content::Tombstone && seen.is_absent() && !has_queried;
         let key = pending.key.clone();
-        let runs_ahead = has_seen_far || cx.shared.stamps.is_behind_itself(cx.now.wall) || self.far.get(&key).is_some();
+        let has_future_version = has_future_context
+            || cx.shared.timestamps.is_behind_earlier_timestamps(cx.now.wall)
+            || self.future_versions.get(&key).is_some();
         match versions {
-            _ if lasts == Lifetime::AsBefore => self.query(cx, request, Wanted::Record),
-            Versions::Quorum | Versions::Head => self.query(cx, request, Wanted::Summary),
-            Versions::Clock if runs_ahead => {
+            _ if lifetime == Lifetime::AsBefore => self.begin_query(cx, request, QueryDetail::Record),
+            Versions::Quorum | Versions::Head => self.begin_query(cx, request, QueryDetail::Summary),
+            Versions::Clock if has_future_version => {
                 sometimes!(cx, "forward: a write queries first because of a future version");
-                self.query(cx, request, Wanted::Summary);
+                self.begin_query(cx, request, QueryDetail::Summary);
             }
-            Versions::Home if deletes_unseen => {
+            Versions::Home if is_blind_delete => {
                 sometimes!(cx, "forward: a delete without context queries first");
-                self.query(cx, request, Wanted::Summary);
+                self.begin_query(cx, request, QueryDetail::Summary);
             }
-            Versions::Clock | Versions::Home => self.choose(cx, request, floor),
+            Versions::Clock | Versions::Home => self.choose_version(cx, request, floor),
         }
     }
 
     /// Forwards a write for which this node cannot assign a version in time. The delegate must be in sync, have an
     /// accepted boot, and not have declined before. If there is none, or the write was itself forwarded here, it fails
     /// with `reason`.
-    pub(super) fn forward(&mut self, cx: &mut Context<'_>, request: RequestId, why: Unavailable) {
+    pub(super) fn forward(&mut self, cx: &mut Context<'_>, request: RequestId, reason: Unavailable) {
         let pending = self.pending(request).expect("only a request in flight can be forwarded");
-        let Goal::Write(write) = &pending.goal else { unreachable!("only writes are forwarded") };
+        let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes are forwarded") };
         let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
-        let may = |home: &Home| home.counted && !pending.is_forwarded() && !write.declined_by.contains(&home.node);
-        let may_stand_in = |node: &NodeId| !pending.is_forwarded() && !write.declined_by.contains(node);
-        let others = sloppy::substitutes(cx, pending).filter(|node| may_stand_in(node) && *node != cx.shared.me);
+        let is_eligible = |replica: &ReplicaSlot| {
+            replica.counted && !pending.is_forwarded() && !write.declined_by.contains(&replica.node)
+        };
+        let is_eligible_fallback = |node: &NodeId| !pending.is_forwarded() && !write.declined_by.contains(node);
+        let fallbacks = sloppy::fallbacks_if_isolated(cx, pending)
+            .filter(|node| is_eligible_fallback(node) && *node != cx.shared.me);
         // For a local level, the coordinator's region determines which replicas count.
-        let own = cx.shared.cluster.region(cx.shared.me);
-        let is_near = |node: &NodeId| cx.shared.cluster.region(*node) == own;
-        let homes = replicas.homes().filter(may).map(|home| home.node);
+        let local_region = cx.shared.cluster.region(cx.shared.me);
+        let is_local = |node: &NodeId| cx.shared.cluster.region(*node) == local_region;
+        let replicas = replicas.replicas().filter(is_eligible).map(|replica| replica.node);
         let delegates =
-            others.chain(homes).filter(|node| !pending.need.is_local() || is_near(node)).filter_map(|node| {
-                let &(incarnation, boot) = cx.shared.accepted.get(&node)?;
-                Some(Delegate { home: node, incarnation, boot, once: request })
+            fallbacks.chain(replicas).filter(|node| !pending.need.is_local() || is_local(node)).filter_map(|node| {
+                let &(incarnation, boot) = cx.shared.accepted_peers.get(&node)?;
+                Some(Delegate { replica: node, incarnation, boot, origin: request })
             });
         // Prefer a responsive delegate, since no other may be tried while it is silent; then prefer the local region.
-        let rank = |&Delegate { home, .. }: &Delegate| (cx.shared.liveness.doubt(home), !is_near(&home));
+        let rank =
+            |&Delegate { replica, .. }: &Delegate| (cx.shared.reachability.suspicion(replica), !is_local(&replica));
         let delegate = delegates.min_by_key(rank);
-        let Some(delegate) = delegate else { return self.fail(cx, request, why) };
-        if !write.declined_by.is_empty() && !cx.shared.liveness.reachable(delegate.home) {
+        let Some(delegate) = delegate else { return self.fail(cx, request, reason) };
+        if !write.declined_by.is_empty() && !cx.shared.reachability.is_reachable(delegate.replica) {
             // Trying an unreachable node would only turn a definite failure into an unknown outcome.
-            return self.fail(cx, request, why);
+            return self.fail(cx, request, reason);
         }
         sometimes!(cx, !write.declined_by.is_empty(), "forward: a second delegate is tried");
         self.forward_to(cx, request, delegate);
@@ -109,78 +115,78 @@ impl Coordinator {
     pub(super) fn forward_to(&mut self, cx: &mut Context<'_>, request: RequestId, delegate: Delegate) {
         let pending = self.pending(request).expect("only a request in flight can be forwarded");
         pending.phase = Phase::Forwarded(delegate);
-        cx.account(|| CoordinatorNotice::Forwarded { request, once: delegate.once });
-        self.ask_delegate(cx, request);
+        cx.trace_request(|| CoordinatorNotice::Forwarded { request, once: delegate.origin });
+        self.send_to_delegate(cx, request);
     }
 
     /// Sends or resends the write to its delegate.
-    pub(super) fn ask_delegate(&mut self, cx: &mut Context<'_>, request: RequestId) {
+    pub(super) fn send_to_delegate(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let pending = self.pending(request).expect("only a request in flight can send");
-        let (Phase::Forwarded(delegate), Goal::Write(write)) = (&pending.phase, &pending.goal) else {
+        let (Phase::Forwarded(delegate), RequestKind::Write(write)) = (&pending.phase, &pending.goal) else {
             unreachable!("the request is a forwarded write")
         };
-        let Delegate { home, incarnation, boot, once } = *delegate;
+        let Delegate { replica, incarnation, boot, origin } = *delegate;
         let message = ForwardMessage::Write {
             request,
-            once,
+            once: origin,
             incarnation,
             boot,
             within: pending.deadline.since(cx.instant()),
             key: pending.key.clone(),
             content: write.content.clone(),
-            lasts: match write.lasts {
-                Lifetime::For(span) => Some(span),
+            lasts: match write.lifetime {
+                Lifetime::For(ttl) => Some(ttl),
                 Lifetime::Forever | Lifetime::AsBefore => None,
             },
             seen: write.seen.clone(),
             need: pending.need,
             is_sloppy: pending.is_sloppy,
         };
-        cx.send(home, Body::Forward(message));
+        cx.send(replica, Body::Forward(message));
     }
 
     pub(crate) fn on_forward(&mut self, cx: &mut Context<'_>, from: NodeId, message: ForwardMessage) {
         match message {
             ForwardMessage::Write {
                 request,
-                once,
+                once: origin,
                 incarnation,
                 boot,
                 within,
                 key,
                 content,
-                lasts,
+                lasts: lifetime,
                 seen,
                 need,
                 is_sloppy,
             } => {
-                let Sender { incarnation: me, boot: mine, .. } = cx.shared.sender;
-                if (incarnation, boot) != (me, mine) {
+                let Sender { incarnation: own_incarnation, boot: own_boot, .. } = cx.shared.sender;
+                if (incarnation, boot) != (own_incarnation, own_boot) {
                     sometimes!(cx, "forward: a write is addressed to an earlier boot");
-                    let end = ForwardedEnd::Unknown { version: Version::ABSENT };
+                    let end = ForwardOutcome::Unknown { version: Version::ABSENT };
                     return cx.send(from, Body::Forward(ForwardMessage::Ended { request, end }));
                 }
-                match self.taken.meet(from, once, request) {
-                    Met::New => {
+                match self.forwarded.register(from, origin, request) {
+                    ForwardStatus::New => {
                         let context = Some(CausalContext::of(seen));
                         let command = match content {
                             Content::Value(value) => {
-                                let lasts = lasts.map_or(Lifetime::Forever, Lifetime::For);
-                                Command::Put { value, lasts, context, presented: None }
+                                let lifetime = lifetime.map_or(Lifetime::Forever, Lifetime::For);
+                                Command::Put { value, lasts: lifetime, context, presented: None }
                             }
                             Content::Tombstone => Command::Delete { context, presented: None },
                         };
                         let consistency = match need {
-                            Need::Homes(homes) if is_sloppy => Consistency::Nodes(homes),
-                            Need::Homes(homes) => Consistency::Homes(homes),
+                            Need::Homes(replicas) if is_sloppy => Consistency::Nodes(replicas),
+                            Need::Homes(replicas) => Consistency::Homes(replicas),
                             Need::Regional(level) => Consistency::Regional(level),
                         };
                         let timeout = Some(within);
-                        let asked = ClientRequest { id: None, key, timeout, consistency, command };
-                        self.start(cx, Caller::Node { node: from, once }, asked);
+                        let client_request = ClientRequest { id: None, key, timeout, consistency, command };
+                        self.start(cx, Caller::Node { node: from, origin }, client_request);
                     }
-                    Met::UnderWay => sometimes!(cx, "forward: a duplicate arrives for a write in progress"),
-                    Met::Ended(end) => {
+                    ForwardStatus::InProgress => sometimes!(cx, "forward: a duplicate arrives for a write in progress"),
+                    ForwardStatus::Finished(end) => {
                         sometimes!(cx, "forward: a duplicate arrives for a finished write");
                         cx.send(from, Body::Forward(ForwardMessage::Ended { request, end }));
                     }
@@ -190,69 +196,69 @@ impl Coordinator {
         }
     }
 
-    fn on_forwarded_end(&mut self, cx: &mut Context<'_>, from: NodeId, request: RequestId, end: ForwardedEnd) {
+    fn on_forwarded_end(&mut self, cx: &mut Context<'_>, from: NodeId, request: RequestId, end: ForwardOutcome) {
         let Sender { incarnation, boot, .. } = cx.shared.sender;
         // Ignore a reply for a request that has finished or has moved on.
         let Some(pending) = self.pending(request) else { return };
-        let asks = matches!(&pending.phase, Phase::Forwarded(delegate) if delegate.home == from);
-        if !asks || (request.incarnation, request.boot) != (incarnation, boot) {
+        let is_from_delegate = matches!(&pending.phase, Phase::Forwarded(delegate) if delegate.replica == from);
+        if !is_from_delegate || (request.incarnation, request.boot) != (incarnation, boot) {
             return;
         }
         let response = match end {
-            ForwardedEnd::Stored { held, acks, hints } => {
+            ForwardOutcome::Stored { held: stored, acks, hints } => {
                 sometimes!(cx, "forward: the delegate stores the write");
-                let (version, context) = (held.newest(), CausalContext::of(held));
+                let (version, context) = (stored.newest(), CausalContext::of(stored));
                 ClientResponse { context, acks, hints, ..ClientResponse::of(Outcome::Stored, version) }
             }
-            ForwardedEnd::Unknown { version } => {
+            ForwardOutcome::Unknown { version } => {
                 sometimes!(cx, "forward: the delegate reports an unknown outcome");
                 ClientResponse::of(Outcome::Unknown, version)
             }
-            ForwardedEnd::TooManySiblings { values } => {
+            ForwardOutcome::TooManySiblings { values } => {
                 sometimes!(cx, "forward: the delegate reports too many siblings");
                 let refusal = RequestRefusal::TooManySiblings { values: values as usize };
                 ClientResponse::of(Outcome::Refused(refusal), Version::ABSENT)
             }
-            ForwardedEnd::NotDone => {
+            ForwardOutcome::NotDone => {
                 sometimes!(cx, "forward: the delegate declines");
-                let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes are forwarded") };
+                let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes are forwarded") };
                 write.declined_by.push(from);
                 // Back to the initial state: nothing was stored, so the write fails definitely if no other node can
                 // take it.
-                pending.phase = Phase::AwaitStamp { floor: write.seen.newest() };
+                pending.phase = Phase::AwaitTimestamp { floor: write.seen.newest() };
                 return self.begin_write(cx, request);
             }
         };
         self.answer(cx, request, response);
-        self.end(cx, request);
+        self.finish(cx, request);
     }
 
     /// Sends a response to a client or to the node that forwarded the write.
     pub(super) fn respond(&mut self, cx: &mut Context<'_>, caller: Caller, response: ClientResponse) {
-        let (node, once) = match caller {
+        let (node, origin) = match caller {
             Caller::Client(call) => return cx.reply(call, response),
-            Caller::Node { node, once } => (node, once),
+            Caller::Node { node, origin } => (node, origin),
         };
         let ClientResponse { outcome, version, context, acks, via: _, hints, superseded: _, lasts: _ } = response;
         let end = match outcome {
-            Outcome::Stored => ForwardedEnd::Stored { held: context.summary().clone(), acks, hints },
-            Outcome::Unknown => ForwardedEnd::Unknown { version },
+            Outcome::Stored => ForwardOutcome::Stored { held: context.summary().clone(), acks, hints },
+            Outcome::Unknown => ForwardOutcome::Unknown { version },
             Outcome::Refused(RequestRefusal::TooManySiblings { values }) => {
-                ForwardedEnd::TooManySiblings { values: values as u32 }
+                ForwardOutcome::TooManySiblings { values: values as u32 }
             }
-            Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) => ForwardedEnd::NotDone,
+            Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) => ForwardOutcome::NotDone,
             Outcome::Values(_) | Outcome::Missing | Outcome::Changed { .. } | Outcome::Unmet { .. } => {
                 unreachable!("only puts and deletes are forwarded")
             }
         };
         let limit = cx.shared.config.remembered_operations_max;
-        if let Some(request) = self.taken.end(node, once, &end, limit) {
+        if let Some(request) = self.forwarded.finish(node, origin, &end, limit) {
             cx.send(node, Body::Forward(ForwardMessage::Ended { request, end }));
         }
     }
 }
 
-marks! {
+coverage_points! {
     "forward: a delete without context queries first",
     "forward: the delegate declines",
     "forward: the delegate reports too many siblings",

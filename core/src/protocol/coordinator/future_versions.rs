@@ -20,39 +20,39 @@ const BYTES_MAX: usize = 4 << 20;
 const ENTRY_BYTES: usize = 96;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-pub(super) struct FarVersions {
+pub(super) struct FutureVersions {
     versions: BTreeMap<Key, Version>,
     bytes: usize,
 }
 
-fn bytes_of(key: &Key) -> usize {
+fn entry_bytes(key: &Key) -> usize {
     key.bytes().len() + ENTRY_BYTES
 }
 
-impl FarVersions {
+impl FutureVersions {
     /// Returns the highest future version recorded for a key.
     pub(super) fn get(&self, key: &Key) -> Option<Version> {
         self.versions.get(key).copied()
     }
 
     /// Records a future version that a replica has reported.
-    pub(super) fn note(&mut self, key: &Key, version: Version) {
+    pub(super) fn record(&mut self, key: &Key, version: Version) {
         if let Some(known) = self.versions.get_mut(key) {
             *known = version.max(*known);
             return;
         }
-        self.bytes += bytes_of(key);
+        self.bytes += entry_bytes(key);
         self.versions.insert(key.clone(), version);
         while self.bytes > BYTES_MAX {
-            let (forgotten, _) = self.versions.pop_first().expect("a table with a nonzero size has an entry");
-            self.bytes -= bytes_of(&forgotten);
+            let (evicted, _) = self.versions.pop_first().expect("a table with a nonzero size has an entry");
+            self.bytes -= entry_bytes(&evicted);
         }
     }
 
     /// Removes a key once the clock has passed its version.
     pub(super) fn forget(&mut self, key: &Key) {
         if self.versions.remove(key).is_some() {
-            self.bytes -= bytes_of(key);
+            self.bytes -= entry_bytes(key);
         }
     }
 }
@@ -63,19 +63,19 @@ mod tests {
     use crate::types::version::Hlc;
 
     #[test]
-    fn the_highest_is_kept_and_room_is_bounded() {
+    fn keeps_highest_version_and_bounds_its_size() {
         let version = |ticks| Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT };
         let key = |number: u32| Key::new(alloc::format!("{number:0>1000}").into_bytes().into()).unwrap();
-        let mut far = FarVersions::default();
+        let mut table = FutureVersions::default();
         for ticks in [5, 9, 7] {
-            far.note(&key(9_999), version(ticks));
+            table.record(&key(9_999), version(ticks));
         }
-        assert_eq!(far.get(&key(9_999)), Some(version(9)));
-        (0..9_000).for_each(|number| far.note(&key(number), version(1)));
-        assert!(far.bytes <= BYTES_MAX && far.versions.len() > 3_000, "{}", far.versions.len());
-        assert_eq!((far.get(&key(9_999)), far.get(&key(0))), (Some(version(9)), None));
-        let keys: alloc::vec::Vec<_> = far.versions.keys().cloned().collect();
-        keys.iter().for_each(|key| far.forget(key));
-        assert_eq!((far.bytes, far.versions.len()), (0, 0));
+        assert_eq!(table.get(&key(9_999)), Some(version(9)));
+        (0..9_000).for_each(|number| table.record(&key(number), version(1)));
+        assert!(table.bytes <= BYTES_MAX && table.versions.len() > 3_000, "{}", table.versions.len());
+        assert_eq!((table.get(&key(9_999)), table.get(&key(0))), (Some(version(9)), None));
+        let keys: alloc::vec::Vec<_> = table.versions.keys().cloned().collect();
+        keys.iter().for_each(|key| table.forget(key));
+        assert_eq!((table.bytes, table.versions.len()), (0, 0));
     }
 }

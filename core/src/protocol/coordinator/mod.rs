@@ -51,10 +51,10 @@ use crate::cluster::PartitionConfig;
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, PhaseKind, Unavailable};
 use crate::io::input::{ClientRequest, Command, Lifetime};
-use crate::io::message::{ReplicaRefusal, ReplicaReply, Round, Sender, Wanted};
+use crate::io::message::{QueryDetail, ReplicaRefusal, ReplicaReply, Round, Sender};
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::{Context, NodeState};
-use crate::types::coverage::{Marks, marks, sometimes};
+use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
 use crate::types::id::{CallId, Epoch, GroupId, NodeId, PartitionId, RequestId, StoreToken};
 use crate::types::keyspace::Need;
 use crate::types::version::{CausalContext, Summary, Version};
@@ -63,58 +63,58 @@ pub(crate) use forward::Caller;
 use admission::Load;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use forwarded::Taken;
-use future_versions::FarVersions;
-use hedging::Pace;
-use operations::{Attempt, Known, Operations};
-use pending::{Goal, Pending, Phase, Query, Write};
-use phase::Whom;
-use repair_budget::Budget;
+use forwarded::ForwardedWrites;
+use future_versions::FutureVersions;
+use hedging::LatencyEstimate;
+use operations::{Operations, PriorAttempt, RetryAction};
+use pending::{PendingRequest, Phase, Query, RequestKind, Write};
+use phase::Recipients;
+use repair_budget::RepairBudget;
 use serde::{Deserialize, Serialize};
 use slots::Slots;
 
 /// Limit on lingering requests for answered reads, each of which keeps its value. Beyond it, a replica that responds
 /// late is left for the next read to repair.
-const LINGERING_MAX: usize = 1_024;
+const LINGERING_READS_MAX: usize = 1_024;
 
 /// The corresponding limit for answered writes, which keep no value. Beyond it, a silent replica is immediately treated
 /// as having missed the write.
-const TRAILING_MAX: usize = 4_096;
+const LINGERING_WRITES_MAX: usize = 4_096;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Coordinator {
-    started: u64,
+    request_counter: u64,
     /// Open requests, and answered ones that still linger.
-    in_flight: Slots<Pending>,
+    in_flight: Slots<PendingRequest>,
     /// Number of lingering requests in `in_flight`.
     lingering: usize,
     /// Total bytes of the writes in `in_flight`.
-    written_bytes: usize,
+    write_bytes: usize,
     /// Requests waiting until a version can be issued, in arrival order.
-    awaiting_stamp: Vec<RequestId>,
+    awaiting_timestamp: Vec<RequestId>,
     operations: Operations,
     /// Puts whose dot assignment is being written to local storage, each with its version.
-    minting: BTreeMap<StoreToken, (RequestId, Version)>,
+    assigning_dots: BTreeMap<StoreToken, (RequestId, Version)>,
     /// Writes that other nodes have forwarded to this coordinator.
-    taken: Taken,
-    far: FarVersions,
-    pace: Pace,
-    budget: Budget,
+    forwarded: ForwardedWrites,
+    future_versions: FutureVersions,
+    hedging: LatencyEstimate,
+    repair_budget: RepairBudget,
 }
 
 /// An epoch mismatch revealed by a replica's reply, for the router to act on.
-pub(crate) enum Heard {
-    Nothing,
+pub(crate) enum EpochMismatch {
+    None,
     /// The replica has a newer partition configuration.
-    Newer(PartitionConfig),
+    ReplicaAhead(PartitionConfig),
     /// The replica has an older partition configuration.
-    Behind(GroupId, PartitionId),
+    ReplicaBehind(GroupId, PartitionId),
 }
 
 impl Coordinator {
     /// Creates a coordinator that numbers its requests from `request_counter`.
-    pub(crate) fn new(started: u64) -> Self {
-        Self { started, ..Self::default() }
+    pub(crate) fn new(request_counter: u64) -> Self {
+        Self { request_counter, ..Self::default() }
     }
 
     /// Handles a client request. If this node may not serve clients, `allowed` holds the reason.
@@ -122,74 +122,74 @@ impl Coordinator {
         &mut self,
         cx: &mut Context<'_>,
         call: Caller,
-        asked: ClientRequest,
+        client_request: ClientRequest,
         allowed: Result<(), Unavailable>,
     ) {
         match allowed {
-            Ok(()) => self.start(cx, call, asked),
-            Err(why) => self.turn_away(cx, call, &asked, why),
+            Ok(()) => self.start(cx, call, client_request),
+            Err(reason) => self.reject(cx, call, &client_request, reason),
         }
     }
 
     /// Returns the current load, for admission control.
     pub(crate) fn load(&self, shared: &NodeState) -> Load {
-        Load { requests: self.len(), bytes: self.written_bytes + shared.store_bytes_waiting }
+        Load { requests: self.len(), bytes: self.write_bytes + shared.store_bytes_waiting }
     }
 
-    fn turn_away(&mut self, cx: &mut Context<'_>, call: Caller, asked: &ClientRequest, why: Unavailable) {
-        let attempted = self.attempted(asked);
+    fn reject(&mut self, cx: &mut Context<'_>, call: Caller, client_request: &ClientRequest, reason: Unavailable) {
+        let attempted = self.earlier_attempt_version(client_request);
         sometimes!(cx, attempted.is_some(), "coordinator: a rejected retry is reported as unknown");
-        self.respond(cx, call, admission::rejection(Outcome::Unavailable(why), attempted));
+        self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
     }
 
-    fn start(&mut self, cx: &mut Context<'_>, call: Caller, asked: ClientRequest) {
-        let attempted = self.attempted(&asked);
-        let admitted = match admission::admit(cx, asked, attempted, &self.load(cx.shared)) {
+    fn start(&mut self, cx: &mut Context<'_>, call: Caller, client_request: ClientRequest) {
+        let attempted = self.earlier_attempt_version(&client_request);
+        let admitted = match admission::admit(cx, client_request, attempted, &self.load(cx.shared)) {
             Ok(admitted) => admitted,
             Err(response) => return self.respond(cx, call, response),
         };
-        let attempt = match self.recognise(cx, call, &admitted) {
-            Known::New => admitted.presented.map(Attempt::Chosen),
-            Known::Attempted(attempt) => Some(attempt),
-            Known::Handled => return,
+        let attempt = match self.look_up_operation(cx, call, &admitted) {
+            RetryAction::New => admitted.presented.map(PriorAttempt::Chosen),
+            RetryAction::Attempted(attempt) => Some(attempt),
+            RetryAction::Handled => return,
         };
-        let (place, need) = ((admitted.group, admitted.partition), admitted.need);
-        let NodeState { cluster, liveness, me, .. } = &mut *cx.shared;
-        let replicas = cluster.replicas(place.0, place.1);
+        let (partition, need) = ((admitted.group, admitted.partition), admitted.need);
+        let NodeState { cluster, reachability, me, .. } = &mut *cx.shared;
+        let replicas = cluster.replicas(partition.0, partition.1);
         if let Need::Homes(need) = need
-            && !replicas.can_reach(need)
+            && !replicas.can_reach_quorum(need)
         {
             sometimes!(cx, "coordinator: too few replicas are in sync");
-            let why = Unavailable::TooManyRefusals { have: 0, need };
-            return self.respond(cx, call, admission::rejection(Outcome::Unavailable(why), attempted));
+            let reason = Unavailable::TooManyRefusals { have: 0, need };
+            return self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
         }
-        let is_home = replicas.home(*me).is_some();
-        let is_read = matches!(admitted.goal, Goal::Get { .. });
+        let is_replica = replicas.replica_on(*me).is_some();
+        let is_read = matches!(admitted.goal, RequestKind::Get { .. });
         let tally =
-            || cluster.tally(place, need, *me, is_read).expect("admission has checked that the level is possible");
-        if let Err((have, must)) = liveness.worth_asking(place, tally, cx.now.monotonic)
-            && !(admitted.is_sloppy && sloppy::is_worth_asking(cx, place, need, is_read))
+            || cluster.tally(partition, need, *me, is_read).expect("admission has checked that the level is possible");
+        if let Err((have, required)) = reachability.check_quorum_reachable(partition, tally, cx.now.monotonic)
+            && !(admitted.is_sloppy && sloppy::is_quorum_reachable(cx, partition, need, is_read))
         {
-            let why = Unavailable::Silent { have, need: must };
-            return self.respond(cx, call, admission::rejection(Outcome::Unavailable(why), attempted));
+            let reason = Unavailable::Silent { have, need: required };
+            return self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
         }
         let slot = self.in_flight.vacant();
-        self.started += 1;
+        self.request_counter += 1;
         let Sender { incarnation, boot, .. } = cx.shared.sender;
-        let request = RequestId { incarnation, boot, counter: self.started, slot: slot as u32 };
-        cx.account(|| match call {
+        let request = RequestId { incarnation, boot, counter: self.request_counter, slot: slot as u32 };
+        cx.trace_request(|| match call {
             Caller::Client(call) => CoordinatorNotice::Begun { call, request },
-            Caller::Node { once, .. } => CoordinatorNotice::TakenOver { once, request },
+            Caller::Node { origin, .. } => CoordinatorNotice::TakenOver { once: origin, request },
         });
         if let Some(id) = &admitted.id {
             self.operations.begin(id.clone(), request, &admitted.key, admitted.goal.content());
         }
-        if !is_home {
+        if !is_replica {
             sometimes!(cx, "coordinator: the coordinator is not a replica");
         }
-        let pending = Pending {
+        let pending = PendingRequest {
             request,
-            calls: alloc::vec![call],
+            callers: alloc::vec![call],
             id: admitted.id,
             key: admitted.key,
             group: admitted.group,
@@ -202,127 +202,135 @@ impl Coordinator {
             deadline: cx.instant() + admitted.timeout,
             goal: admitted.goal,
             // A placeholder; the first phase replaces it within this input.
-            phase: Phase::AwaitStamp { floor: Version::ABSENT },
+            phase: Phase::AwaitTimestamp { floor: Version::ABSENT },
             phase_number: 0,
         };
-        self.written_bytes += pending.written_bytes();
+        self.write_bytes += pending.write_bytes();
         self.in_flight.insert(pending);
-        self.arm(cx, request);
+        self.arm_timer(cx, request);
         let is_full = self.in_flight.len() == cx.shared.config.in_flight_max;
         sometimes!(cx, is_full, "coordinator: the in-flight limit is reached");
         match (&mut self.in_flight[slot].goal, attempt) {
-            (Goal::Get { .. }, _) => self.read(cx, request),
-            (Goal::Expire { .. }, _) => self.query(cx, request, Wanted::Record),
-            (Goal::Write(write), Some(Attempt::Chosen(version))) => {
-                let is_far = write.bound.is_some_and(|bound| version.hlc > bound);
-                let keeps_end = write.lasts == Lifetime::AsBefore;
-                if is_far || keeps_end {
+            (RequestKind::Get { .. }, _) => self.begin_read(cx, request),
+            (RequestKind::Expire { .. }, _) => self.begin_query(cx, request, QueryDetail::Record),
+            (RequestKind::Write(write), Some(PriorAttempt::Chosen(version))) => {
+                let is_far_future = write.future_bound.is_some_and(|bound| version.hlc > bound);
+                let keeps_expiry = write.lifetime == Lifetime::AsBefore;
+                if is_far_future || keeps_expiry {
                     write.presented = Some(version);
-                    self.query(cx, request, if keeps_end { Wanted::Record } else { Wanted::Summary });
+                    self.begin_query(
+                        cx,
+                        request,
+                        if keeps_expiry { QueryDetail::Record } else { QueryDetail::Summary },
+                    );
                 } else {
                     self.store_chosen(cx, request, version);
                 }
             }
-            (Goal::Write(_), Some(Attempt::Forwarded(delegate))) => self.forward_to(cx, request, delegate),
-            (Goal::Write(_), Some(Attempt::Lost)) => {
+            (RequestKind::Write(_), Some(PriorAttempt::Forwarded(delegate))) => self.forward_to(cx, request, delegate),
+            (RequestKind::Write(_), Some(PriorAttempt::Lost)) => {
                 self.answer(cx, request, admission::rejection(Outcome::Unknown, None));
-                self.end(cx, request);
+                self.finish(cx, request);
             }
-            (Goal::Write(_), None) => self.begin_write(cx, request),
+            (RequestKind::Write(_), None) => self.begin_write(cx, request),
         }
     }
 
     /// Returns the version chosen by an earlier attempt of the same operation that may have taken effect. If there is
     /// one, rejecting the retry does not mean that the operation failed.
-    pub(crate) fn attempted(&self, asked: &ClientRequest) -> Option<Version> {
-        let presented = match &asked.command {
+    pub(crate) fn earlier_attempt_version(&self, client_request: &ClientRequest) -> Option<Version> {
+        let presented = match &client_request.command {
             Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) => return None,
             Command::Put { presented, .. } | Command::Delete { presented, .. } => *presented,
         };
-        presented.or_else(|| self.operations.attempted(asked.id.as_ref()?))
+        presented.or_else(|| self.operations.attempt_version(client_request.id.as_ref()?))
     }
 
     /// Looks up the request's operation id. A retry of a request in flight is joined to it.
-    fn recognise(&mut self, cx: &mut Context<'_>, call: Caller, admitted: &admission::Admitted) -> Known {
-        let Some(id) = &admitted.id else { return Known::New };
+    fn look_up_operation(&mut self, cx: &mut Context<'_>, call: Caller, admitted: &admission::Admitted) -> RetryAction {
+        let Some(id) = &admitted.id else { return RetryAction::New };
         match self.operations.find(id, &admitted.key, admitted.goal.content()) {
-            Ok(operations::Earlier::Never) => Known::New,
-            Ok(operations::Earlier::InFlight(request)) => {
+            Ok(operations::OperationStatus::Unseen) => RetryAction::New,
+            Ok(operations::OperationStatus::InFlight(request)) => {
                 sometimes!(cx, "coordinator: a retry joined its first attempt");
                 if let Caller::Client(call) = call {
-                    cx.account(|| CoordinatorNotice::Joined { call, request });
+                    cx.trace_request(|| CoordinatorNotice::Joined { call, request });
                 }
                 let pending = &mut self.in_flight[request.slot as usize];
                 assert!(pending.request == request);
-                pending.calls.push(call);
-                Known::Handled
+                pending.callers.push(call);
+                RetryAction::Handled
             }
-            Ok(operations::Earlier::Attempted(attempt)) => {
-                sometimes!(cx, matches!(attempt, Attempt::Chosen(_)), "coordinator: a retry repeats the store phase");
-                Known::Attempted(attempt)
+            Ok(operations::OperationStatus::Attempted(attempt)) => {
+                sometimes!(
+                    cx,
+                    matches!(attempt, PriorAttempt::Chosen(_)),
+                    "coordinator: a retry repeats the store phase"
+                );
+                RetryAction::Attempted(attempt)
             }
             Err(refused) => {
                 sometimes!(cx, "coordinator: an operation id is rejected");
                 self.respond(cx, call, admission::rejection(Outcome::Refused(refused), None));
-                Known::Handled
+                RetryAction::Handled
             }
         }
     }
 
     /// Handles a replica's reply.
-    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, reply: ReplicaReply) -> Heard {
+    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, reply: ReplicaReply) -> EpochMismatch {
         let round = reply.round();
         let Round { request, phase, epoch } = round;
         let Sender { incarnation, boot, .. } = cx.shared.sender;
         if (request.incarnation, request.boot) != (incarnation, boot) {
             sometimes!(cx, "coordinator: a reply is for an earlier boot");
-            return Heard::Nothing;
+            return EpochMismatch::None;
         }
         if let ReplicaReply::Refused { refusal: ReplicaRefusal::StaleEpoch { config }, .. } = reply {
             sometimes!(cx, "coordinator: a replica has a newer epoch");
-            return Heard::Newer(config);
+            return EpochMismatch::ReplicaAhead(config);
         }
-        let Some(pending) = self.pending(request) else { return Heard::Nothing };
-        let asks = match &pending.phase {
+        let Some(pending) = self.pending(request) else { return EpochMismatch::None };
+        let is_target = match &pending.phase {
             Phase::Query(Query { tally, .. })
             | Phase::Store { tally, .. }
-            | Phase::Linger { tally, .. }
-            | Phase::Trail { tally, .. } => tally.asks(from),
-            Phase::AwaitStamp { .. } | Phase::Mint | Phase::Forwarded(_) => true,
+            | Phase::AwaitLateReads { tally, .. }
+            | Phase::AwaitLateAcks { tally, .. } => tally.is_target(from),
+            Phase::AwaitTimestamp { .. } | Phase::AssignDot | Phase::Forwarded(_) => true,
         };
-        if !asks {
-            return Heard::Nothing;
+        if !is_target {
+            return EpochMismatch::None;
         }
         if (pending.phase_number, pending.epoch) != (phase, epoch) {
             sometimes!(cx, "coordinator: a reply is for an earlier phase");
-            return Heard::Nothing;
+            return EpochMismatch::None;
         }
         match reply {
             ReplicaReply::Found { found, .. } => self.on_found(cx, request, from, found),
-            ReplicaReply::Stored { held, .. } => self.on_stored(cx, request, from, held),
+            ReplicaReply::Stored { held: stored, .. } => self.on_store_ack(cx, request, from, stored),
             ReplicaReply::Refused { refusal: ReplicaRefusal::Behind { .. }, .. } => {
                 sometimes!(cx, "coordinator: a replica has an older epoch");
-                return Heard::Behind(pending.group, pending.partition);
+                return EpochMismatch::ReplicaBehind(pending.group, pending.partition);
             }
             ReplicaReply::Refused { .. } => self.on_refused(cx, request, from),
         }
-        Heard::Nothing
+        EpochMismatch::None
     }
 
     fn on_refused(&mut self, cx: &mut Context<'_>, request: RequestId, from: NodeId) {
         let pending = self.pending(request).expect("checked by the caller");
-        if matches!(pending.phase, Phase::Trail { .. }) {
-            return self.trail_heard(cx, request, from, None);
+        if matches!(pending.phase, Phase::AwaitLateAcks { .. }) {
+            return self.on_late_response(cx, request, from, None);
         }
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return };
         if tally.nack(from) != Verdict::Unreachable {
             return sometimes!(cx, "coordinator: a replica refuses but a quorum is still possible");
         }
-        if self.ask_beyond_own(cx, request) {
+        if self.widen_local_read(cx, request) {
             return;
         }
         if self.replace_silent(cx, request) {
-            return self.ask(cx, request, Whom::Silent);
+            return self.send_phase(cx, request, Recipients::Silent);
         }
         let pending = self.pending(request).expect("checked above");
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &pending.phase else { return };
@@ -332,54 +340,56 @@ impl Coordinator {
     }
 
     /// Fails a request. The outcome depends on whether anything may have been stored.
-    fn fail(&mut self, cx: &mut Context<'_>, request: RequestId, why: Unavailable) {
+    fn fail(&mut self, cx: &mut Context<'_>, request: RequestId, reason: Unavailable) {
         let pending = self.pending(request).expect("only a request in flight can fail");
         let (outcome, version, acks) = match (&pending.goal, &pending.phase) {
-            (goal @ (Goal::Write(_) | Goal::Expire { .. }), Phase::Store { tally, record, .. }) => {
+            (goal @ (RequestKind::Write(_) | RequestKind::Expire { .. }), Phase::Store { tally, record, .. }) => {
                 sometimes!(cx, "coordinator: a write has an unknown outcome");
-                (Outcome::Unknown, goal.written(record.summary()).0, tally.acks())
+                (Outcome::Unknown, goal.stored_version(record.summary()).0, tally.acks())
             }
             // A retry: the earlier attempt may have taken effect, whatever happens to this one.
-            (Goal::Write(Write { presented: Some(version), .. }), Phase::Query(_)) => {
+            (RequestKind::Write(Write { presented: Some(version), .. }), Phase::Query(_)) => {
                 sometimes!(cx, "coordinator: a retry fails before it stored anything");
                 (Outcome::Unknown, *version, 0)
             }
             (_, Phase::Query(Query { seen, tally, .. })) => {
-                let is_read = matches!(pending.goal, Goal::Get { .. });
+                let is_read = matches!(pending.goal, RequestKind::Get { .. });
                 sometimes!(cx, is_read, "coordinator: a read fails in its query phase");
                 sometimes!(cx, !is_read, "coordinator: a write fails before it stored anything");
-                (Outcome::Unavailable(why), seen.newest(), tally.acks())
+                (Outcome::Unavailable(reason), seen.newest(), tally.acks())
             }
-            (Goal::Get { .. }, Phase::Store { record, tally, .. }) => {
+            (RequestKind::Get { .. }, Phase::Store { record, tally, .. }) => {
                 sometimes!(cx, "coordinator: a read fails in its write-back");
-                (Outcome::Unavailable(why), record.summary().newest(), tally.acks())
+                (Outcome::Unavailable(reason), record.summary().newest(), tally.acks())
             }
             (_, Phase::Forwarded(_)) => {
                 sometimes!(cx, "coordinator: a forwarded write has an unknown outcome");
                 (Outcome::Unknown, Version::ABSENT, 0)
             }
-            (_, Phase::Mint) => (Outcome::Unknown, Version::ABSENT, 0),
-            (_, Phase::AwaitStamp { .. }) => {
+            (_, Phase::AssignDot) => (Outcome::Unknown, Version::ABSENT, 0),
+            (_, Phase::AwaitTimestamp { .. }) => {
                 sometimes!(cx, "coordinator: a write fails before it stored anything");
-                (Outcome::Unavailable(why), Version::ABSENT, 0)
+                (Outcome::Unavailable(reason), Version::ABSENT, 0)
             }
-            (_, Phase::Linger { .. } | Phase::Trail { .. }) => unreachable!("an answered request cannot fail"),
+            (_, Phase::AwaitLateReads { .. } | Phase::AwaitLateAcks { .. }) => {
+                unreachable!("an answered request cannot fail")
+            }
         };
         let (context, superseded) = (CausalContext::EMPTY, pending.goal.superseded());
-        let is_write = !matches!(pending.goal, Goal::Get { .. });
+        let is_write = !matches!(pending.goal, RequestKind::Get { .. });
         self.answer(cx, request, ClientResponse { context, acks, superseded, ..ClientResponse::of(outcome, version) });
         if is_write {
             // Some replicas may have the write, so make sure that the others get it too.
-            self.let_go(cx, request);
+            self.finish_with_hints(cx, request);
         } else {
-            self.end(cx, request);
+            self.finish(cx, request);
         }
     }
 
     /// Sends the response to every call that waits for the request.
     fn answer(&mut self, cx: &mut Context<'_>, request: RequestId, response: ClientResponse) {
         let pending = self.pending(request).expect("only a request in flight can be answered");
-        let calls = core::mem::take(&mut pending.calls);
+        let calls = core::mem::take(&mut pending.callers);
         sometimes!(cx, calls.is_empty(), "coordinator: a request completes with no client waiting");
         sometimes!(cx, calls.len() > 1, "coordinator: one response goes to multiple calls");
         for call in calls {
@@ -389,41 +399,41 @@ impl Coordinator {
         if let Some(id) = pending.id.clone() {
             let attempt = match (&response.outcome, &pending.phase) {
                 (Outcome::Unknown, Phase::Forwarded(delegate)) if response.version.is_absent() => {
-                    Some(Attempt::Forwarded(*delegate))
+                    Some(PriorAttempt::Forwarded(*delegate))
                 }
-                (Outcome::Unknown, _) if response.version.is_absent() => Some(Attempt::Lost),
-                (Outcome::Stored | Outcome::Unknown, _) => Some(Attempt::Chosen(response.version)),
+                (Outcome::Unknown, _) if response.version.is_absent() => Some(PriorAttempt::Lost),
+                (Outcome::Stored | Outcome::Unknown, _) => Some(PriorAttempt::Chosen(response.version)),
                 _ => None,
             };
             let limit = cx.shared.config.remembered_operations_max;
             sometimes!(cx, attempt.is_none(), "coordinator: an operation id is released");
-            let forgets = self.operations.end(&id, attempt, limit);
-            sometimes!(cx, forgets, "coordinator: the oldest operation id is evicted");
+            let has_evicted = self.operations.finish(&id, attempt, limit);
+            sometimes!(cx, has_evicted, "coordinator: the oldest operation id is evicted");
         }
     }
 
     /// Removes a finished request.
-    fn end(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        self.take_out(cx, request);
+    fn finish(&mut self, cx: &mut Context<'_>, request: RequestId) {
+        self.remove_request(cx, request);
     }
 
     /// Removes a finished request and returns its state.
-    fn take_out(&mut self, cx: &mut Context<'_>, request: RequestId) -> Pending {
+    fn remove_request(&mut self, cx: &mut Context<'_>, request: RequestId) -> PendingRequest {
         let pending = self.in_flight.remove(request.slot as usize);
         assert!(
-            pending.request == request && pending.calls.is_empty(),
+            pending.request == request && pending.callers.is_empty(),
             "a request is removed only after it has been answered"
         );
         self.lingering -= usize::from(pending.is_answered());
-        self.written_bytes -= pending.written_bytes();
-        self.awaiting_stamp.retain(|&waiting| waiting != request);
+        self.write_bytes -= pending.write_bytes();
+        self.awaiting_timestamp.retain(|&waiting| waiting != request);
         cx.shared.timers.cancel(CoordinatorTimer::Request(request));
         pending
     }
 
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: CoordinatorTimer) {
         match timer {
-            CoordinatorTimer::Wall => self.on_stamps(cx, true),
+            CoordinatorTimer::Wall => self.retry_waiting_writes(cx, true),
             CoordinatorTimer::Request(request) => self.on_request_due(cx, request),
         }
     }
@@ -431,23 +441,23 @@ impl Coordinator {
     /// Handles a request's timer: resends to silent replicas, or fails the request at its deadline.
     fn on_request_due(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let pending = self.pending(request).expect("a finished request has no timer");
-        if matches!(pending.phase, Phase::Linger { .. }) {
+        if matches!(pending.phase, Phase::AwaitLateReads { .. }) {
             sometimes!(cx, "coordinator: a lingering read ends before all replicas respond");
-            return self.end(cx, request);
+            return self.finish(cx, request);
         }
-        if matches!(pending.phase, Phase::Trail { .. }) {
+        if matches!(pending.phase, Phase::AwaitLateAcks { .. }) {
             sometimes!(cx, "coordinator: a replica stays silent after a write is answered");
-            return self.let_go(cx, request);
+            return self.finish_with_hints(cx, request);
         }
-        if matches!(pending.phase, Phase::Mint) {
+        if matches!(pending.phase, Phase::AssignDot) {
             if cx.instant() >= pending.deadline {
-                self.tell_unminted(cx, request);
+                self.respond_unknown(cx, request);
             }
-            let again = cx.instant() + cx.shared.config.resend_interval;
-            return cx.shared.timers.set(CoordinatorTimer::Request(request), again);
+            let retry_at = cx.instant() + cx.shared.config.resend_interval;
+            return cx.shared.timers.set(CoordinatorTimer::Request(request), retry_at);
         }
         if cx.instant() >= pending.deadline {
-            if matches!(pending.goal, Goal::Get { is_behind: true, .. }) {
+            if matches!(pending.goal, RequestKind::Get { is_behind: true, .. }) {
                 sometimes!(cx, "coordinator: no replica covers a read's causal context");
                 return self.fail(cx, request, Unavailable::Behind);
             }
@@ -458,51 +468,61 @@ impl Coordinator {
             sometimes!(cx, "coordinator: a request timed out");
             return self.fail(cx, request, Unavailable::TimedOut { have, need });
         }
-        if self.ask_beyond_own(cx, request) || self.hedge(cx, request) {
+        if self.widen_local_read(cx, request) || self.hedge(cx, request) {
             return;
         }
         let pending = self.pending(request).expect("checked above");
-        pending.silent().for_each(|node| cx.shared.liveness.late(node));
+        pending.unanswered().for_each(|node| cx.shared.reachability.slow(node));
         match &pending.phase {
             Phase::Query(_) => sometimes!(cx, "coordinator: a query is resent to silent replicas"),
             Phase::Store { write_back: true, .. } => sometimes!(cx, "coordinator: a write-back is resent"),
             Phase::Store { write_back: false, .. } => sometimes!(cx, "coordinator: a write is resent"),
-            Phase::AwaitStamp { .. } => sometimes!(cx, "coordinator: a write is still waiting for a timestamp lease"),
+            Phase::AwaitTimestamp { .. } => {
+                sometimes!(cx, "coordinator: a write is still waiting for a timestamp lease")
+            }
             Phase::Forwarded(_) => {
                 sometimes!(cx, "coordinator: a write is forwarded again");
-                self.ask_delegate(cx, request);
+                self.send_to_delegate(cx, request);
             }
-            Phase::Mint | Phase::Linger { .. } | Phase::Trail { .. } => unreachable!("checked above"),
+            Phase::AssignDot | Phase::AwaitLateReads { .. } | Phase::AwaitLateAcks { .. } => {
+                unreachable!("checked above")
+            }
         }
         self.replace_silent(cx, request);
-        self.ask(cx, request, Whom::Silent);
-        self.arm(cx, request);
+        self.send_phase(cx, request, Recipients::Silent);
+        self.arm_timer(cx, request);
     }
 
     /// Handles a client that stopped waiting. A write continues, because it may already have taken effect.
     pub(crate) fn on_client_gone(&mut self, cx: &mut Context<'_>, call: CallId) {
         let abandoned = self.in_flight.iter_mut().find_map(|(_, pending)| {
-            let at = pending.calls.iter().position(|&waiting| waiting == Caller::Client(call))?;
-            pending.calls.remove(at);
-            let is_get = matches!(pending.goal, Goal::Get { .. });
-            Some((pending.request, is_get, pending.calls.is_empty()))
+            let at = pending.callers.iter().position(|&waiting| waiting == Caller::Client(call))?;
+            pending.callers.remove(at);
+            let is_get = matches!(pending.goal, RequestKind::Get { .. });
+            Some((pending.request, is_get, pending.callers.is_empty()))
         });
-        let Some((request, is_get, nobody_waits)) = abandoned else {
+        let Some((request, is_get, has_no_callers)) = abandoned else {
             return sometimes!(cx, "coordinator: a client disconnects after its response");
         };
-        sometimes!(cx, !nobody_waits, "coordinator: one of a request's clients disconnects");
-        sometimes!(cx, nobody_waits && !is_get, "coordinator: a write continues without its client");
-        if nobody_waits && is_get {
+        sometimes!(cx, !has_no_callers, "coordinator: one of a request's clients disconnects");
+        sometimes!(cx, has_no_callers && !is_get, "coordinator: a write continues without its client");
+        if has_no_callers && is_get {
             sometimes!(cx, "coordinator: a read is cancelled when its client disconnects");
-            self.end(cx, request);
+            self.finish(cx, request);
         }
     }
 
-    fn pending(&mut self, request: RequestId) -> Option<&mut Pending> {
+    fn pending(&mut self, request: RequestId) -> Option<&mut PendingRequest> {
         self.in_flight.get_mut(request.slot as usize).filter(|pending| pending.request == request)
     }
 
-    fn notice_done(cx: &mut Context<'_>, pending: &Pending, tally: &Tally, phase: PhaseKind, summary: Summary) {
+    fn emit_phase_done(
+        cx: &mut Context<'_>,
+        pending: &PendingRequest,
+        tally: &Tally,
+        phase: PhaseKind,
+        summary: Summary,
+    ) {
         let notice = || {
             let (request, key) = (pending.request, pending.key.clone());
             CoordinatorNotice::PhaseDone { request, key, phase, summary, homes: tally.acked().collect() }
@@ -510,7 +530,7 @@ impl Coordinator {
         match phase {
             // Read repairs are reported even when request tracing is off.
             PhaseKind::WriteBack => cx.notice(notice()),
-            PhaseKind::Query | PhaseKind::Store => cx.account(notice),
+            PhaseKind::Query | PhaseKind::Store => cx.trace_request(notice),
         }
     }
 
@@ -520,21 +540,21 @@ impl Coordinator {
     }
 
     /// Returns whether any answered write still lacks a replica's acknowledgement.
-    pub(crate) fn is_trailing(&self) -> bool {
-        self.in_flight.iter().any(|(_, pending)| matches!(pending.phase, Phase::Trail { .. }))
+    pub(crate) fn has_unacked_writes(&self) -> bool {
+        self.in_flight.iter().any(|(_, pending)| matches!(pending.phase, Phase::AwaitLateAcks { .. }))
     }
 
-    pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(self.len() <= shared.config.in_flight_max && self.lingering <= TRAILING_MAX);
-        let is_woken = || shared.stamps.is_renewing() || shared.timers.is_set(CoordinatorTimer::Wall);
+    pub(crate) fn check_invariants(&self, shared: &NodeState) {
+        assert!(self.len() <= shared.config.in_flight_max && self.lingering <= LINGERING_WRITES_MAX);
+        let will_progress = || shared.timestamps.is_renewing() || shared.timers.is_set(CoordinatorTimer::Wall);
         assert!(
-            self.awaiting_stamp.is_empty() || is_woken(),
+            self.awaiting_timestamp.is_empty() || will_progress(),
             "requests waiting for a timestamp need a lease renewal or a timer"
         );
     }
 
     /// Checks the invariants of every request in flight.
-    pub(crate) fn scan(&self, shared: &NodeState) {
+    pub(crate) fn check_all_invariants(&self, shared: &NodeState) {
         for (slot, pending) in self.in_flight.iter() {
             assert!(pending.request.slot as usize == slot);
             assert!(
@@ -544,11 +564,11 @@ impl Coordinator {
         }
         let lingering = self.in_flight.iter().filter(|(_, pending)| pending.is_answered());
         assert!(lingering.count() == self.lingering);
-        assert!(self.in_flight.iter().map(|(_, pending)| pending.written_bytes()).sum::<usize>() == self.written_bytes);
+        assert!(self.in_flight.iter().map(|(_, pending)| pending.write_bytes()).sum::<usize>() == self.write_bytes);
     }
 }
 
-marks! {
+coverage_points! {
     "coordinator: a client disconnects after its response",
     "coordinator: a replica has a newer epoch",
     "coordinator: a replica has an older epoch",
@@ -588,15 +608,15 @@ marks! {
 }
 
 /// The coverage tables of this module.
-pub(crate) const TABLES: &[&Marks] = &[
-    &MARKS,
-    &admission::MARKS,
-    &phase::MARKS,
-    &expire::MARKS,
-    &forward::MARKS,
-    &dots::MARKS,
-    &read::MARKS,
-    &sloppy::MARKS,
-    &late_acks::MARKS,
-    &write::MARKS,
+pub(crate) const TABLES: &[&CoverageTable] = &[
+    &COVERAGE_POINTS,
+    &admission::COVERAGE_POINTS,
+    &phase::COVERAGE_POINTS,
+    &expire::COVERAGE_POINTS,
+    &forward::COVERAGE_POINTS,
+    &dots::COVERAGE_POINTS,
+    &read::COVERAGE_POINTS,
+    &sloppy::COVERAGE_POINTS,
+    &late_acks::COVERAGE_POINTS,
+    &write::COVERAGE_POINTS,
 ];

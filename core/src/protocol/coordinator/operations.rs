@@ -20,11 +20,11 @@ const CLIENTS_MIN: usize = 1_024;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Operations {
-    known: BTreeMap<OperationId, Operation>,
+    by_id: BTreeMap<OperationId, Operation>,
     /// Finished operations, oldest first.
     finished: VecDeque<OperationId>,
     /// The highest evicted sequence number of each client.
-    forgotten: BTreeMap<Bytes, u64>,
+    evicted_up_to: BTreeMap<Bytes, u64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -37,12 +37,12 @@ struct Operation {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 enum State {
     InFlight { request: RequestId, chosen: Option<Version> },
-    Ended(Attempt),
+    Ended(PriorAttempt),
 }
 
 /// The state that an attempt which may have taken effect leaves for a retry.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) enum Attempt {
+pub(super) enum PriorAttempt {
     /// The attempt's version; a retry repeats the store phase with it.
     Chosen(Version),
     /// The delegate that coordinated the attempt, and that alone knows its outcome.
@@ -52,23 +52,23 @@ pub(super) enum Attempt {
 }
 
 /// The result of looking up an operation id.
-pub(super) enum Earlier {
-    Never,
+pub(super) enum OperationStatus {
+    Unseen,
     InFlight(RequestId),
-    Attempted(Attempt),
+    Attempted(PriorAttempt),
 }
 
 /// The action to take for a request with an operation id.
-pub(super) enum Known {
+pub(super) enum RetryAction {
     /// Execute it as a new operation.
     New,
     /// Continue from an earlier attempt.
-    Attempted(Attempt),
+    Attempted(PriorAttempt),
     /// None: it has been answered, or joined to its first attempt.
     Handled,
 }
 
-fn hash(content: Option<&Content>) -> u64 {
+fn content_hash(content: Option<&Content>) -> u64 {
     match content {
         Some(Content::Value(value)) => xxhash_rust::xxh3::xxh3_64_with_seed(value, 1),
         Some(Content::Tombstone) | None => 0,
@@ -86,69 +86,69 @@ impl Operations {
         id: &OperationId,
         key: &Key,
         content: Option<&Content>,
-    ) -> Result<Earlier, RequestRefusal> {
-        let Some(operation) = self.known.get(id) else {
-            let is_forgotten = self.forgotten.get(&id.client).is_some_and(|&highest| id.sequence <= highest);
-            return if is_forgotten { Err(RequestRefusal::IdTooOld) } else { Ok(Earlier::Never) };
+    ) -> Result<OperationStatus, RequestRefusal> {
+        let Some(operation) = self.by_id.get(id) else {
+            let is_evicted = self.evicted_up_to.get(&id.client).is_some_and(|&highest| id.sequence <= highest);
+            return if is_evicted { Err(RequestRefusal::IdTooOld) } else { Ok(OperationStatus::Unseen) };
         };
-        if operation.key != *key || operation.content_hash != hash(content) {
+        if operation.key != *key || operation.content_hash != content_hash(content) {
             return Err(RequestRefusal::IdReused);
         }
         Ok(match operation.state {
-            State::InFlight { request, .. } => Earlier::InFlight(request),
-            State::Ended(attempt) => Earlier::Attempted(attempt),
+            State::InFlight { request, .. } => OperationStatus::InFlight(request),
+            State::Ended(attempt) => OperationStatus::Attempted(attempt),
         })
     }
 
     /// Returns the version that the previous attempt chose, `Version::ABSENT` if that is not known or not chosen yet,
     /// and `None` if there was no attempt.
-    pub(super) fn attempted(&self, id: &OperationId) -> Option<Version> {
-        Some(match self.known.get(id)?.state {
+    pub(super) fn attempt_version(&self, id: &OperationId) -> Option<Version> {
+        Some(match self.by_id.get(id)?.state {
             State::InFlight { chosen, .. } => chosen.unwrap_or(Version::ABSENT),
-            State::Ended(Attempt::Chosen(version)) => version,
-            State::Ended(Attempt::Forwarded(_) | Attempt::Lost) => Version::ABSENT,
+            State::Ended(PriorAttempt::Chosen(version)) => version,
+            State::Ended(PriorAttempt::Forwarded(_) | PriorAttempt::Lost) => Version::ABSENT,
         })
     }
 
     /// Records the start of an operation or of its retry.
     pub(super) fn begin(&mut self, id: OperationId, request: RequestId, key: &Key, content: Option<&Content>) {
         let state = State::InFlight { request, chosen: None };
-        let operation = Operation { key: key.clone(), content_hash: hash(content), state };
-        if self.known.insert(id.clone(), operation).is_some() {
+        let operation = Operation { key: key.clone(), content_hash: content_hash(content), state };
+        if self.by_id.insert(id.clone(), operation).is_some() {
             self.finished.retain(|finished| *finished != id);
         }
     }
 
     /// Records the version chosen for an operation.
-    pub(super) fn chose(&mut self, id: &OperationId, version: Version) {
-        let operation = self.known.get_mut(id).expect("an operation in flight is in the table");
+    pub(super) fn set_version(&mut self, id: &OperationId, version: Version) {
+        let operation = self.by_id.get_mut(id).expect("an operation in flight is in the table");
         let State::InFlight { chosen, .. } = &mut operation.state else { unreachable!("the operation is in flight") };
         *chosen = Some(version);
     }
 
     /// Records that an operation has been answered. If `attempt` is `None` it had no effect, and a retry starts afresh.
     /// Returns true if an older operation was evicted.
-    pub(super) fn end(&mut self, id: &OperationId, attempt: Option<Attempt>, limit: usize) -> bool {
-        let operation = self.known.get_mut(id).expect("an operation in flight is in the table");
+    pub(super) fn finish(&mut self, id: &OperationId, attempt: Option<PriorAttempt>, limit: usize) -> bool {
+        let operation = self.by_id.get_mut(id).expect("an operation in flight is in the table");
         match attempt {
             Some(attempt) => {
                 operation.state = State::Ended(attempt);
                 self.finished.push_back(id.clone());
             }
             None => {
-                self.known.remove(id);
+                self.by_id.remove(id);
             }
         }
-        let forgets = self.finished.len() > limit;
+        let has_evicted = self.finished.len() > limit;
         while self.finished.len() > limit {
             let oldest = self.finished.pop_front().expect("the queue is over its limit, so it is not empty");
-            self.known.remove(&oldest);
-            let highest = self.forgotten.entry(oldest.client).or_default();
+            self.by_id.remove(&oldest);
+            let highest = self.evicted_up_to.entry(oldest.client).or_default();
             *highest = oldest.sequence.max(*highest);
         }
-        while self.forgotten.len() > limit.max(CLIENTS_MIN) {
-            self.forgotten.pop_first();
+        while self.evicted_up_to.len() > limit.max(CLIENTS_MIN) {
+            self.evicted_up_to.pop_first();
         }
-        forgets
+        has_evicted
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::cluster::quorum::Tally;
 use crate::io::input::Lifetime;
-use crate::io::message::{Round, StampRule, Wanted};
+use crate::io::message::{QueryDetail, Round, TimestampRule};
 use crate::types::id::{Epoch, GroupId, Key, NodeId, OperationId, PartitionId, RequestId};
 use crate::types::keyspace::{Need, Versions};
 use crate::types::time::{Duration, Instant};
@@ -15,10 +15,10 @@ use super::forward::{Caller, Delegate};
 
 /// One request in flight.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Pending {
+pub(super) struct PendingRequest {
     pub(super) request: RequestId,
     /// The callers waiting for the response. Empty once it is sent; more than one if retries have joined.
-    pub(super) calls: Vec<Caller>,
+    pub(super) callers: Vec<Caller>,
     pub(super) id: Option<OperationId>,
     pub(super) key: Key,
     pub(super) group: GroupId,
@@ -32,7 +32,7 @@ pub(super) struct Pending {
     /// Number of replicas that fallbacks substituted for in the query phase.
     pub(super) hints: u8,
     pub(super) deadline: Instant,
-    pub(super) goal: Goal,
+    pub(super) goal: RequestKind,
     pub(super) phase: Phase,
     /// The number of the current phase, counted from 1 and including restarts. Responses carry it.
     pub(super) phase_number: u32,
@@ -40,19 +40,19 @@ pub(super) struct Pending {
 
 /// The operation that a request performs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Goal {
+pub(super) enum RequestKind {
     Get {
         blocking_repair: bool,
         /// The reader's causal context, which the result must cover.
-        known: Option<Box<Summary>>,
+        client_context: Option<Box<Summary>>,
         /// Whether a quorum has responded without covering that context.
         is_behind: bool,
         /// Whether to return only the newest sibling; see `Command::Get`.
         newest_only: bool,
         /// Whether the read needs one response and the local replica has failed to give it.
-        own_failed: bool,
+        has_local_failed: bool,
         /// Whether the read must use the local replica only.
-        own_only: bool,
+        is_local_only: bool,
     },
     /// Changes the TTL of the current value.
     Expire {
@@ -65,38 +65,38 @@ pub(super) enum Goal {
 pub(super) struct Write {
     pub(super) content: Content,
     /// The value's TTL. An inherited one is resolved before the version is chosen.
-    pub(super) lasts: Lifetime,
+    pub(super) lifetime: Lifetime,
     /// The writer's causal context. The new version is above it.
     pub(super) seen: Summary,
     /// The source of the write's version.
     pub(super) versions: Versions,
-    pub(super) stamp: StampRule,
+    pub(super) timestamp_rule: TimestampRule,
     /// Replicas that declined to coordinate the write.
     pub(super) declined_by: Vec<NodeId>,
     /// Versions above this are too far ahead of the local wall clock to be contemporary with the write. `None` if
     /// versions are not ordered by a clock.
-    pub(super) bound: Option<Hlc>,
+    pub(super) future_bound: Option<Hlc>,
     /// The version of an earlier attempt, if a query must confirm it before it is reused, for example because it is
     /// above `future_bound`.
     pub(super) presented: Option<Version>,
     /// Whether the client's context contains a future version.
-    pub(super) has_seen_far: bool,
+    pub(super) has_future_context: bool,
     /// Whether the query phase has completed.
-    pub(super) has_asked: bool,
+    pub(super) has_queried: bool,
     /// Set if a replica holds a version above `future_bound`, which hides this write.
     pub(super) superseded: Option<ClockAhead>,
     /// In a `siblings` keyspace, the write's version once its dot is assigned, and the writer's resulting context.
-    pub(super) minted: Option<Box<(Version, Summary)>>,
+    pub(super) assigned: Option<Box<(Version, Summary)>>,
 }
 
 /// The current phase of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Phase {
     /// Waiting for a timestamp lease, or for the end of the restart hold. Nothing has been stored.
-    AwaitStamp { floor: Version },
+    AwaitTimestamp { floor: Version },
     /// Local storage is recording the put as an event of the key. No other node knows of it, and it cannot be
     /// cancelled.
-    Mint,
+    AssignDot,
     /// A delegate is coordinating the write.
     Forwarded(Delegate),
     /// Querying the replicas.
@@ -105,22 +105,22 @@ pub(super) enum Phase {
     Store { tally: Tally, record: Record, write_back: bool },
     /// An answered read, waiting for late responses that reveal lagging replicas. It ends when all replicas have
     /// responded.
-    Linger { read: Record, tally: Tally },
+    AwaitLateReads { read: Record, tally: Tally },
     /// An answered write, waiting for late acks. A replica that does not ack in time has missed it.
-    Trail { sent: Summary, tally: Tally },
+    AwaitLateAcks { sent: Summary, tally: Tally },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Query {
     pub(super) tally: Tally,
-    pub(super) wanted: Wanted,
+    pub(super) wanted: QueryDetail,
     /// The one replica asked for the full record; the others return summaries. If `None`, all return what `wanted`
     /// says.
-    pub(super) whole: Option<NodeId>,
+    pub(super) value_source: Option<NodeId>,
     /// A second replica asked for the record, because the first one is late.
-    pub(super) instead: Option<NodeId>,
+    pub(super) hedge_target: Option<NodeId>,
     /// The time at which the query was sent.
-    pub(super) since: Instant,
+    pub(super) sent_at: Instant,
     /// The join of all reported summaries.
     pub(super) seen: Summary,
     /// The join of all returned records. `None` if there are none, or only summaries were requested.
@@ -129,15 +129,15 @@ pub(super) struct Query {
     pub(super) reported: Vec<(NodeId, Summary)>,
 }
 
-impl Pending {
+impl PendingRequest {
     /// Returns the nodes whose response is outstanding.
-    pub(super) fn silent(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(super) fn unanswered(&self) -> impl Iterator<Item = NodeId> + '_ {
         let (tally, delegate) = match &self.phase {
             Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. } => (Some(tally), None),
-            Phase::Forwarded(delegate) => (None, Some(delegate.home)),
+            Phase::Forwarded(delegate) => (None, Some(delegate.replica)),
             _ => (None, None),
         };
-        tally.into_iter().flat_map(Tally::silent).map(|target| target.node).chain(delegate)
+        tally.into_iter().flat_map(Tally::unanswered).map(|target| target.node).chain(delegate)
     }
 
     /// Returns the tag that responses to the current phase carry.
@@ -147,21 +147,21 @@ impl Pending {
 
     /// Returns whether the client has been answered.
     pub(super) fn is_answered(&self) -> bool {
-        matches!(self.phase, Phase::Linger { .. } | Phase::Trail { .. })
+        matches!(self.phase, Phase::AwaitLateReads { .. } | Phase::AwaitLateAcks { .. })
     }
 
     /// Returns whether another node forwarded this request.
     pub(super) fn is_forwarded(&self) -> bool {
-        self.calls.iter().any(|call| matches!(call, Caller::Node { .. }))
+        self.callers.iter().any(|call| matches!(call, Caller::Node { .. }))
     }
 
     /// Returns the size of the write in bytes, or 0 for other requests.
-    pub(super) fn written_bytes(&self) -> usize {
+    pub(super) fn write_bytes(&self) -> usize {
         self.goal.content().map_or(0, |content| self.key.bytes().len() + content.len())
     }
 }
 
-impl Goal {
+impl RequestKind {
     pub(super) fn content(&self) -> Option<&Content> {
         match self {
             Self::Get { .. } | Self::Expire { .. } => None,
@@ -171,15 +171,15 @@ impl Goal {
 
     /// Returns a stored write's version and the writer's resulting context. `sent` summarizes the record sent to the
     /// replicas.
-    pub(super) fn written(&self, sent: Summary) -> (Version, Summary) {
+    pub(super) fn stored_version(&self, sent: Summary) -> (Version, Summary) {
         match self {
-            Self::Write(Write { minted: Some(minted), .. }) => (**minted).clone(),
+            Self::Write(Write { assigned: Some(assigned), .. }) => (**assigned).clone(),
             Self::Get { .. } | Self::Expire { .. } | Self::Write(_) => (sent.newest(), sent),
         }
     }
 
     /// Returns whether this is a read of the newest sibling only.
-    pub(super) fn shows_newest(&self) -> bool {
+    pub(super) fn is_newest_only(&self) -> bool {
         matches!(self, Self::Get { newest_only: true, .. })
     }
 

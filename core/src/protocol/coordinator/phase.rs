@@ -5,16 +5,16 @@
 //! request and with the version already chosen. Otherwise a response from an old replica could count toward a quorum of
 //! the new ones.
 
-use super::{Coordinator, Goal, Pending, Phase, Query, sloppy};
+use super::{Coordinator, PendingRequest, Phase, Query, RequestKind, sloppy};
 use crate::cluster::Stage;
 use crate::cluster::quorum::{Requirement, Tally, Target, Verdict};
 use crate::io::effect::Unavailable;
-use crate::io::message::{Body, ReplicaRequest, Route, StampRule, Wanted};
+use crate::io::message::{Body, QueryDetail, ReplicaRequest, Route, TimestampRule};
 use crate::io::timers::CoordinatorTimer;
-use crate::protocol::config_apply::HomeConfigured;
+use crate::protocol::config_apply::ReplicaConfigured;
 use crate::protocol::region_relay;
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{GroupId, NodeId, PartitionId, RequestId};
 use crate::types::keyspace::{Need, Regional};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 
 /// The recipients of a send, among the targets that have not responded.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Whom {
+pub(super) enum Recipients {
     /// All of them, for the first time.
     All,
     /// All of them, as a resend.
@@ -37,51 +37,52 @@ impl Coordinator {
         if partitions.is_empty() {
             return;
         }
-        let concerned = |pending: &Pending| partitions.contains(&(pending.group, pending.partition));
-        let stale = self.in_flight.iter().filter(|(_, pending)| concerned(pending));
+        let is_affected = |pending: &PendingRequest| partitions.contains(&(pending.group, pending.partition));
+        let stale = self.in_flight.iter().filter(|(_, pending)| is_affected(pending));
         let stale: Vec<RequestId> = stale.map(|(_, pending)| pending.request).collect();
         for request in stale {
-            self.begin_anew(cx, request);
+            self.restart_phase(cx, request);
         }
     }
 
-    fn begin_anew(&mut self, cx: &mut Context<'_>, request: RequestId) {
+    fn restart_phase(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let pending = self.pending(request).expect("the caller has checked that the request exists");
         match &pending.phase {
             Phase::Query(query) => {
                 sometimes!(cx, "coordinator: a query phase restarts in a new epoch");
                 let wanted = query.wanted;
-                self.query(cx, request, wanted);
+                self.begin_query(cx, request, wanted);
             }
             Phase::Store { record, write_back, .. } => {
                 sometimes!(cx, "coordinator: a store phase restarts in a new epoch");
                 let (record, write_back) = (record.clone(), *write_back);
-                let tally = Self::tally(cx, pending);
-                self.begin(cx, request, Phase::Store { tally, record, write_back });
+                let tally = Self::new_tally(cx, pending);
+                self.begin_phase(cx, request, Phase::Store { tally, record, write_back });
             }
             // Nothing has been sent yet; the next phase uses the epoch current at that time.
-            Phase::AwaitStamp { .. } | Phase::Mint => {}
+            Phase::AwaitTimestamp { .. } | Phase::AssignDot => {}
             // The delegate learns of the change too.
             Phase::Forwarded(_) => {}
-            Phase::Linger { .. } => self.end(cx, request),
-            Phase::Trail { .. } => self.let_go(cx, request),
+            Phase::AwaitLateReads { .. } => self.finish(cx, request),
+            Phase::AwaitLateAcks { .. } => self.finish_with_hints(cx, request),
         }
     }
 
     /// Resends a partition's requests at once to a replica that has just caught up with the epoch.
-    pub(crate) fn on_home_configured(&mut self, cx: &mut Context<'_>, told: &HomeConfigured) {
-        let concerned = |pending: &Pending| (pending.group, pending.partition) == (told.group, told.partition);
-        let open = self.in_flight.iter().filter(|(_, pending)| concerned(pending));
+    pub(crate) fn on_replica_configured(&mut self, cx: &mut Context<'_>, configured: &ReplicaConfigured) {
+        let is_affected =
+            |pending: &PendingRequest| (pending.group, pending.partition) == (configured.group, configured.partition);
+        let open = self.in_flight.iter().filter(|(_, pending)| is_affected(pending));
         let open: Vec<RequestId> = open.map(|(_, pending)| pending.request).collect();
         for request in open {
-            self.ask(cx, request, Whom::One(told.home));
+            self.send_phase(cx, request, Recipients::One(configured.replica));
         }
     }
 
     /// Handles a lost connection, which also loses any responses in transit. Requests that depend on the peer stop
     /// waiting for it.
     pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>, peer: NodeId) {
-        let waiting = self.in_flight.iter().filter(|(_, pending)| pending.silent().any(|node| node == peer));
+        let waiting = self.in_flight.iter().filter(|(_, pending)| pending.unanswered().any(|node| node == peer));
         let waiting: Vec<RequestId> = waiting.map(|(_, pending)| pending.request).collect();
         for request in waiting {
             let pending = self.pending(request).expect("the request was found above");
@@ -91,66 +92,68 @@ impl Coordinator {
                 let need = pending.need.at_least();
                 self.fail(cx, request, Unavailable::TimedOut { have: 0, need });
             } else if sloppy::replace_lost(cx, pending) {
-                self.ask(cx, request, Whom::Silent);
+                self.send_phase(cx, request, Recipients::Silent);
             }
         }
     }
 
     /// Returns a new tally for the next phase, with the targets and quorum of the partition's current epoch.
-    pub(super) fn tally(cx: &mut Context<'_>, pending: &mut Pending) -> Tally {
+    pub(super) fn new_tally(cx: &mut Context<'_>, pending: &mut PendingRequest) -> Tally {
         let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
         pending.epoch = replicas.epoch;
-        if matches!(pending.goal, Goal::Get { own_only: true, .. }) {
-            return Tally::plain(1, &[cx.shared.me]);
+        if matches!(pending.goal, RequestKind::Get { is_local_only: true, .. }) {
+            return Tally::simple(1, &[cx.shared.me]);
         }
         // A read that needs one response and has a local in-sync replica contacts no other node. A read with a causal
         // context is excluded, because it may need more than the minimum number of replicas.
-        let is_read = matches!(pending.goal, Goal::Get { known: None, own_failed: false, .. });
-        let own = || replicas.home(cx.shared.me).is_some_and(|home| home.counted);
+        let is_read = matches!(pending.goal, RequestKind::Get { client_context: None, has_local_failed: false, .. });
+        let has_local_replica = || replicas.replica_on(cx.shared.me).is_some_and(|replica| replica.counted);
         let is_one = matches!(pending.need, Need::Homes(1) | Need::Regional(Regional::LocalOne));
-        if is_read && is_one && replicas.stage() == Stage::Settled && own() {
+        if is_read && is_one && replicas.stage() == Stage::Settled && has_local_replica() {
             sometimes!(cx, "coordinator: a read uses only the local replica");
-            return Tally::plain(1, &[cx.shared.me]);
+            return Tally::simple(1, &[cx.shared.me]);
         }
-        let (place, me) = ((pending.group, pending.partition), cx.shared.me);
-        let mut tally = match cx.shared.cluster.tally(place, pending.need, me, is_read) {
+        let (partition, me) = ((pending.group, pending.partition), cx.shared.me);
+        let mut tally = match cx.shared.cluster.tally(partition, pending.need, me, is_read) {
             Some(tally) => tally,
             None => {
                 // The region's last replicas have moved away, so the level can no longer be met.
-                let homes: Vec<NodeId> = replicas.homes().map(|home| home.node).collect();
+                let replicas: Vec<NodeId> = replicas.replicas().map(|replica| replica.node).collect();
                 sometimes!(cx, "coordinator: the local region has lost its replicas");
-                let nobody = Requirement { set: 0, needed: 1 };
-                Tally::new(homes.into_iter().map(Target::home).collect(), nobody, Vec::new())
+                let unsatisfiable = Requirement { set: 0, needed: 1 };
+                Tally::new(replicas.into_iter().map(Target::replica).collect(), unsatisfiable, Vec::new())
             }
         };
         if pending.is_sloppy {
-            sloppy::prepare(cx, pending, &mut tally);
+            sloppy::add_initial_fallbacks(cx, pending, &mut tally);
         }
         tally
     }
 
     /// Widens a local-only read to the other replicas after the local one has failed or hung. Returns false if the
     /// request is not such a read.
-    pub(super) fn ask_beyond_own(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
+    pub(super) fn widen_local_read(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
         let me = cx.shared.me;
         let pending = self.pending(request).expect("only a request in flight can send");
-        let (Goal::Get { own_failed: own_failed @ false, own_only: false, .. }, Phase::Query(query)) =
-            (&mut pending.goal, &pending.phase)
+        let (
+            RequestKind::Get { has_local_failed: has_local_failed @ false, is_local_only: false, .. },
+            Phase::Query(query),
+        ) = (&mut pending.goal, &pending.phase)
         else {
             return false;
         };
         if !matches!(query.tally.targets(), [Target { node, .. }] if *node == me) {
             return false;
         }
-        *own_failed = true;
+        *has_local_failed = true;
         let wanted = query.wanted;
         sometimes!(cx, "coordinator: a failed local read falls back to other replicas");
-        self.ask_everybody(cx, request, wanted);
+        self.requery_all(cx, request, wanted);
         true
     }
 
     /// Starts a phase: increments the phase number and sends to all targets.
-    pub(super) fn begin(&mut self, cx: &mut Context<'_>, request: RequestId, phase: Phase) {
+    pub(super) fn begin_phase(&mut self, cx: &mut Context<'_>, request: RequestId, phase: Phase) {
         let pending = self.pending(request).expect("only a request in flight has phases");
         pending.phase = phase;
         pending.phase_number += 1;
@@ -161,64 +164,69 @@ impl Coordinator {
             let (have, need) = tally.progress();
             return self.fail(cx, request, Unavailable::TooManyRefusals { have, need });
         }
-        self.ask(cx, request, Whom::All);
+        self.send_phase(cx, request, Recipients::All);
     }
 
     /// Sends the phase's message to the targets that have not responded yet.
     ///
     /// It goes to all N replicas, not only as many as needed: the slowest ones then stay up to date, and one lost
     /// message costs no retry.
-    pub(super) fn ask(&mut self, cx: &mut Context<'_>, request: RequestId, whom: Whom) {
+    pub(super) fn send_phase(&mut self, cx: &mut Context<'_>, request: RequestId, recipients: Recipients) {
         let within = self.in_flight[request.slot as usize].deadline.since(cx.instant());
         let pending = self.pending(request).expect("only a request in flight can send");
         let round = pending.round();
         let key = pending.key.clone();
-        let (tally, whole, message) = match &pending.phase {
-            Phase::Query(Query { tally, wanted, whole, .. }) => {
-                (tally, *whole, ReplicaRequest::Query { round, within, key, wanted: *wanted, of_hints: false })
+        let (tally, value_source, message) = match &pending.phase {
+            Phase::Query(Query { tally, wanted, value_source, .. }) => {
+                (tally, *value_source, ReplicaRequest::Query { round, within, key, wanted: *wanted, of_hints: false })
             }
             Phase::Store { tally, record, .. } => {
-                let stamp = match &pending.goal {
-                    Goal::Get { .. } | Goal::Expire { .. } => StampRule::Existing,
-                    Goal::Write(write) => write.stamp,
+                let timestamp = match &pending.goal {
+                    RequestKind::Get { .. } | RequestKind::Expire { .. } => TimestampRule::Existing,
+                    RequestKind::Write(write) => write.timestamp_rule,
                 };
                 let (record, keep_for, route) = (record.clone(), Vec::new(), Route::Direct);
-                (tally, None, ReplicaRequest::Store { round, within, key, record, stamp, keep_for, route })
+                (tally, None, ReplicaRequest::Store { round, within, key, record, stamp: timestamp, keep_for, route })
             }
             // The other phases have no open messages to replicas.
             _ => return,
         };
         let is_store = matches!(message, ReplicaRequest::Store { .. });
-        let mut hubs = if is_store && whom == Whom::All { region_relay::plan(cx, tally) } else { BTreeMap::new() };
-        let by_others: Vec<NodeId> = hubs.values().flatten().copied().collect();
-        let is_asked = |node: NodeId| !by_others.contains(&node) && !matches!(whom, Whom::One(one) if one != node);
-        for target in tally.silent().filter(|target| is_asked(target.node)) {
+        let mut relays = if is_store && recipients == Recipients::All {
+            region_relay::plan_relays(cx, tally)
+        } else {
+            BTreeMap::new()
+        };
+        let relayed: Vec<NodeId> = relays.values().flatten().copied().collect();
+        let is_recipient =
+            |node: NodeId| !relayed.contains(&node) && !matches!(recipients, Recipients::One(only) if only != node);
+        for target in tally.unanswered().filter(|target| is_recipient(target.node)) {
             let mut message = message.clone();
             if target.node != target.stands_for {
-                message.ask_of_hints(tally.missing());
+                message.address_to_fallback(tally.missing());
             }
-            if let (ReplicaRequest::Query { wanted, .. }, Some(whole)) = (&mut message, whole)
-                && target.node != whole
+            if let (ReplicaRequest::Query { wanted, .. }, Some(value_source)) = (&mut message, value_source)
+                && target.node != value_source
             {
-                *wanted = Wanted::Summary;
+                *wanted = QueryDetail::Summary;
             }
-            if let (ReplicaRequest::Store { route, .. }, Some(homes)) = (&mut message, hubs.remove(&target.node)) {
-                *route = Route::HandOn(homes);
+            if let (ReplicaRequest::Store { route, .. }, Some(replicas)) = (&mut message, relays.remove(&target.node)) {
+                *route = Route::HandOn(replicas);
             }
             cx.send(target.node, Body::Replica(message));
         }
     }
 
     /// Sets the request's timer to the next resend or the deadline, whichever is earlier.
-    pub(super) fn arm(&mut self, cx: &mut Context<'_>, request: RequestId) {
+    pub(super) fn arm_timer(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let pending = self.pending(request).expect("only a request in flight has a timer");
-        let again = cx.instant() + cx.shared.config.resend_interval;
-        let at = again.min(pending.deadline);
+        let resend_at = cx.instant() + cx.shared.config.resend_interval;
+        let at = resend_at.min(pending.deadline);
         cx.shared.timers.set(CoordinatorTimer::Request(request), at);
     }
 }
 
-marks! {
+coverage_points! {
     "coordinator: a query phase restarts in a new epoch",
     "coordinator: the local region has lost its replicas",
     "coordinator: a store phase restarts in a new epoch",

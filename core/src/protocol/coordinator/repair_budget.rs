@@ -13,21 +13,21 @@ const BYTES_PER_SECOND: u64 = 8 << 20;
 
 /// The token bucket. It starts full.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Budget {
+pub(super) struct RepairBudget {
     spent: u64,
-    at: Instant,
+    refilled_at: Instant,
 }
 
-impl Budget {
+impl RepairBudget {
     /// Spends `bytes` and returns true, unless the bucket is empty.
-    pub(super) fn spend(&mut self, now: Instant, bytes: usize) -> bool {
-        let earned = now.since(self.at).as_micros().saturating_mul(BYTES_PER_SECOND / 1_000_000);
-        (self.spent, self.at) = (self.spent.saturating_sub(earned), now);
-        let may = self.spent < BYTES_PER_SECOND;
-        if may {
+    pub(super) fn try_spend(&mut self, now: Instant, bytes: usize) -> bool {
+        let refilled = now.since(self.refilled_at).as_micros().saturating_mul(BYTES_PER_SECOND / 1_000_000);
+        (self.spent, self.refilled_at) = (self.spent.saturating_sub(refilled), now);
+        let is_allowed = self.spent < BYTES_PER_SECOND;
+        if is_allowed {
             self.spent += bytes as u64;
         }
-        may
+        is_allowed
     }
 }
 
@@ -37,15 +37,15 @@ mod tests {
     use crate::types::time::Duration;
 
     #[test]
-    fn a_second_brings_what_a_second_may_cost() {
-        let (mut budget, mut now) = (Budget::default(), Instant::ZERO);
-        let spend = |budget: &mut Budget, now| (0..100).take_while(|_| budget.spend(now, 1 << 20)).count();
+    fn budget_refills_at_its_rate_up_to_its_capacity() {
+        let (mut budget, mut now) = (RepairBudget::default(), Instant::ZERO);
+        let spend = |budget: &mut RepairBudget, now| (0..100).take_while(|_| budget.try_spend(now, 1 << 20)).count();
         assert_eq!(spend(&mut budget, now), 8);
         for _ in 0..3 {
             now = now + Duration::from_secs(1);
             assert!((7..=8).contains(&spend(&mut budget, now)));
         }
-        assert!(!budget.spend(now, 1));
+        assert!(!budget.try_spend(now, 1));
         now = now + Duration::from_secs(100);
         assert_eq!(spend(&mut budget, now), 8, "the bucket's capacity is one second's worth");
     }

@@ -12,104 +12,117 @@
 //!
 //! Source: DeCandia et al., *Dynamo* (SOSP 2007), section 4.6.
 
-use super::{Coordinator, Pending, Phase, Query};
+use super::{Coordinator, PendingRequest, Phase, Query};
 use crate::cluster::quorum::Tally;
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{GroupId, NodeId, PartitionId, RequestId};
 use crate::types::keyspace::Need;
 use alloc::vec::Vec;
 
 /// Adds a fallback for each of the given replicas, preferring the replica's region and then the local one. Returns true
 /// if any was added.
-fn stand_in(cx: &Context<'_>, place: (GroupId, PartitionId), tally: &mut Tally, away: &[NodeId]) -> bool {
+fn add_fallbacks(cx: &Context<'_>, partition: (GroupId, PartitionId), tally: &mut Tally, down: &[NodeId]) -> bool {
     let (cluster, me) = (&cx.shared.cluster, cx.shared.me);
-    let mut free = cluster.fallbacks(place.0, place.1);
-    free.retain(|&node| cx.shared.liveness.reachable(node));
-    let mut any = false;
-    for &home in away {
+    let mut candidates = cluster.fallbacks(partition.0, partition.1);
+    candidates.retain(|&node| cx.shared.reachability.is_reachable(node));
+    let mut is_any_added = false;
+    for &replica in down {
         if cluster.has_regions() {
-            let near = |node: &NodeId| [home, me].map(|other| cluster.region(*node) != cluster.region(other));
-            free.sort_by_key(near);
+            let distance = |node: &NodeId| [replica, me].map(|other| cluster.region(*node) != cluster.region(other));
+            candidates.sort_by_key(distance);
         }
-        let taken = free.iter().position(|&node| tally.stand_in(node, home));
-        if let Some(taken) = taken {
+        let chosen = candidates.iter().position(|&node| tally.add_fallback(node, replica));
+        if let Some(chosen) = chosen {
             // The candidates that were skipped are already targets.
-            free.drain(..=taken);
-            any = true;
+            candidates.drain(..=chosen);
+            is_any_added = true;
         }
     }
-    any
+    is_any_added
 }
 
 /// Returns the unreachable replicas that count toward the quorum.
-fn away(cx: &Context<'_>, tally: &Tally) -> Vec<NodeId> {
-    tally.missing().filter(|&home| tally.counts(home) && !cx.shared.liveness.reachable(home)).collect()
+fn unreachable_replicas(cx: &Context<'_>, tally: &Tally) -> Vec<NodeId> {
+    tally
+        .missing()
+        .filter(|&replica| tally.counts_toward_quorum(replica) && !cx.shared.reachability.is_reachable(replica))
+        .collect()
 }
 
 /// Returns whether the reachable replicas and fallbacks together can form a quorum.
-pub(super) fn is_worth_asking(cx: &Context<'_>, place: (GroupId, PartitionId), need: Need, is_read: bool) -> bool {
-    let Some(mut tally) = cx.shared.cluster.tally(place, need, cx.shared.me, is_read) else { return false };
-    let away = away(cx, &tally);
-    stand_in(cx, place, &mut tally, &away);
-    let there = |target: &crate::cluster::quorum::Target| cx.shared.liveness.reachable(target.node);
-    tally.is_met_by(tally.targets().iter().filter(|target| there(target)).map(|target| target.node))
+pub(super) fn is_quorum_reachable(
+    cx: &Context<'_>,
+    partition: (GroupId, PartitionId),
+    need: Need,
+    is_read: bool,
+) -> bool {
+    let Some(mut tally) = cx.shared.cluster.tally(partition, need, cx.shared.me, is_read) else { return false };
+    let down = unreachable_replicas(cx, &tally);
+    add_fallbacks(cx, partition, &mut tally, &down);
+    let is_reachable = |target: &crate::cluster::quorum::Target| cx.shared.reachability.is_reachable(target.node);
+    tally.is_met_by(tally.targets().iter().filter(|target| is_reachable(target)).map(|target| target.node))
 }
 
 /// Returns whether no replica of the request is reachable and this node is one of the fallbacks.
-pub(super) fn stands_in(cx: &Context<'_>, pending: &Pending) -> bool {
-    pending.is_sloppy && substitutes(cx, pending).any(|node| node == cx.shared.me)
+pub(super) fn is_local_fallback(cx: &Context<'_>, pending: &PendingRequest) -> bool {
+    pending.is_sloppy && fallbacks_if_isolated(cx, pending).any(|node| node == cx.shared.me)
 }
 
 /// Returns the request's fallbacks if it is sloppy and none of its replicas is reachable; otherwise nothing.
-pub(super) fn substitutes(cx: &Context<'_>, pending: &Pending) -> impl Iterator<Item = NodeId> + use<> {
-    let (cluster, liveness) = (&cx.shared.cluster, &cx.shared.liveness);
-    let own = cluster.region(cx.shared.me);
-    let counts = |node: NodeId| !pending.need.is_local() || cluster.region(node) == own;
-    let mut homes = cluster.replicas(pending.group, pending.partition).homes();
-    let is_cut_off = pending.is_sloppy && !homes.any(|home| counts(home.node) && liveness.reachable(home.node));
-    let nodes = if is_cut_off { cluster.fallbacks(pending.group, pending.partition) } else { Vec::new() };
+pub(super) fn fallbacks_if_isolated(
+    cx: &Context<'_>,
+    pending: &PendingRequest,
+) -> impl Iterator<Item = NodeId> + use<> {
+    let (cluster, reachability) = (&cx.shared.cluster, &cx.shared.reachability);
+    let local_region = cluster.region(cx.shared.me);
+    let is_relevant = |node: NodeId| !pending.need.is_local() || cluster.region(node) == local_region;
+    let mut replicas = cluster.replicas(pending.group, pending.partition).replicas();
+    let is_isolated = pending.is_sloppy
+        && !replicas.any(|replica| is_relevant(replica.node) && reachability.is_reachable(replica.node));
+    let nodes = if is_isolated { cluster.fallbacks(pending.group, pending.partition) } else { Vec::new() };
     nodes.into_iter()
 }
 
 /// Adds fallbacks at the start of a phase if too few replicas are reachable.
-pub(super) fn prepare(cx: &mut Context<'_>, pending: &Pending, tally: &mut Tally) {
-    if tally.is_met_by(tally.missing().filter(|&home| cx.shared.liveness.reachable(home))) {
+pub(super) fn add_initial_fallbacks(cx: &mut Context<'_>, pending: &PendingRequest, tally: &mut Tally) {
+    if tally.is_met_by(tally.missing().filter(|&replica| cx.shared.reachability.is_reachable(replica))) {
         return;
     }
-    let away = away(cx, tally);
-    let any = stand_in(cx, (pending.group, pending.partition), tally, &away);
-    sometimes!(cx, any, "sloppy: fallbacks replace unreachable replicas");
+    let down = unreachable_replicas(cx, tally);
+    let is_any_added = add_fallbacks(cx, (pending.group, pending.partition), tally, &down);
+    sometimes!(cx, is_any_added, "sloppy: fallbacks replace unreachable replicas");
 }
 
 /// Adds fallbacks after a connection was lost during a phase, if too few targets remain. Returns true if any was added.
-pub(super) fn replace_lost(cx: &mut Context<'_>, pending: &mut Pending) -> bool {
+pub(super) fn replace_lost(cx: &mut Context<'_>, pending: &mut PendingRequest) -> bool {
     let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return false };
-    let is_there = |node: &NodeId| cx.shared.liveness.reachable(*node);
-    if !pending.is_sloppy || tally.is_met_by(tally.targets().iter().map(|target| target.node).filter(is_there)) {
+    let is_reachable = |node: &NodeId| cx.shared.reachability.is_reachable(*node);
+    if !pending.is_sloppy || tally.is_met_by(tally.targets().iter().map(|target| target.node).filter(is_reachable)) {
         return false;
     }
-    let away: Vec<NodeId> = tally.unfilled().filter(|home| tally.counts(*home) && !is_there(home)).collect();
-    let any = stand_in(cx, (pending.group, pending.partition), tally, &away);
-    sometimes!(cx, any, "sloppy: a fallback replaces a replica whose connection was lost");
-    any
+    let down: Vec<NodeId> =
+        tally.unfilled().filter(|replica| tally.counts_toward_quorum(*replica) && !is_reachable(replica)).collect();
+    let is_any_added = add_fallbacks(cx, (pending.group, pending.partition), tally, &down);
+    sometimes!(cx, is_any_added, "sloppy: a fallback replaces a replica whose connection was lost");
+    is_any_added
 }
 
 impl Coordinator {
     /// Adds fallbacks for replicas that have timed out or refused. Returns true if any was added.
     pub(super) fn replace_silent(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
         let pending = self.pending(request).expect("only a request in flight can send");
-        let place = (pending.group, pending.partition);
+        let partition = (pending.group, pending.partition);
         let is_sloppy = pending.is_sloppy;
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return false };
-        let away: Vec<NodeId> = tally.unfilled().filter(|&home| tally.counts(home)).collect();
-        let any = is_sloppy && stand_in(cx, place, tally, &away);
-        sometimes!(cx, any, "sloppy: fallbacks replace replicas that time out or refuse");
-        any
+        let unanswered: Vec<NodeId> = tally.unfilled().filter(|&replica| tally.counts_toward_quorum(replica)).collect();
+        let is_any_added = is_sloppy && add_fallbacks(cx, partition, tally, &unanswered);
+        sometimes!(cx, is_any_added, "sloppy: fallbacks replace replicas that time out or refuse");
+        is_any_added
     }
 }
 
-marks! {
+coverage_points! {
     "sloppy: a fallback replaces a replica whose connection was lost",
     "sloppy: fallbacks replace unreachable replicas",
     "sloppy: fallbacks replace replicas that time out or refuse",

@@ -77,16 +77,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_that_was_written_down_hands_out_the_same_slots() {
+    fn restored_table_allocates_the_same_slots() {
         let mut slots = Slots::default();
         (0..5).for_each(|entry| slots.insert(entry));
         for slot in [3, 0, 4] {
             assert_eq!(slots.remove(slot), slot);
         }
-        let written = postcard::to_allocvec(&slots).unwrap();
-        let mut read: Slots<usize> = postcard::from_bytes(&written).unwrap();
-        for table in [&mut slots, &mut read] {
-            let taken: Vec<usize> = (0..4)
+        let encoded = postcard::to_allocvec(&slots).unwrap();
+        let mut restored: Slots<usize> = postcard::from_bytes(&encoded).unwrap();
+        for table in [&mut slots, &mut restored] {
+            let allocated: Vec<usize> = (0..4)
                 .map(|entry| {
                     let slot = table.vacant();
                     table.insert(10 + entry);
@@ -94,7 +94,7 @@ mod tests {
                     slot
                 })
                 .collect();
-            assert_eq!(taken, [4, 0, 3, 5]);
+            assert_eq!(allocated, [4, 0, 3, 5]);
             assert_eq!((table.len(), table.iter().count()), (6, 6));
         }
     }

@@ -4,14 +4,14 @@
 //! highest version that a majority reported, or of the local clock if that is higher. As soon as a store message has
 //! been sent the write may take effect, so its outcome is `Stored` or `Unknown`, never a failure.
 
-use super::{Coordinator, Goal, Phase, Write, admission, read};
+use super::{Coordinator, Phase, RequestKind, Write, admission, read};
 use crate::cluster::quorum::Verdict;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Notice, Outcome, PhaseKind, RequestRefusal, Unavailable};
-use crate::io::message::StampRule;
+use crate::io::message::TimestampRule;
 use crate::io::timers::CoordinatorTimer;
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{NodeId, RequestId};
 use crate::types::keyspace::Versions;
 use crate::types::version::{CausalContext, ClockAhead, Expiry, Hlc, Record, Summary, Version};
@@ -19,65 +19,68 @@ use crate::types::version::{CausalContext, ClockAhead, Expiry, Hlc, Record, Summ
 impl Coordinator {
     /// Chooses a version above `floor`, or waits for a timestamp lease that covers one or for the end of the restart
     /// hold.
-    pub(super) fn choose(&mut self, cx: &mut Context<'_>, request: RequestId, floor: Version) {
+    pub(super) fn choose_version(&mut self, cx: &mut Context<'_>, request: RequestId, floor: Version) {
         let pending = self.pending(request).expect("only a request in flight can choose a version");
-        let Goal::Write(Write { versions, .. }) = pending.goal else { unreachable!("only writes choose versions") };
+        let RequestKind::Write(Write { versions, .. }) = pending.goal else {
+            unreachable!("only writes choose versions")
+        };
         let actor = match versions {
             Versions::Clock | Versions::Quorum | Versions::Head => cx.actor(),
             Versions::Home => {
                 let need = pending.need.at_least();
-                let Some(minter) = self.minter(cx, request) else {
+                let Some(dot_actor) = self.dot_actor(cx, request) else {
                     sometimes!(cx, "coordinator: a write is forwarded so that a replica assigns its dot");
                     return self.forward(cx, request, Unavailable::TooManyRefusals { have: 0, need });
                 };
-                minter
+                dot_actor
             }
         };
         // A register's version does not depend on the wall clock: a majority has just reported the highest one.
-        if versions != Versions::Quorum && !self.may_stamp(cx, request, floor) {
+        if versions != Versions::Quorum && !self.check_clock(cx, request, floor) {
             return;
         }
-        let wall = cx.stamping_wall();
-        cx.renew_stamps(wall);
-        let chosen = cx.shared.stamps.version(actor, wall, floor.hlc);
+        let wall_clock = cx.wall_clock_for_timestamps();
+        cx.renew_timestamps(wall_clock);
+        let chosen = cx.shared.timestamps.next_version(actor, wall_clock, floor.hlc);
         match chosen {
             Some(version) => {
                 assert!(version > floor, "a new version must be above everything that its writer has seen");
-                let right_above = version.hlc == floor.hlc.successor() && !floor.is_absent();
-                sometimes!(cx, right_above, "coordinator: a version directly follows one from a faster clock");
+                let is_direct_successor = version.hlc == floor.hlc.successor() && !floor.is_absent();
+                sometimes!(cx, is_direct_successor, "coordinator: a version directly follows one from a faster clock");
                 let pending = self.pending(request).expect("only a request in flight can choose a version");
-                cx.account(|| CoordinatorNotice::Chosen { request, key: pending.key.clone(), version });
-                if let Goal::Write(write @ Write { bound: Some(_), .. }) = &mut pending.goal {
-                    write.bound = Some(Hlc::of_wall(wall).later_by(cx.shared.config.clock_drift_max));
-                    if write.has_asked && right_above {
+                cx.trace_request(|| CoordinatorNotice::Chosen { request, key: pending.key.clone(), version });
+                if let RequestKind::Write(write @ Write { future_bound: Some(_), .. }) = &mut pending.goal {
+                    write.future_bound =
+                        Some(Hlc::of_wall_clock(wall_clock).later_by(cx.shared.config.clock_drift_max));
+                    if write.has_queried && is_direct_successor {
                         // The successor of a future version is in the future too, so replicas must not check it against
                         // their clocks.
-                        write.stamp = StampRule::Existing;
+                        write.timestamp_rule = TimestampRule::Existing;
                     }
                 }
                 match versions {
-                    Versions::Home => self.mint(cx, request, version),
+                    Versions::Home => self.assign_dot(cx, request, version),
                     Versions::Clock | Versions::Quorum | Versions::Head => self.store_chosen(cx, request, version),
                 }
             }
             None => {
                 sometimes!(cx, "coordinator: a write waits for a timestamp lease");
-                self.await_stamp(request, floor);
+                self.await_timestamp(request, floor);
             }
         }
     }
 
     /// Returns whether the local wall clock may timestamp a new write now. If not, the write has been queued, forwarded
     /// or failed, with nothing stored.
-    fn may_stamp(&mut self, cx: &mut Context<'_>, request: RequestId, floor: Version) -> bool {
+    fn check_clock(&mut self, cx: &mut Context<'_>, request: RequestId, floor: Version) -> bool {
         let deadline = self.pending(request).expect("only a request in flight can get a timestamp").deadline;
-        let at = match (cx.trust(), cx.shared.stamps.held_until(cx.instant())) {
-            (Trust::Doubted(ahead_micros), _) => {
+        let at = match (cx.wall_clock_trust(), cx.shared.timestamps.held_until(cx.instant())) {
+            (Trust::Untrusted(ahead_micros), _) => {
                 sometimes!(cx, "coordinator: a write is rejected because the local wall clock is untrusted");
                 self.fail(cx, request, Unavailable::ClockDoubted { ahead_micros });
                 return false;
             }
-            (Trust::Unheard { until }, _) => {
+            (Trust::AwaitingPeers { until }, _) => {
                 sometimes!(cx, "coordinator: a write waits for clock readings from a majority");
                 until
             }
@@ -93,21 +96,21 @@ impl Coordinator {
             (Trust::Trusted, None) => return true,
         };
         cx.shared.timers.set(CoordinatorTimer::Wall, at);
-        self.await_stamp(request, floor);
+        self.await_timestamp(request, floor);
         false
     }
 
     /// Continues a write after querying a key that has, or is claimed to have, a future version. The write supersedes
     /// the highest known version.
-    pub(super) fn supersede(&mut self, cx: &mut Context<'_>, request: RequestId, reported: Version) {
+    pub(super) fn supersede_future_version(&mut self, cx: &mut Context<'_>, request: RequestId, reported: Version) {
         let key = self.pending(request).expect("only a request in flight can write").key.clone();
-        let highest = self.far.get(&key).map_or(reported, |far| far.max(reported));
-        let bound = Hlc::of_wall(cx.now.wall).later_by(cx.shared.config.clock_drift_max);
+        let highest = self.future_versions.get(&key).map_or(reported, |recorded| recorded.max(reported));
+        let bound = Hlc::of_wall_clock(cx.now.wall).later_by(cx.shared.config.clock_drift_max);
         if highest.hlc <= bound {
-            self.far.forget(&key);
+            self.future_versions.forget(&key);
         }
         let pending = self.pending(request).expect("checked above");
-        let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes supersede a version") };
+        let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes supersede a version") };
         let claimed = write.presented.unwrap_or(write.seen.newest());
         if claimed.hlc > bound && claimed > highest {
             sometimes!(cx, "coordinator: a client presents a future version that the quorum does not have");
@@ -116,45 +119,45 @@ impl Coordinator {
             let presented = write.presented;
             let refusal = Outcome::Refused(RequestRefusal::VersionAhead { by_micros });
             self.answer(cx, request, admission::rejection(refusal, presented));
-            return self.end(cx, request);
+            return self.finish(cx, request);
         }
         if let Some(version) = write.presented {
-            write.stamp = StampRule::Existing;
+            write.timestamp_rule = TimestampRule::Existing;
             return self.store_chosen(cx, request, version);
         }
-        write.has_asked = true;
+        write.has_queried = true;
         let floor = highest.max(write.seen.newest());
-        self.choose(cx, request, floor);
+        self.choose_version(cx, request, floor);
     }
 
     /// Records a future version that a replica holds, if the key's versions are ordered by clocks.
-    pub(super) fn note_far(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
+    pub(super) fn record_future_version(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
         let key = self.pending(request).expect("only a request in flight can receive a response").key.clone();
-        let place = cx.shared.cluster.place(&key);
-        if place.is_some_and(|place| place.keyspace.rules().versions == Versions::Clock) {
+        let location = cx.shared.cluster.locate(&key);
+        if location.is_some_and(|location| location.keyspace.rules().versions == Versions::Clock) {
             sometimes!(cx, "coordinator: a replica holds a future version");
-            self.far.note(&key, version);
+            self.future_versions.record(&key, version);
         }
     }
 
-    fn await_stamp(&mut self, request: RequestId, floor: Version) {
+    fn await_timestamp(&mut self, request: RequestId, floor: Version) {
         let pending = self.pending(request).expect("only a request in flight can wait");
-        pending.phase = Phase::AwaitStamp { floor };
-        self.awaiting_stamp.push(request);
+        pending.phase = Phase::AwaitTimestamp { floor };
+        self.awaiting_timestamp.push(request);
     }
 
     /// Retries the writes that wait for a timestamp, after a lease write has completed or the clock's state has
     /// changed. If the lease write failed, they are forwarded.
-    pub(crate) fn on_stamps(&mut self, cx: &mut Context<'_>, durable: bool) {
-        let waiting = core::mem::take(&mut self.awaiting_stamp);
+    pub(crate) fn retry_waiting_writes(&mut self, cx: &mut Context<'_>, durable: bool) {
+        let waiting = core::mem::take(&mut self.awaiting_timestamp);
         for request in waiting {
             let pending = self.pending(request).expect("a finished request is removed from the wait list");
-            let Phase::AwaitStamp { floor } = pending.phase else {
+            let Phase::AwaitTimestamp { floor } = pending.phase else {
                 unreachable!("a request in the wait list is waiting for a timestamp")
             };
             if durable {
                 sometimes!(cx, "coordinator: a write resumes after waiting for a timestamp");
-                self.choose(cx, request, floor);
+                self.choose_version(cx, request, floor);
             } else {
                 let need = pending.need.at_least();
                 self.forward(cx, request, Unavailable::TooManyRefusals { have: 0, need });
@@ -165,55 +168,56 @@ impl Coordinator {
     /// Starts the store phase of a write whose version has been chosen.
     pub(super) fn store_chosen(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
         let pending = self.pending(request).expect("only a request in flight can store");
-        let Goal::Write(write) = &pending.goal else { unreachable!("only writes choose versions") };
+        let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes choose versions") };
         if write.versions == Versions::Home {
-            return self.find_again(cx, request, version);
+            return self.begin_retry_lookup(cx, request, version);
         }
-        let (content, lasts) = (write.content.clone(), write.lasts);
-        let expiry = Self::ends(cx, lasts).map(|ends| Expiry { said: version.hlc, ends: Some(ends) });
-        let record = Record::stamped(version, content).ending(expiry);
+        let (content, lifetime) = (write.content.clone(), write.lifetime);
+        let expiry =
+            Self::expiry_time(cx, lifetime).map(|expires_at| Expiry { said: version.hlc, ends: Some(expires_at) });
+        let record = Record::versioned(version, content).with_expiry(expiry);
         if record.is_deleted() {
             sometimes!(cx, "coordinator: a tombstone is stored");
         }
         let pending = self.pending(request).expect("checked above");
-        let tally = Self::tally(cx, pending);
+        let tally = Self::new_tally(cx, pending);
         if let Some(id) = pending.id.clone() {
-            self.operations.chose(&id, version);
+            self.operations.set_version(&id, version);
         }
-        self.begin(cx, request, Phase::Store { tally, record, write_back: false });
+        self.begin_phase(cx, request, Phase::Store { tally, record, write_back: false });
     }
 
-    pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, request: RequestId, from: NodeId, held: Summary) {
+    pub(super) fn on_store_ack(&mut self, cx: &mut Context<'_>, request: RequestId, from: NodeId, stored: Summary) {
         let pending = self.pending(request).expect("checked by the caller");
         let (tally, record) = match &mut pending.phase {
             Phase::Store { tally, record, .. } => (tally, record),
-            Phase::Trail { .. } => return self.trail_heard(cx, request, from, Some(&held)),
+            Phase::AwaitLateAcks { .. } => return self.on_late_response(cx, request, from, Some(&stored)),
             _ => return,
         };
         let sent = record.summary();
-        if !held.covers(&sent) {
+        if !stored.covers(&sent) {
             // The replica's summary does not cover the write, so this is not an acknowledgement.
             return;
         }
-        let newest = held.newest();
-        if let Goal::Write(write @ Write { bound: Some(_), .. }) = &mut pending.goal
-            && held != sent
-            && write.bound < Some(newest.hlc)
+        let newest = stored.newest();
+        if let RequestKind::Write(write @ Write { future_bound: Some(_), .. }) = &mut pending.goal
+            && stored != sent
+            && write.future_bound < Some(newest.hlc)
         {
             // Readers would see the future version, so this write would not be the key's current value.
             sometimes!(cx, "coordinator: a write is hidden by a future version");
             write.superseded = Some(ClockAhead { by_micros: newest.hlc.ahead_of(cx.now.wall).as_micros() });
-            self.note_far(cx, request, newest);
+            self.record_future_version(cx, request, newest);
             return self.on_refused(cx, request, from);
         }
-        sometimes!(cx, held != sent, "coordinator: a replica with a newer record acks a write");
+        sometimes!(cx, stored != sent, "coordinator: a replica with a newer record acks a write");
         if tally.ack(from) == Verdict::Reached {
-            self.store_done(cx, request);
+            self.on_store_quorum(cx, request);
         }
     }
 
     /// Answers a request whose store phase has reached its quorum.
-    pub(super) fn store_done(&mut self, cx: &mut Context<'_>, request: RequestId) {
+    pub(super) fn on_store_quorum(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let pending = self.pending(request).expect("only a request in flight can finish storing");
         let Phase::Store { tally, record, write_back } = &pending.phase else {
             unreachable!("the request is in its store phase")
@@ -222,23 +226,26 @@ impl Coordinator {
         let (kind, response) = if *write_back {
             sometimes!(cx, "coordinator: a write-back completes");
             let (record, hints) = (record.clone(), hints.max(pending.hints));
-            (PhaseKind::WriteBack, read::read_response(cx, Some(&record), pending.goal.shows_newest(), (tally, hints)))
+            (
+                PhaseKind::WriteBack,
+                read::read_response(cx, Some(&record), pending.goal.is_newest_only(), (tally, hints)),
+            )
         } else {
-            let (version, seen) = pending.goal.written(sent.clone());
+            let (version, seen) = pending.goal.stored_version(sent.clone());
             let (context, superseded) = (CausalContext::of(seen), pending.goal.superseded());
             let response = ClientResponse::of(Outcome::Stored, version);
             (PhaseKind::Store, ClientResponse { context, acks, hints, superseded, ..response })
         };
-        Self::notice_done(cx, pending, tally, kind, sent.clone());
+        Self::emit_phase_done(cx, pending, tally, kind, sent.clone());
         self.answer(cx, request, response);
         match kind {
-            PhaseKind::Store => self.trail(cx, request, sent),
-            PhaseKind::Query | PhaseKind::WriteBack => self.end(cx, request),
+            PhaseKind::Store => self.await_late_acks(cx, request, sent),
+            PhaseKind::Query | PhaseKind::WriteBack => self.finish(cx, request),
         }
     }
 }
 
-marks! {
+coverage_points! {
     "coordinator: a replica holds a future version",
     "coordinator: a client presents a future version that the quorum does not have",
     "coordinator: a tombstone is stored",

@@ -13,17 +13,17 @@
 //! that this node holds as a fallback replica are first hinted for the current replicas, because they may exist nowhere
 //! else.
 
-use super::region_fanout::named;
-use super::transfer::{Leg, Next, Pass};
-use super::{Comparison, Hints, NOTE_BYTES, Note, Purpose, Stands};
+use super::region_fanout::decode_region_peers;
+use super::transfer::{PartitionTransfer, QueuedRecord, TransferPhase};
+use super::{Comparison, HINT_OVERHEAD_BYTES, Hints, KeyHint, RecordLocation, StorePurpose};
 use crate::io::effect::HintNotice;
 use crate::io::message::{Body, HintMessage};
-use crate::io::storage_op::{Done, Fact, Lacking, SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{Fact, HintTarget, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, is_durable};
-use crate::state::merkle::has;
-use crate::types::coverage::{marks, sometimes};
+use crate::state::merkle::contains_leaf;
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Key, NodeId, Owner, StoreToken};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowRange, RowValue};
 use crate::types::time::{Duration, Instant};
 use alloc::boxed::Box;
@@ -34,11 +34,11 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of unacknowledged records. For small records, the receiver's cost depends more on their number than
 /// on their size.
-const ON_THEIR_WAY_MAX: usize = 128;
+const MAX_IN_FLIGHT_RECORDS: usize = 128;
 /// Bytes of hints read per scan.
-const NOTES_BYTES: u32 = 64 << 10;
+const HINT_SCAN_BYTES: u32 = 64 << 10;
 /// Number of delivered hints deleted per batch. A batch is split if it would exceed the maximum log record size.
-const FORGET_TOGETHER: usize = 64;
+const HINT_DELETE_BATCH: usize = 64;
 
 /// The state of hint replay to one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -46,434 +46,483 @@ pub(super) struct Handoff {
     /// Maximum bytes in flight, as granted by the replica. 0 until the grant arrives.
     window: u32,
     /// The time of the last progress.
-    pub(super) last: Instant,
-    sent: BTreeMap<u64, Sent>,
-    pub(super) leg: Option<Leg>,
+    pub(super) last_progress: Instant,
+    in_flight: BTreeMap<u64, InFlightRecord>,
+    pub(super) transfer: Option<PartitionTransfer>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Sent {
-    note: Note,
+struct InFlightRecord {
+    hint: KeyHint,
     bytes: usize,
     /// Whether the key was hinted again after this record was read.
-    is_old: bool,
+    is_stale: bool,
 }
 
 impl Handoff {
-    fn new(last: Instant) -> Self {
-        Self { window: 0, last, sent: BTreeMap::new(), leg: None }
+    fn new(last_progress: Instant) -> Self {
+        Self { window: 0, last_progress, in_flight: BTreeMap::new(), transfer: None }
     }
 
-    pub(super) fn is_stuck(&self, now: Instant, patience: Duration) -> bool {
-        now > self.last + patience
+    pub(super) fn is_stuck(&self, now: Instant, timeout: Duration) -> bool {
+        now > self.last_progress + timeout
     }
 
     /// Returns the partition being replayed.
-    pub(super) fn at_hand(&self) -> Option<Lacking> {
-        self.leg.as_ref().map(|leg| leg.of)
+    pub(super) fn current_target(&self) -> Option<HintTarget> {
+        self.transfer.as_ref().map(|transfer| transfer.target)
     }
 
     /// Handles a new hint, which must outlive any replay of an older record. Returns true if its partition is being
     /// replayed.
-    pub(super) fn note(&mut self, of: Lacking, note: &Note) -> bool {
-        let Some(leg) = self.leg.as_mut().filter(|leg| leg.of == of) else { return false };
-        leg.once_more = true;
-        leg.settled.retain(|settled| settled != note);
-        self.sent.values_mut().filter(|sent| sent.note == *note).for_each(|sent| sent.is_old = true);
-        if leg.pass == Pass::Notes {
-            leg.next.iter_mut().filter(|next| next.note == *note).for_each(|next| next.record = None);
+    pub(super) fn on_hint(&mut self, target: HintTarget, hint: &KeyHint) -> bool {
+        let Some(transfer) = self.transfer.as_mut().filter(|transfer| transfer.target == target) else { return false };
+        transfer.needs_rescan = true;
+        transfer.delivered.retain(|delivered| delivered != hint);
+        self.in_flight.values_mut().filter(|sent| sent.hint == *hint).for_each(|sent| sent.is_stale = true);
+        if transfer.phase == TransferPhase::HintedKeys {
+            transfer.queue.iter_mut().filter(|next| next.hint == *hint).for_each(|next| next.record = None);
         }
         true
     }
 
     /// Records that the replica missed a write for which no hint could be stored.
-    pub(super) fn passes_over(&mut self, of: Lacking) {
-        if let Some(leg) = self.leg.as_mut().filter(|leg| leg.of == of) {
-            leg.passed_over = true;
-            leg.once_more = true;
+    pub(super) fn on_hint_dropped(&mut self, target: HintTarget) {
+        if let Some(transfer) = self.transfer.as_mut().filter(|transfer| transfer.target == target) {
+            transfer.has_dropped_hints = true;
+            transfer.needs_rescan = true;
         }
     }
 
     /// Records that another replica missed a write to `key`, so that the record read earlier is not forwarded to it.
-    pub(super) fn hands_on_no_more(&mut self, of: Lacking, key: &Key) {
-        if let Some(leg) = &mut self.leg
-            && leg.of != of
-            && leg.of == (Lacking { home: leg.of.home, ..of })
+    pub(super) fn exclude_from_fanout(&mut self, target: HintTarget, key: &Key) {
+        if let Some(transfer) = &mut self.transfer
+            && transfer.target != target
+            && transfer.target == (HintTarget { home: transfer.target.home, ..target })
         {
-            leg.apart.insert((of.home, key.clone()));
+            transfer.fanout_exclusions.insert((target.home, key.clone()));
         }
     }
 
     /// Returns whether this replay may be forwarded to other replicas in the target's region.
-    pub(super) fn hands_on(&self) -> bool {
-        self.window > 0 && self.leg.as_ref().is_none_or(|leg| leg.pass == Pass::Notes)
+    pub(super) fn can_fan_out(&self) -> bool {
+        self.window > 0 && self.transfer.as_ref().is_none_or(|transfer| transfer.phase == TransferPhase::HintedKeys)
     }
 
-    fn has_room_for(&self, bytes: usize) -> bool {
-        let on_their_way: usize = self.sent.values().map(|sent| sent.bytes).sum();
-        self.sent.is_empty() || self.sent.len() < ON_THEIR_WAY_MAX && on_their_way + bytes <= self.window as usize
+    fn fits_window(&self, bytes: usize) -> bool {
+        let bytes_in_flight: usize = self.in_flight.values().map(|sent| sent.bytes).sum();
+        self.in_flight.is_empty()
+            || self.in_flight.len() < MAX_IN_FLIGHT_RECORDS && bytes_in_flight + bytes <= self.window as usize
     }
 }
 
 impl Hints {
     /// Starts a handoff, and sends the replica an offer if it is reachable. Hints for partitions that it no longer
     /// replicates are deleted without waiting for a grant.
-    pub(super) fn begin(&mut self, cx: &mut Context<'_>, home: NodeId) {
-        self.handoffs.insert(home, Handoff::new(cx.instant()));
-        if cx.shared.cluster.names(home) && cx.shared.liveness.reachable(home) {
-            cx.send(home, Body::Hint(HintMessage::Offer));
+    pub(super) fn start_handoff(&mut self, cx: &mut Context<'_>, replica: NodeId) {
+        self.handoffs.insert(replica, Handoff::new(cx.instant()));
+        if cx.shared.cluster.is_member(replica) && cx.shared.reachability.is_reachable(replica) {
+            cx.send(replica, Body::Hint(HintMessage::Offer));
         }
-        self.go_on(cx, home);
+        self.advance_handoff(cx, replica);
     }
 
-    pub(super) fn granted(&mut self, cx: &mut Context<'_>, home: NodeId, bytes: u32) {
-        let is_served = self.is_served_by_another(cx, home);
-        let Some(handoff) = self.handoffs.get_mut(&home).filter(|handoff| handoff.window == 0) else { return };
-        if is_served {
-            self.handoffs.remove(&home);
-            return cx.send(home, Body::Hint(HintMessage::Done));
+    pub(super) fn on_grant(&mut self, cx: &mut Context<'_>, replica: NodeId, bytes: u32) {
+        let is_served_by_fanout = self.is_covered_by_fanout(cx, replica);
+        let Some(handoff) = self.handoffs.get_mut(&replica).filter(|handoff| handoff.window == 0) else { return };
+        if is_served_by_fanout {
+            self.handoffs.remove(&replica);
+            return cx.send(replica, Body::Hint(HintMessage::Done));
         }
-        (handoff.window, handoff.last) = (bytes.max(1), cx.instant());
-        self.go_on(cx, home);
+        (handoff.window, handoff.last_progress) = (bytes.max(1), cx.instant());
+        self.advance_handoff(cx, replica);
     }
 
     /// Handles the completion of the barrier write: all earlier hints for the partition are now durable, so the scan
     /// can start.
-    pub(super) fn begun(&mut self, cx: &mut Context<'_>, home: NodeId, token: StoreToken, outcome: &StoreOutcome) {
-        if self.waiting_leg(home, token).is_none() {
+    pub(super) fn on_barrier_stored(
+        &mut self,
+        cx: &mut Context<'_>,
+        replica: NodeId,
+        token: StoreToken,
+        outcome: &StoreOutcome,
+    ) {
+        if self.resume_transfer(replica, token).is_none() {
             return;
         }
         if is_durable(outcome) {
-            self.weigh(cx, home);
-            return self.go_on(cx, home);
+            self.request_leaf_hashes(cx, replica);
+            return self.advance_handoff(cx, replica);
         }
         // The disk is failing. Drop the handoff; the next periodic check restarts it.
-        self.handoffs.remove(&home);
+        self.handoffs.remove(&replica);
     }
 
     /// Starts the next partition for which the replica has a backlog.
-    fn take_up(&mut self, cx: &mut Context<'_>, home: NodeId) {
+    fn start_next_partition(&mut self, cx: &mut Context<'_>, replica: NodeId) {
         // Resume after the partition that failed last time, so that it does not block the others.
-        let behind = |of: &Lacking| self.refused.get(&home).is_some_and(|refused| of > refused);
-        let open = || self.kept_for(home).filter(|(of, _)| !self.waits_for_comparison(of));
-        let next = open().find(|(of, _)| behind(of));
-        let next = next.or_else(|| self.first_of_fills(cx, home)).or_else(|| open().next());
-        let Some((&of, &kept)) = next else { return self.drained(cx, home) };
-        let is_void = cx.shared.cluster.replicas(of.group, of.partition).home(home).is_none();
-        if !is_void && self.handoffs[&home].window == 0 {
+        let is_after_failed =
+            |target: &HintTarget| self.stalled_at.get(&replica).is_some_and(|refused| target > refused);
+        let open = || self.backlogs_for(replica).filter(|(target, _)| !self.waits_for_comparison(target));
+        let next = open().find(|(target, _)| is_after_failed(target));
+        let next = next.or_else(|| self.preferred_rebuild_partition(cx, replica)).or_else(|| open().next());
+        let Some((&target, &backlog)) = next else { return self.end_handoff(cx, replica) };
+        let is_obsolete = cx.shared.cluster.replicas(target.group, target.partition).replica_on(replica).is_none();
+        if !is_obsolete && self.handoffs[&replica].window == 0 {
             return;
         }
-        let is_compared = !is_void && self.leaves_to_comparing(cx, of, kept);
-        let handoff = self.handoffs.get_mut(&home).expect("the handoff and its transfer were looked up above");
-        handoff.leg = Some(Leg::of(of, kept, is_void, is_compared));
+        let uses_anti_entropy = !is_obsolete && self.defer_to_anti_entropy(cx, target, backlog);
+        let handoff = self.handoffs.get_mut(&replica).expect("the handoff and its transfer were looked up above");
+        handoff.transfer = Some(PartitionTransfer::target(target, backlog, is_obsolete, uses_anti_entropy));
         // A scan sees only durable rows, and the latest hints may not be durable yet. Storage is ordered, so rewriting
         // the backlog row acts as a barrier for all earlier hints.
-        let mark = Step::Fact(Box::new(Fact::Hints { of, kept }));
-        let token = self.apply(cx, Several::one(mark), Purpose::Begin { home });
-        self.wait(home, token);
+        let barrier = Step::Fact(Box::new(Fact::Hints { of: target, kept: backlog }));
+        let token = self.apply(cx, NonEmpty::one(barrier), StorePurpose::Begin { replica });
+        self.suspend_transfer(replica, token);
     }
 
     /// Advances the handoff until it has to wait for storage or for the replica.
-    pub(super) fn go_on(&mut self, cx: &mut Context<'_>, home: NodeId) {
+    pub(super) fn advance_handoff(&mut self, cx: &mut Context<'_>, replica: NodeId) {
         loop {
-            let Some(handoff) = self.handoffs.get_mut(&home) else { return };
-            let Some(leg) = &mut handoff.leg else { return self.take_up(cx, home) };
-            if leg.waits.is_some() || leg.same.is_none() {
+            let Some(handoff) = self.handoffs.get_mut(&replica) else { return };
+            let Some(transfer) = &mut handoff.transfer else { return self.start_next_partition(cx, replica) };
+            if transfer.pending_store.is_some() || transfer.matching_leaves.is_none() {
                 return;
             }
-            match leg.next.pop_front() {
-                Some(Next { note, .. }) if leg.is_void => {
-                    let of = leg.of;
-                    leg.settled.push(note.clone());
-                    self.pass_on(cx, of, &note);
+            match transfer.queue.pop_front() {
+                Some(QueuedRecord { hint, .. }) if transfer.is_obsolete => {
+                    let target = transfer.target;
+                    transfer.delivered.push(hint.clone());
+                    self.retarget_hint(cx, target, &hint);
                 }
-                Some(next @ Next { record: None, .. }) => {
-                    let row = next.note.record(leg.of);
+                Some(next @ QueuedRecord { record: None, .. }) => {
+                    let row = next.hint.record_row(transfer.target);
                     let token = cx.store(Owner::Hints, StoreOp::Read { row });
-                    leg.waits = Some(token);
-                    self.at_disk.insert(token, Purpose::Read { home, next });
+                    transfer.pending_store = Some(token);
+                    self.in_flight.insert(token, StorePurpose::Read { replica, next });
                     return;
                 }
-                Some(Next { note, mut beside, record: Some(record) }) => {
-                    let bytes = note.key.bytes().len() + record.encoded_bytes();
-                    let of @ Lacking { group, partition, .. } = leg.of;
-                    beside.retain(|&home| !leg.apart.contains(&(home, note.key.clone())));
-                    if !handoff.has_room_for(bytes) {
-                        let leg = handoff.leg.as_mut().expect("the handoff and its transfer were looked up above");
-                        return leg.next.push_front(Next { note, beside, record: Some(record) });
+                Some(QueuedRecord { hint, mut region_peers, record: Some(record) }) => {
+                    let bytes = hint.key.bytes().len() + record.encoded_bytes();
+                    let target @ HintTarget { group, partition, .. } = transfer.target;
+                    region_peers.retain(|&replica| !transfer.fanout_exclusions.contains(&(replica, hint.key.clone())));
+                    if !handoff.fits_window(bytes) {
+                        let transfer =
+                            handoff.transfer.as_mut().expect("the handoff and its transfer were looked up above");
+                        return transfer.queue.push_front(QueuedRecord { hint, region_peers, record: Some(record) });
                     }
-                    self.brought += 1;
-                    let (number, key) = (self.brought, note.key.clone());
+                    self.replay_counter += 1;
+                    let (number, key) = (self.replay_counter, hint.key.clone());
                     let epoch = cx.shared.cluster.partition_epoch(group, partition);
-                    let route = self.handed_on.route(cx, &self.kept, (of, number), &note, beside);
-                    handoff.sent.insert(number, Sent { note, bytes, is_old: false });
-                    cx.send(home, Body::Hint(HintMessage::Bring { number, epoch, key, record, route }));
+                    let route = self.relayed.route(cx, &self.backlogs, (target, number), &hint, region_peers);
+                    handoff.in_flight.insert(number, InFlightRecord { hint, bytes, is_stale: false });
+                    cx.send(replica, Body::Hint(HintMessage::Bring { number, epoch, key, record, route }));
                 }
-                None if !leg.is_read => return self.read_on(cx, home),
-                None if !handoff.sent.is_empty() => return,
-                None => self.finish(cx, home),
+                None if !transfer.is_scan_done => return self.scan_next(cx, replica),
+                None if !handoff.in_flight.is_empty() => return,
+                None => self.finish_pass(cx, replica),
             }
         }
     }
 
     /// Re-hints a fallback record for the current replicas, after its original target has stopped replicating the
     /// partition.
-    fn pass_on(&mut self, cx: &mut Context<'_>, of: Lacking, note: &Note) {
-        if note.stands == Stands::AsHint {
+    fn retarget_hint(&mut self, cx: &mut Context<'_>, target: HintTarget, hint: &KeyHint) {
+        if hint.location == RecordLocation::HintRows {
             sometimes!(cx, "handoff: fallback record is retargeted to the current replicas");
-            let replicas = cx.shared.cluster.replicas(of.group, of.partition);
-            let homes: Vec<NodeId> = replicas.homes().map(|home| home.node).collect();
-            self.keep_for(cx, (of.group, of.partition), &homes, note);
+            let replicas = cx.shared.cluster.replicas(target.group, target.partition);
+            let nodes: Vec<NodeId> = replicas.replicas().map(|replica| replica.node).collect();
+            self.record_hints(cx, (target.group, target.partition), &nodes, hint);
         }
     }
 
     /// Scans the partition's next hints, or its next records in a full transfer.
-    fn read_on(&mut self, cx: &mut Context<'_>, home: NodeId) {
-        let leg = self
+    fn scan_next(&mut self, cx: &mut Context<'_>, replica: NodeId) {
+        let transfer = self
             .handoffs
-            .get_mut(&home)
-            .and_then(|handoff| handoff.leg.as_mut())
+            .get_mut(&replica)
+            .and_then(|handoff| handoff.transfer.as_mut())
             .expect("the caller checked that the handoff has a transfer");
-        let (range, after, bytes_max) = match leg.pass {
-            Pass::Everything(stands) => (stands.range(leg.of), leg.after.clone(), SCAN_BYTES_MAX),
-            Pass::Notes => {
+        let (range, after, bytes_max) = match transfer.phase {
+            TransferPhase::AllRecords(location) => {
+                (location.range(transfer.target), transfer.after.clone(), SCAN_BYTES_MAX)
+            }
+            TransferPhase::HintedKeys => {
                 // Hint rows are keyed by target node id first, so start after the bare id.
-                let first = || Bytes::copy_from_slice(&home.0.to_be_bytes());
-                (leg.of.notes(), Some(leg.after.clone().unwrap_or_else(first)), NOTES_BYTES)
+                let first = || Bytes::copy_from_slice(&replica.0.to_be_bytes());
+                (transfer.target.hint_range(), Some(transfer.after.clone().unwrap_or_else(first)), HINT_SCAN_BYTES)
             }
         };
         let token = cx.store(Owner::Hints, StoreOp::Scan { range, after, bytes_max });
-        leg.waits = Some(token);
-        self.at_disk.insert(token, Purpose::Scan { home });
+        transfer.pending_store = Some(token);
+        self.in_flight.insert(token, StorePurpose::Scan { replica });
     }
 
-    pub(super) fn scanned(&mut self, cx: &mut Context<'_>, home: NodeId, token: StoreToken, outcome: StoreOutcome) {
-        let Some(leg) = self.waiting_leg(home, token) else { return };
+    pub(super) fn on_backlog_scanned(
+        &mut self,
+        cx: &mut Context<'_>,
+        replica: NodeId,
+        token: StoreToken,
+        outcome: StoreOutcome,
+    ) {
+        let Some(transfer) = self.resume_transfer(replica, token) else { return };
         let StoreOutcome::Scanned { rows, resume, .. } = outcome else {
             sometimes!(cx, "handoff: scan of the backlog fails");
             // Remember the failed partition, so that the next attempt starts with the others.
-            let of = leg.of;
-            self.refused.insert(home, of);
-            drop(self.handoffs.remove(&home));
+            let target = transfer.target;
+            self.stalled_at.insert(replica, target);
+            drop(self.handoffs.remove(&replica));
             return;
         };
-        leg.is_read = resume.is_none();
-        leg.after = resume;
-        let same = leg.same.unwrap_or_default();
+        transfer.is_scan_done = resume.is_none();
+        transfer.after = resume;
+        let matching_leaves = transfer.matching_leaves.unwrap_or_default();
         for (name, value) in rows {
-            match (leg.pass, value) {
-                (Pass::Everything(Stands::AmongData), _) if has(&same, cx.shared.hashes.leaf(&name)) => {}
-                (Pass::Everything(stands), RowValue::Record(record)) => {
+            match (transfer.phase, value) {
+                (TransferPhase::AllRecords(RecordLocation::DataRows), _)
+                    if contains_leaf(&matching_leaves, cx.shared.merkle.leaf(&name)) => {}
+                (TransferPhase::AllRecords(location), RowValue::Record(record)) => {
                     let key = Key::new(name).expect("the key of a record row is a valid key");
-                    leg.next.push_back(Next { note: Note { stands, key }, beside: Vec::new(), record: Some(record) });
+                    transfer.queue.push_back(QueuedRecord {
+                        hint: KeyHint { location, key },
+                        region_peers: Vec::new(),
+                        record: Some(record),
+                    });
                 }
-                (_, value) => match Note::of_row(home, &name) {
-                    Some(note) => {
-                        let beside = if let RowValue::Bytes(names) = value { named(&names) } else { Vec::new() };
-                        leg.next.push_back(Next { note, beside, record: None });
+                (_, value) => match KeyHint::from_row(replica, &name) {
+                    Some(hint) => {
+                        let region_peers = if let RowValue::Bytes(encoded_peers) = value {
+                            decode_region_peers(&encoded_peers)
+                        } else {
+                            Vec::new()
+                        };
+                        transfer.queue.push_back(QueuedRecord { hint, region_peers, record: None });
                     }
                     // The scan has reached the hints of the next replica.
                     None => {
-                        leg.is_read = true;
+                        transfer.is_scan_done = true;
                         break;
                     }
                 },
             }
         }
-        self.go_on(cx, home);
+        self.advance_handoff(cx, replica);
     }
 
     /// Returns the current transfer if it is waiting for `token`, and clears the wait.
-    fn waiting_leg(&mut self, home: NodeId, token: StoreToken) -> Option<&mut Leg> {
-        let leg = self.handoffs.get_mut(&home)?.leg.as_mut()?;
-        leg.waits.take_if(|waits| *waits == token).map(|_| leg)
+    fn resume_transfer(&mut self, replica: NodeId, token: StoreToken) -> Option<&mut PartitionTransfer> {
+        let transfer = self.handoffs.get_mut(&replica)?.transfer.as_mut()?;
+        transfer.pending_store.take_if(|pending| *pending == token).map(|_| transfer)
     }
 
     /// Suspends the current transfer until the storage operation `token` completes.
-    fn wait(&mut self, home: NodeId, token: StoreToken) {
-        let leg = self.handoffs.get_mut(&home).and_then(|handoff| handoff.leg.as_mut());
-        leg.expect("the caller checked that the handoff has a transfer").waits = Some(token);
+    fn suspend_transfer(&mut self, replica: NodeId, token: StoreToken) {
+        let transfer = self.handoffs.get_mut(&replica).and_then(|handoff| handoff.transfer.as_mut());
+        transfer.expect("the caller checked that the handoff has a transfer").pending_store = Some(token);
     }
 
-    pub(super) fn read(
+    pub(super) fn on_record_read(
         &mut self,
         cx: &mut Context<'_>,
-        (home, next): (NodeId, Next),
+        (replica, next): (NodeId, QueuedRecord),
         token: StoreToken,
         outcome: StoreOutcome,
     ) {
-        let Some(leg) = self.waiting_leg(home, token) else { return };
+        let Some(transfer) = self.resume_transfer(replica, token) else { return };
         match outcome {
             StoreOutcome::Found { value: Some(RowValue::Record(record)) } => {
-                leg.next.push_front(Next { record: Some(record), ..next });
+                transfer.queue.push_front(QueuedRecord { record: Some(record), ..next });
             }
             // The local record is corrupt or gone, so there is nothing to replay.
             _ => {
                 sometimes!(cx, "handoff: hinted record is missing");
-                leg.settled.push(next.note);
+                transfer.delivered.push(next.hint);
             }
         }
-        self.go_on(cx, home);
+        self.advance_handoff(cx, replica);
     }
 
     /// Handles a replica's acknowledgement that a replayed record is durable.
-    pub(super) fn taken(&mut self, cx: &mut Context<'_>, home: NodeId, number: u64) {
-        self.taken_from_another(cx, home, number);
-        let Some(handoff) = self.handoffs.get_mut(&home) else { return };
-        let Some(Sent { note, is_old, .. }) = handoff.sent.remove(&number) else { return };
-        handoff.last = cx.instant();
-        cx.notice(HintNotice::Taken { home });
-        sometimes!(cx, is_old, "handoff: key is hinted again during replay");
-        let leg = handoff.leg.as_mut().expect("a record in flight belongs to a transfer");
-        if !is_old && leg.pass == Pass::Notes {
-            leg.settled.push(note);
+    pub(super) fn on_replay_ack(&mut self, cx: &mut Context<'_>, replica: NodeId, number: u64) {
+        self.on_forwarded_ack(cx, replica, number);
+        let Some(handoff) = self.handoffs.get_mut(&replica) else { return };
+        let Some(InFlightRecord { hint, is_stale, .. }) = handoff.in_flight.remove(&number) else { return };
+        handoff.last_progress = cx.instant();
+        cx.notice(HintNotice::Taken { home: replica });
+        sometimes!(cx, is_stale, "handoff: key is hinted again during replay");
+        let transfer = handoff.transfer.as_mut().expect("a record in flight belongs to a transfer");
+        if !is_stale && transfer.phase == TransferPhase::HintedKeys {
+            transfer.delivered.push(hint);
         }
-        if leg.settled.len() >= FORGET_TOGETHER {
-            let of = leg.of;
-            let settled = core::mem::take(&mut leg.settled);
-            self.forget(cx, of, settled);
+        if transfer.delivered.len() >= HINT_DELETE_BATCH {
+            let target = transfer.target;
+            let delivered = core::mem::take(&mut transfer.delivered);
+            self.delete_hints(cx, target, delivered);
         }
-        self.go_on(cx, home);
+        self.advance_handoff(cx, replica);
     }
 
     /// Ends the current pass, once the replica has acknowledged everything in it, and starts the next one if needed.
-    fn finish(&mut self, cx: &mut Context<'_>, home: NodeId) {
-        let handoff = self.handoffs.get_mut(&home).expect("the caller checked that the handoff has a transfer");
-        let mut leg = handoff.leg.take().expect("the caller checked that the handoff has a transfer");
-        let of = leg.of;
-        self.forget(cx, of, core::mem::take(&mut leg.settled));
-        match leg.pass {
-            Pass::Everything(Stands::AmongData) => leg.begin(Pass::Everything(Stands::AsHint)),
-            Pass::Everything(Stands::AsHint) if leg.passed_over => {
+    fn finish_pass(&mut self, cx: &mut Context<'_>, replica: NodeId) {
+        let handoff = self.handoffs.get_mut(&replica).expect("the caller checked that the handoff has a transfer");
+        let mut transfer = handoff.transfer.take().expect("the caller checked that the handoff has a transfer");
+        let target = transfer.target;
+        self.delete_hints(cx, target, core::mem::take(&mut transfer.delivered));
+        match transfer.phase {
+            TransferPhase::AllRecords(RecordLocation::DataRows) => {
+                transfer.start_phase(TransferPhase::AllRecords(RecordLocation::HintRows))
+            }
+            TransferPhase::AllRecords(RecordLocation::HintRows) if transfer.has_dropped_hints => {
                 sometimes!(cx, "handoff: full transfer must be repeated");
                 return;
             }
-            Pass::Everything(Stands::AsHint) => {
+            TransferPhase::AllRecords(RecordLocation::HintRows) => {
                 sometimes!(cx, "handoff: full transfer of a partition completes");
                 // The hints from before and during the full transfer still have to be replayed.
-                let kept = self.kept.get_mut(&of).expect("a partition in transfer has a backlog");
-                kept.everything = false;
-                let mark = Step::Fact(Box::new(Fact::Hints { of, kept: *kept }));
-                self.apply(cx, Several::one(mark), Purpose::Tidy(of));
-                leg.begin(Pass::Notes);
+                let backlog = self.backlogs.get_mut(&target).expect("a partition in transfer has a backlog");
+                backlog.everything = false;
+                let update = Step::Fact(Box::new(Fact::Hints { of: target, kept: *backlog }));
+                self.apply(cx, NonEmpty::one(update), StorePurpose::Delete(target));
+                transfer.start_phase(TransferPhase::HintedKeys);
             }
-            Pass::Notes if leg.once_more => {
+            TransferPhase::HintedKeys if transfer.needs_rescan => {
                 sometimes!(cx, "handoff: partition is scanned again for new hints");
                 return;
             }
-            Pass::Notes if leg.is_compared => {
+            TransferPhase::HintedKeys if transfer.uses_anti_entropy => {
                 // If a replica has started rebuilding meanwhile, anti-entropy does not cover it, and a full transfer is
                 // needed.
-                if cx.shared.cluster.replicas(of.group, of.partition).are_compared(cx.shared.me, home) {
+                if cx
+                    .shared
+                    .cluster
+                    .replicas(target.group, target.partition)
+                    .is_anti_entropy_pair(cx.shared.me, replica)
+                {
                     sometimes!(cx, "handoff: remaining differences are left to anti-entropy");
-                    self.compared.insert(of, Comparison::Waits(cx.instant()));
-                    self.to_compare.insert(home);
+                    self.comparisons.insert(target, Comparison::AwaitingComparison(cx.instant()));
+                    self.to_compare.insert(replica);
                 }
                 return;
             }
-            Pass::Notes if self.may_clear(cx, of) && leg.clears != Some(None) => {
-                let after = leg.clears.take().flatten();
-                let range = Stands::AsHint.range(of);
+            TransferPhase::HintedKeys
+                if self.can_delete_fallback_records(cx, target) && transfer.cleanup_cursor != Some(None) =>
+            {
+                let after = transfer.cleanup_cursor.take().flatten();
+                let range = RecordLocation::HintRows.range(target);
                 let step = Step::DeleteRange { range, after, bytes_max: SCAN_BYTES_MAX };
-                leg.waits = Some(self.apply(cx, Several::one(step), Purpose::Clear { home }));
+                transfer.pending_store = Some(self.apply(cx, NonEmpty::one(step), StorePurpose::Clear { replica }));
             }
-            Pass::Notes => {
-                self.lacks_nothing(cx, of);
-                if leg.is_void {
-                    self.fills.remove(&of);
+            TransferPhase::HintedKeys => {
+                self.remove_partition_backlog(cx, target);
+                if transfer.is_obsolete {
+                    self.rebuilds.remove(&target);
                 }
-                return self.has_all(cx, of);
+                return self.complete_rebuild(cx, target);
             }
         }
-        self.handoffs.get_mut(&home).expect("the handoff and its transfer were looked up above").leg = Some(leg);
+        self.handoffs.get_mut(&replica).expect("the handoff and its transfer were looked up above").transfer =
+            Some(transfer);
     }
 
     /// Returns whether this node's fallback records for the partition can be deleted once this target has them.
-    fn may_clear(&self, cx: &Context<'_>, of: Lacking) -> bool {
-        !is_home(cx, of) && self.beside(of).is_none()
+    fn can_delete_fallback_records(&self, cx: &Context<'_>, target: HintTarget) -> bool {
+        !is_local_replica(cx, target) && self.other_backlog_target(target).is_none()
     }
 
     /// Returns another replica that has a backlog for the same partition.
-    fn beside(&self, of: Lacking) -> Option<Lacking> {
-        self.kept.keys().copied().find(|other| *other != of && *other == Lacking { home: other.home, ..of })
+    fn other_backlog_target(&self, target: HintTarget) -> Option<HintTarget> {
+        self.backlogs
+            .keys()
+            .copied()
+            .find(|other| *other != target && *other == HintTarget { home: other.home, ..target })
     }
 
     /// Handles the deletion of one range of fallback records.
-    pub(super) fn cleared(&mut self, cx: &mut Context<'_>, home: NodeId, token: StoreToken, outcome: StoreOutcome) {
-        let Some(leg) = self.waiting_leg(home, token) else { return };
-        let (of, is_full) = (leg.of, matches!(outcome, StoreOutcome::Failed { error: StoreError::Full }));
+    pub(super) fn on_fallback_records_deleted(
+        &mut self,
+        cx: &mut Context<'_>,
+        replica: NodeId,
+        token: StoreToken,
+        outcome: StoreOutcome,
+    ) {
+        let Some(transfer) = self.resume_transfer(replica, token) else { return };
+        let (target, is_full) = (transfer.target, matches!(outcome, StoreOutcome::Failed { error: StoreError::Full }));
         let resume = match outcome {
-            StoreOutcome::Applied { done: Several { first: Done::Cleared { resume }, .. }, .. } => resume,
+            StoreOutcome::Applied { done: NonEmpty { first: StepOutcome::Cleared { resume }, .. }, .. } => resume,
             _ => None,
         };
-        leg.clears = Some(resume);
+        transfer.cleanup_cursor = Some(resume);
         if is_full {
-            self.tidy_later(cx, of);
+            self.retry_delete_later(cx, target);
         }
-        self.go_on(cx, home);
+        self.advance_handoff(cx, replica);
     }
 
     /// Deletes delivered hints and releases their quota.
-    fn forget(&mut self, cx: &mut Context<'_>, of: Lacking, settled: Vec<Note>) {
+    fn delete_hints(&mut self, cx: &mut Context<'_>, target: HintTarget, delivered: Vec<KeyHint>) {
         let (mut steps, mut bytes) = (Vec::new(), 0);
-        for note in settled {
-            let more = NOTE_BYTES + note.key.bytes().len();
-            self.room.give_back(of, more);
-            if bytes + more > cx.shared.config.record_bytes_max as usize {
+        for hint in delivered {
+            let hint_bytes = HINT_OVERHEAD_BYTES + hint.key.bytes().len();
+            self.quota.release(target, hint_bytes);
+            if bytes + hint_bytes > cx.shared.config.record_bytes_max as usize {
                 bytes = 0;
-                if let Some(steps) = Several::of(core::mem::take(&mut steps)) {
-                    self.apply(cx, steps, Purpose::Tidy(of));
+                if let Some(steps) = NonEmpty::of(core::mem::take(&mut steps)) {
+                    self.apply(cx, steps, StorePurpose::Delete(target));
                 }
             }
-            bytes += more;
-            steps.push(Step::Delete { row: note.row(of) });
+            bytes += hint_bytes;
+            steps.push(Step::Delete { row: hint.row(target) });
         }
-        if let Some(steps) = Several::of(steps) {
-            self.apply(cx, steps, Purpose::Tidy(of));
+        if let Some(steps) = NonEmpty::of(steps) {
+            self.apply(cx, steps, StorePurpose::Delete(target));
         }
     }
 
-    pub(super) fn apply(&mut self, cx: &mut Context<'_>, steps: Several<Step>, purpose: Purpose) -> StoreToken {
+    pub(super) fn apply(&mut self, cx: &mut Context<'_>, steps: NonEmpty<Step>, purpose: StorePurpose) -> StoreToken {
         let token = cx.store(Owner::Hints, StoreOp::Apply { steps });
-        self.at_disk.insert(token, purpose);
+        self.in_flight.insert(token, purpose);
         token
     }
 
     /// Removes a replica's backlog for one partition.
-    pub(super) fn lacks_nothing(&mut self, cx: &mut Context<'_>, of: Lacking) {
-        self.kept.remove(&of);
-        self.compared.remove(&of);
-        let heir = if is_home(cx, of) { None } else { self.beside(of) };
+    pub(super) fn remove_partition_backlog(&mut self, cx: &mut Context<'_>, target: HintTarget) {
+        self.backlogs.remove(&target);
+        self.comparisons.remove(&target);
+        let successor = if is_local_replica(cx, target) { None } else { self.other_backlog_target(target) };
         let mut more = Vec::new();
-        self.room.free(of, heir, !self.is_kept_for(of.home), &mut more);
-        self.apply(cx, Several { first: Step::Delete { row: of.mark() }, more }, Purpose::Tidy(of));
+        self.quota.release_partition(target, successor, !self.has_backlog_for(target.home), &mut more);
+        self.apply(
+            cx,
+            NonEmpty { first: Step::Delete { row: target.backlog_row() }, more },
+            StorePurpose::Delete(target),
+        );
     }
 
-    fn drained(&mut self, cx: &mut Context<'_>, home: NodeId) {
-        let handoff = self.handoffs.remove(&home).expect("the caller checked that the handoff has a transfer");
-        self.refused.remove(&home);
-        if !self.is_kept_for(home) {
-            cx.notice(HintNotice::Drained { home });
+    fn end_handoff(&mut self, cx: &mut Context<'_>, replica: NodeId) {
+        let handoff = self.handoffs.remove(&replica).expect("the caller checked that the handoff has a transfer");
+        self.stalled_at.remove(&replica);
+        if !self.has_backlog_for(replica) {
+            cx.notice(HintNotice::Drained { home: replica });
         }
         if handoff.window > 0 {
-            cx.send(home, Body::Hint(HintMessage::Done));
+            cx.send(replica, Body::Hint(HintMessage::Done));
         }
     }
 }
 
 /// Returns whether this node is itself a replica of the partition.
-fn is_home(cx: &Context<'_>, of: Lacking) -> bool {
-    cx.shared.cluster.replicas(of.group, of.partition).home(cx.shared.me).is_some()
+fn is_local_replica(cx: &Context<'_>, target: HintTarget) -> bool {
+    cx.shared.cluster.replicas(target.group, target.partition).replica_on(cx.shared.me).is_some()
 }
 
-impl Stands {
+impl RecordLocation {
     /// Returns the row range that holds the partition's records of this kind.
-    fn range(self, Lacking { group, partition, .. }: Lacking) -> RowRange {
+    fn range(self, HintTarget { group, partition, .. }: HintTarget) -> RowRange {
         RowRange { kind: self.kind(), group, partition }
     }
 }
 
-marks! {
+coverage_points! {
     "handoff: full transfer of a partition completes",
     "handoff: key is hinted again during replay",
     "handoff: hinted record is missing",

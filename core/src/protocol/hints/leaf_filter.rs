@@ -8,88 +8,106 @@
 //! Later writes reach it as normal writes or as hints.
 
 use super::handoff::Handoff;
-use super::transfer::Pass;
-use super::{Hints, Stands};
-use crate::io::message::{Body, Compared, HintMessage};
-use crate::io::storage_op::{Kept, Lacking};
+use super::transfer::TransferPhase;
+use super::{Hints, RecordLocation};
+use crate::io::message::{Body, HintMessage, PartitionAtEpoch};
+use crate::io::storage_op::{HintBacklog, HintTarget};
 use crate::state::context::Context;
-use crate::state::merkle::{HashTree, LEAVES, has};
-use crate::types::coverage::{marks, sometimes};
+use crate::state::merkle::{HashTree, LEAVES, contains_leaf};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::NodeId;
 use alloc::vec::Vec;
 
 impl Hints {
     /// Returns a requested partition that this node should send first. The other sources start with the rest.
-    pub(super) fn first_of_fills(&self, cx: &Context<'_>, home: NodeId) -> Option<(&Lacking, &Kept)> {
+    pub(super) fn preferred_rebuild_partition(
+        &self,
+        cx: &Context<'_>,
+        replica: NodeId,
+    ) -> Option<(&HintTarget, &HintBacklog)> {
         // After a failure, skip this preference: the failing partition would be chosen again and again.
-        if self.refused.contains_key(&home) {
+        if self.stalled_at.contains_key(&replica) {
             return None;
         }
-        let fills = self.fills.range(Lacking::first_of(home)..).take_while(|(of, _)| of.home == home);
-        let mut open = fills.filter(|(_, (_, is_full))| !is_full).map(|(of, _)| of);
-        open.find(|of| is_first(cx, of)).and_then(|of| self.kept.get_key_value(of))
+        let fills =
+            self.rebuilds.range(HintTarget::first_of(replica)..).take_while(|(target, _)| target.home == replica);
+        let mut open = fills.filter(|(_, (_, is_full))| !is_full).map(|(target, _)| target);
+        open.find(|target| is_first_source(cx, target)).and_then(|target| self.backlogs.get_key_value(target))
     }
 
     /// Asks the target for its leaf hashes, if the current transfer is a full one.
-    pub(super) fn weigh(&mut self, cx: &mut Context<'_>, home: NodeId) {
-        let leg = self
+    pub(super) fn request_leaf_hashes(&mut self, cx: &mut Context<'_>, replica: NodeId) {
+        let transfer = self
             .handoffs
-            .get_mut(&home)
-            .and_then(|handoff| handoff.leg.as_mut())
+            .get_mut(&replica)
+            .and_then(|handoff| handoff.transfer.as_mut())
             .expect("the caller checked that the handoff has a transfer");
-        let Lacking { group, partition, .. } = leg.of;
-        if leg.pass == Pass::Everything(Stands::AmongData) && cx.shared.hashes.tree((group, partition)).is_some() {
-            leg.same = None;
+        let HintTarget { group, partition, .. } = transfer.target;
+        if transfer.phase == TransferPhase::AllRecords(RecordLocation::DataRows)
+            && cx.shared.merkle.tree((group, partition)).is_some()
+        {
+            transfer.matching_leaves = None;
             let epoch = cx.shared.cluster.partition_epoch(group, partition);
-            cx.send(home, Body::Hint(HintMessage::Weigh { of: Compared { group, partition, epoch } }));
+            cx.send(replica, Body::Hint(HintMessage::Weigh { of: PartitionAtEpoch { group, partition, epoch } }));
         }
     }
 
     /// Handles the target's leaf hashes for the current transfer.
-    pub(super) fn weighed(&mut self, cx: &mut Context<'_>, home: NodeId, of: Compared, leaves: [u64; 4], sums: &[u64]) {
-        let place = (of.group, of.partition);
-        let Some(Handoff { leg: Some(leg), last, .. }) = self.handoffs.get_mut(&home) else { return };
+    pub(super) fn on_leaf_hashes(
+        &mut self,
+        cx: &mut Context<'_>,
+        replica: NodeId,
+        compared: PartitionAtEpoch,
+        leaves: [u64; 4],
+        hashes: &[u64],
+    ) {
+        let partition_key = (compared.group, compared.partition);
+        let Some(Handoff { transfer: Some(transfer), last_progress, .. }) = self.handoffs.get_mut(&replica) else {
+            return;
+        };
         // Ignore a reply that was not requested, or that describes an earlier epoch's replica.
-        let is_asked = leg.same.is_none() && (leg.of.group, leg.of.partition) == place;
-        if !is_asked || of.epoch != cx.shared.cluster.partition_epoch(of.group, of.partition) {
+        let is_expected =
+            transfer.matching_leaves.is_none() && (transfer.target.group, transfer.target.partition) == partition_key;
+        if !is_expected || compared.epoch != cx.shared.cluster.partition_epoch(compared.group, compared.partition) {
             return;
         }
-        let (mut theirs, mut same) = (sums.iter(), [0; 4]);
-        let tree = cx.shared.hashes.tree(place);
+        let (mut remote_hashes, mut matching_leaves) = (hashes.iter(), [0; 4]);
+        let tree = cx.shared.merkle.tree(partition_key);
         for leaf in 0..LEAVES {
-            let sum = if has(&leaves, leaf) { theirs.next().copied().unwrap_or_default() } else { 0 };
-            same[leaf / 64] |= u64::from(tree.is_some_and(|tree| tree.leaf(leaf) == sum)) << (leaf % 64);
+            let hash = if contains_leaf(&leaves, leaf) { remote_hashes.next().copied().unwrap_or_default() } else { 0 };
+            matching_leaves[leaf / 64] |= u64::from(tree.is_some_and(|tree| tree.leaf(leaf) == hash)) << (leaf % 64);
         }
         sometimes!(
             cx,
-            same == [u64::MAX; 4] && leaves != [0; 4],
+            matching_leaves == [u64::MAX; 4] && leaves != [0; 4],
             "leaf filter: target already has the whole partition from another source"
         );
-        (leg.same, leg.is_read, *last) = (Some(same), same == [u64::MAX; 4], cx.instant());
-        self.go_on(cx, home);
+        (transfer.matching_leaves, transfer.is_scan_done, *last_progress) =
+            (Some(matching_leaves), matching_leaves == [u64::MAX; 4], cx.instant());
+        self.advance_handoff(cx, replica);
     }
 }
 
 /// Sends this node's leaf hashes for a partition to a source that is about to transfer all of it.
-pub(super) fn tell(cx: &mut Context<'_>, to: NodeId, of: Compared) {
-    let Compared { group, partition, epoch } = of;
-    let is_known =
-        cx.shared.cluster.could_name(group, partition) && cx.shared.cluster.partition_epoch(group, partition) == epoch;
-    let tree = if is_known { cx.shared.hashes.tree((group, partition)) } else { None };
-    let (leaves, sums) = tree.map(HashTree::filled).unwrap_or_default();
-    cx.send(to, Body::Hint(HintMessage::Weighed { of, leaves, sums }));
+pub(super) fn send_leaf_hashes(cx: &mut Context<'_>, to: NodeId, compared: PartitionAtEpoch) {
+    let PartitionAtEpoch { group, partition, epoch } = compared;
+    let is_known = cx.shared.cluster.has_partition(group, partition)
+        && cx.shared.cluster.partition_epoch(group, partition) == epoch;
+    let tree = if is_known { cx.shared.merkle.tree((group, partition)) } else { None };
+    let (leaves, hashes) = tree.map(HashTree::non_empty_leaves).unwrap_or_default();
+    cx.send(to, Body::Hint(HintMessage::Weighed { of: compared, leaves, sums: hashes }));
 }
 
 /// Returns whether this node is the source that starts with this partition. Partitions are assigned round-robin to the
 /// replicas that hold them.
-fn is_first(cx: &Context<'_>, of: &Lacking) -> bool {
-    let replicas = cx.shared.cluster.replicas(of.group, of.partition);
-    let holds = |home: &NodeId| *home != of.home && !replicas.is_filled_later(*home);
-    let mut holders: Vec<NodeId> = replicas.homes().map(|home| home.node).filter(holds).collect();
-    holders.sort_unstable();
-    holders.get(usize::from(of.partition.0) % holders.len().max(1)) == Some(&cx.shared.me)
+fn is_first_source(cx: &Context<'_>, target: &HintTarget) -> bool {
+    let replicas = cx.shared.cluster.replicas(target.group, target.partition);
+    let is_source = |replica: &NodeId| *replica != target.home && !replicas.needs_rebuild(*replica);
+    let mut sources: Vec<NodeId> = replicas.replicas().map(|replica| replica.node).filter(is_source).collect();
+    sources.sort_unstable();
+    sources.get(usize::from(target.partition.0) % sources.len().max(1)) == Some(&cx.shared.me)
 }
 
-marks! {
+coverage_points! {
     "leaf filter: target already has the whole partition from another source",
 }

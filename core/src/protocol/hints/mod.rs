@@ -44,16 +44,16 @@ mod receiver;
 mod region_fanout;
 mod transfer;
 
-use crate::cluster::{PartitionConfig, Place};
+use crate::cluster::{KeyLocation, PartitionConfig};
 use crate::io::effect::HintNotice;
 use crate::io::message::{Body, HintMessage, ReplicaRequest};
-use crate::io::storage_op::{DurableState, Fact, Kept, Lacking, Step, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{DurableState, Fact, HintBacklog, HintTarget, Step, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::HintTimer;
 use crate::protocol::replica::Admitted;
-use crate::state::context::{Context, Held, NodeState};
-use crate::types::coverage::{Marks, marks, sometimes};
+use crate::state::context::{Context, FallbackRecord, NodeState};
+use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
 use crate::types::id::{Boot, Epoch, GroupId, Key, NodeId, Owner, PartitionId, StoreToken};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange};
 use crate::types::time::Duration;
 use crate::types::version::Hlc;
@@ -63,170 +63,184 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 use handoff::Handoff;
 use overflow::Comparison;
-use quota::Room;
-use receiver::Intake;
-use region_fanout::Brought;
-use region_fanout::HandedOn;
+use quota::HintQuota;
+use receiver::HintReceiver;
+use region_fanout::FanoutTracker;
+use region_fanout::ReplayedRecord;
 use serde::{Deserialize, Serialize};
-use transfer::Next;
+use transfer::QueuedRecord;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Hints {
-    kept: BTreeMap<Lacking, Kept>,
-    room: Room,
+    backlogs: BTreeMap<HintTarget, HintBacklog>,
+    quota: HintQuota,
     /// Overflowed targets that are reachable again.
-    compared: BTreeMap<Lacking, Comparison>,
+    comparisons: BTreeMap<HintTarget, Comparison>,
     to_compare: BTreeSet<NodeId>,
     /// The replays in progress, by target replica.
     handoffs: BTreeMap<NodeId, Handoff>,
     /// For each replica, the partition at which its last replay stopped, because the replica did not accept it or it is
     /// unreadable here.
-    refused: BTreeMap<NodeId, Lacking>,
+    stalled_at: BTreeMap<NodeId, HintTarget>,
     /// Targets whose hints could not be deleted because the disk was full. They are processed again.
-    untidy: BTreeSet<Lacking>,
+    pending_deletes: BTreeSet<HintTarget>,
     /// Sequence number of replayed records, across all targets. Each boot starts at a different offset.
-    brought: u64,
-    handed_on: HandedOn,
-    intake: Intake,
-    at_disk: BTreeMap<StoreToken, Purpose>,
+    replay_counter: u64,
+    relayed: FanoutTracker,
+    receiver: HintReceiver,
+    in_flight: BTreeMap<StoreToken, StorePurpose>,
     /// Replicas being rebuilt from this node: the generation of each, and whether it has been sent all local data.
-    fills: BTreeMap<Lacking, (Epoch, bool)>,
+    rebuilds: BTreeMap<HintTarget, (Epoch, bool)>,
 }
 
 /// Information in a hint message that other protocols need.
-pub(crate) enum Heard {
-    Nothing,
+pub(crate) enum HintEvent {
+    None,
     /// The partition has a newer configuration.
-    Moved(PartitionConfig),
+    NewerConfig(PartitionConfig),
     /// The sender has streamed all its data to this node's replica of the partition, of the given generation.
-    Filled((GroupId, PartitionId), Epoch),
+    RebuildSourceDone((GroupId, PartitionId), Epoch),
 }
 
 /// The purpose of a storage operation in flight.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum Purpose {
+enum StorePurpose {
     /// Recording hints for a target.
-    Keep(Lacking),
+    Record(HintTarget),
     /// Deleting a target's hints, or updating the backlog list.
-    Tidy(Lacking),
+    Delete(HintTarget),
     /// Starting the replay of one partition to a replica, covering the hints recorded so far.
-    Begin { home: NodeId },
+    Begin { replica: NodeId },
     /// Scanning the next hints or records for a replica.
-    Scan { home: NodeId },
+    Scan { replica: NodeId },
     /// Reading a record that a replica missed.
-    Read { home: NodeId, next: Next },
+    Read { replica: NodeId, next: QueuedRecord },
     /// Deleting records that were held as a fallback.
-    Clear { home: NodeId },
+    Clear { replica: NodeId },
     /// Storing a record that another node replayed, directly or through a relay.
-    Take { from: NodeId, number: u64, bytes: usize },
+    Receive { from: NodeId, number: u64, bytes: usize },
 }
 
 /// A key-only hint: a replica has missed a write to this key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Note {
-    stands: Stands,
+struct KeyHint {
+    location: RecordLocation,
     key: Key,
 }
 
 /// The location of the record to replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Stands {
+enum RecordLocation {
     /// In the data rows: this node is a replica.
-    AmongData,
+    DataRows,
     /// In the hint rows: this node is a fallback.
-    AsHint,
+    HintRows,
 }
 
 /// Size of a hint, excluding its key.
-const NOTE_BYTES: usize = 32;
+const HINT_OVERHEAD_BYTES: usize = 32;
 
 impl Hints {
     pub(crate) fn recover(durable: &DurableState, boot: Boot) -> Self {
         // Start from a per-boot offset, so that a late ack for an earlier boot matches nothing.
-        let brought = boot.0 << 20;
-        Self { kept: durable.hints.clone(), room: Room::recover(durable), brought, ..Self::default() }
+        let replay_counter = boot.0 << 20;
+        Self { backlogs: durable.hints.clone(), quota: HintQuota::recover(durable), replay_counter, ..Self::default() }
     }
 
     /// Handles a hint message and returns what other protocols need to know of it.
-    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: HintMessage) -> Heard {
+    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: HintMessage) -> HintEvent {
         match message {
-            HintMessage::Keep { key, homes } => self.keep(cx, &key, &homes),
-            HintMessage::Offer => self.intake.offered(cx, from),
+            HintMessage::Keep { key, homes: replicas } => self.record_missed_write(cx, &key, &replicas),
+            HintMessage::Offer => self.receiver.on_offer(cx, from),
             HintMessage::Bring { number, epoch, key, record, route } => {
-                self.brought(cx, from, number, Brought { epoch, key, record }, route);
+                self.on_replayed_record(cx, from, number, ReplayedRecord { epoch, key, record }, route);
             }
-            HintMessage::Done => self.intake.done(cx, from),
-            HintMessage::Weigh { of } => {
-                if self.intake.is_heard(cx, from) {
-                    leaf_filter::tell(cx, from, of);
+            HintMessage::Done => self.receiver.on_sender_done(cx, from),
+            HintMessage::Weigh { of: target } => {
+                if self.receiver.renew_grant(cx, from) {
+                    leaf_filter::send_leaf_hashes(cx, from, target);
                 }
             }
-            HintMessage::Weighed { of, leaves, sums } => self.weighed(cx, from, of, leaves, &sums),
-            HintMessage::Grant { bytes } => self.granted(cx, from, bytes),
-            HintMessage::Taken { number } => self.taken(cx, from, number),
-            HintMessage::Moved { config } => return Heard::Moved(config),
-            HintMessage::Fill { group, partition, life } => {
-                self.fill(cx, Lacking { home: from, group, partition }, life)
+            HintMessage::Weighed { of: target, leaves, sums: hashes } => {
+                self.on_leaf_hashes(cx, from, target, leaves, &hashes)
             }
-            HintMessage::Filled { group, partition, life } => return Heard::Filled((group, partition), life),
+            HintMessage::Grant { bytes } => self.on_grant(cx, from, bytes),
+            HintMessage::Taken { number } => self.on_replay_ack(cx, from, number),
+            HintMessage::Moved { config } => return HintEvent::NewerConfig(config),
+            HintMessage::Fill { group, partition, life: generation } => {
+                self.on_rebuild_request(cx, HintTarget { home: from, group, partition }, generation)
+            }
+            HintMessage::Filled { group, partition, life: generation } => {
+                return HintEvent::RebuildSourceDone((group, partition), generation);
+            }
         }
-        Heard::Nothing
+        HintEvent::None
     }
 
     /// Handles a rebuild request: sends the replica all local data of the partition.
-    fn fill(&mut self, cx: &mut Context<'_>, of: Lacking, life: Epoch) {
-        let Lacking { home, group, partition } = of;
-        if !cx.shared.cluster.could_name(group, partition) {
+    fn on_rebuild_request(&mut self, cx: &mut Context<'_>, target: HintTarget, generation: Epoch) {
+        let HintTarget { home: replica, group, partition } = target;
+        if !cx.shared.cluster.has_partition(group, partition) {
             return;
         }
         let replicas = cx.shared.cluster.replicas(group, partition);
-        let is_its = replicas.is_filled_later(home) && replicas.home(home).is_some_and(|home| home.life == life);
-        if !is_its || replicas.home(cx.shared.me).is_none() || replicas.is_filled_later(cx.shared.me) {
+        let is_current_rebuild = replicas.needs_rebuild(replica)
+            && replicas.replica_on(replica).is_some_and(|replica| replica.life == generation);
+        if !is_current_rebuild || replicas.replica_on(cx.shared.me).is_none() || replicas.needs_rebuild(cx.shared.me) {
             return;
         }
-        match self.fills.get(&of) {
-            Some((known, true)) if *known == life => return self.say_filled(cx, of, life),
-            Some((known, false)) if *known == life => return,
+        match self.rebuilds.get(&target) {
+            Some((requested, true)) if *requested == generation => {
+                return self.send_rebuild_done(cx, target, generation);
+            }
+            Some((requested, false)) if *requested == generation => return,
             Some(_) | None => {}
         }
-        self.fills.insert(of, (life, false));
-        let kept = self.kept.entry(of).or_default();
-        kept.everything = true;
-        let kept = *kept;
-        let token = cx.persist(Owner::Hints, Fact::Hints { of, kept });
-        self.at_disk.insert(token, Purpose::Keep(of));
+        self.rebuilds.insert(target, (generation, false));
+        let backlog = self.backlogs.entry(target).or_default();
+        backlog.everything = true;
+        let backlog = *backlog;
+        let token = cx.persist(Owner::Hints, Fact::Hints { of: target, kept: backlog });
+        self.in_flight.insert(token, StorePurpose::Record(target));
         // The progress of a transfer to an earlier generation does not apply to this one.
-        if self.handoffs.get(&home).is_some_and(|handoff| handoff.at_hand() == Some(of)) {
-            self.handoffs.remove(&home);
+        if self.handoffs.get(&replica).is_some_and(|handoff| handoff.current_target() == Some(target)) {
+            self.handoffs.remove(&replica);
         }
-        if !self.handoffs.contains_key(&home) {
-            self.begin(cx, home);
+        if !self.handoffs.contains_key(&replica) {
+            self.start_handoff(cx, replica);
         }
-        self.look_later(cx);
+        self.schedule_check(cx);
     }
 
     /// Completes a pending rebuild request, now that the target has everything held for it.
-    fn has_all(&mut self, cx: &mut Context<'_>, of: Lacking) {
-        if let Some((life, is_full)) = self.fills.get_mut(&of).filter(|(_, is_full)| !is_full) {
-            *is_full = true;
-            let life = *life;
-            self.say_filled(cx, of, life);
+    fn complete_rebuild(&mut self, cx: &mut Context<'_>, target: HintTarget) {
+        if let Some((generation, is_complete)) = self.rebuilds.get_mut(&target).filter(|(_, is_complete)| !is_complete)
+        {
+            *is_complete = true;
+            let generation = *generation;
+            self.send_rebuild_done(cx, target, generation);
         }
     }
 
-    fn say_filled(&self, cx: &mut Context<'_>, Lacking { home, group, partition }: Lacking, life: Epoch) {
-        cx.send(home, Body::Hint(HintMessage::Filled { group, partition, life }));
+    fn send_rebuild_done(
+        &self,
+        cx: &mut Context<'_>,
+        HintTarget { home: replica, group, partition }: HintTarget,
+        generation: Epoch,
+    ) {
+        cx.send(replica, Body::Hint(HintMessage::Filled { group, partition, life: generation }));
     }
 
     /// Marks the backlogs of these partitions as overflowed, because some of their hints may have been lost. Returns
     /// the steps that persist this.
-    pub(crate) fn have_holes(&mut self, partitions: &[(GroupId, PartitionId)]) -> Vec<Step> {
+    pub(crate) fn overflow_partitions(&mut self, partitions: &[(GroupId, PartitionId)]) -> Vec<Step> {
         let mut steps = Vec::new();
-        let kept = self.kept.iter_mut().filter(|(of, _)| partitions.contains(&(of.group, of.partition)));
-        for (&of, kept) in kept {
-            kept.everything = true;
-            steps.push(Step::Fact(Box::new(Fact::Hints { of, kept: *kept })));
-            self.handoffs.get_mut(&of.home).into_iter().for_each(|handoff| handoff.passes_over(of));
+        let backlog =
+            self.backlogs.iter_mut().filter(|(target, _)| partitions.contains(&(target.group, target.partition)));
+        for (&target, backlog) in backlog {
+            backlog.everything = true;
+            steps.push(Step::Fact(Box::new(Fact::Hints { of: target, kept: *backlog })));
+            self.handoffs.get_mut(&target.home).into_iter().for_each(|handoff| handoff.on_hint_dropped(target));
         }
         steps
     }
@@ -234,55 +248,66 @@ impl Hints {
     /// Handles changed replica sets. If this node holds fallback records for a partition, its new replicas may lack all
     /// of them.
     pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<(GroupId, PartitionId)>) {
-        self.compared.retain(|of, _| !partitions.contains(&(of.group, of.partition)));
+        self.comparisons.retain(|target, _| !partitions.contains(&(target.group, target.partition)));
         for &(group, partition) in partitions {
             let replicas = cx.shared.cluster.replicas(group, partition);
-            self.fills.retain(|of, (life, _)| {
-                let is_its = || {
-                    replicas.is_filled_later(of.home) && replicas.home(of.home).is_some_and(|home| home.life == *life)
+            self.rebuilds.retain(|target, (generation, _)| {
+                let is_current_rebuild = || {
+                    replicas.needs_rebuild(target.home)
+                        && replicas.replica_on(target.home).is_some_and(|replica| replica.life == *generation)
                 };
-                (of.group, of.partition) != (group, partition) || is_its()
+                (target.group, target.partition) != (group, partition) || is_current_rebuild()
             });
-            let is_there =
-                |(of, kept): (&Lacking, &Kept)| kept.stands_in && (of.group, of.partition) == (group, partition);
-            if !self.kept.iter().any(is_there) {
+            let holds_fallback_records = |(target, backlog): (&HintTarget, &HintBacklog)| {
+                backlog.stands_in && (target.group, target.partition) == (group, partition)
+            };
+            if !self.backlogs.iter().any(holds_fallback_records) {
                 continue;
             }
             sometimes!(cx, "hints: a partition moves while this node holds fallback records for it");
             let replicas = cx.shared.cluster.replicas(group, partition);
-            let all = replicas.homes().map(|home| Lacking { home: home.node, group, partition });
-            let new: Vec<Lacking> = all.filter(|of| !self.kept.contains_key(of)).collect();
-            for of in new {
-                let kept = Kept { everything: true, stands_in: true };
-                self.kept.insert(of, kept);
-                let token = cx.persist(Owner::Hints, Fact::Hints { of, kept });
-                self.at_disk.insert(token, Purpose::Keep(of));
+            let all = replicas.replicas().map(|replica| HintTarget { home: replica.node, group, partition });
+            let new: Vec<HintTarget> = all.filter(|target| !self.backlogs.contains_key(target)).collect();
+            for target in new {
+                let backlog = HintBacklog { everything: true, stands_in: true };
+                self.backlogs.insert(target, backlog);
+                let token = cx.persist(Owner::Hints, Fact::Hints { of: target, kept: backlog });
+                self.in_flight.insert(token, StorePurpose::Record(target));
             }
-            self.look_later(cx);
+            self.schedule_check(cx);
         }
     }
 
     /// Records hints for replicas that may lack this node's record of a key.
-    fn keep(&mut self, cx: &mut Context<'_>, key: &Key, homes: &[NodeId]) {
-        let Some(Place { group, partition, .. }) = cx.shared.cluster.place(key) else { return };
+    fn record_missed_write(&mut self, cx: &mut Context<'_>, key: &Key, replica_ids: &[NodeId]) {
+        let Some(KeyLocation { group, partition, .. }) = cx.shared.cluster.locate(key) else { return };
         let replicas = cx.shared.cluster.replicas(group, partition);
-        if replicas.home(cx.shared.me).is_none() {
+        if replicas.replica_on(cx.shared.me).is_none() {
             return sometimes!(cx, "hints: a non-replica is asked to hold a hint");
         }
         let me = cx.shared.me;
-        let homes = homes.iter().copied().filter(|&home| home != me && replicas.home(home).is_some());
-        let homes: Vec<NodeId> = homes.collect();
-        let note = Note { stands: Stands::AmongData, key: key.clone() };
-        self.keep_for(cx, (group, partition), &homes, &note);
-        self.look_later(cx);
+        let replica_ids =
+            replica_ids.iter().copied().filter(|&replica| replica != me && replicas.replica_on(replica).is_some());
+        let replica_ids: Vec<NodeId> = replica_ids.collect();
+        let hint = KeyHint { location: RecordLocation::DataRows, key: key.clone() };
+        self.record_hints(cx, (group, partition), &replica_ids, &hint);
+        self.schedule_check(cx);
     }
 
     /// Returns the hint steps to apply atomically with a replica request, or `None` if there is no space for them.
-    pub(crate) fn hold(&mut self, cx: &mut Context<'_>, asked: &Admitted) -> Option<Vec<Step>> {
-        match &asked.asked {
+    pub(crate) fn fallback_steps(&mut self, cx: &mut Context<'_>, admitted: &Admitted) -> Option<Vec<Step>> {
+        match &admitted.request {
             ReplicaRequest::Store { key, record, keep_for, .. } if !keep_for.is_empty() => {
-                let (key, homes) = (key.clone(), keep_for.clone());
-                self.stand_in(cx, &Held { place: asked.place, key, bytes: record.value_bytes(), homes })
+                let (key, replicas) = (key.clone(), keep_for.clone());
+                self.accept_as_fallback(
+                    cx,
+                    &FallbackRecord {
+                        partition: admitted.partition,
+                        key,
+                        bytes: record.value_bytes(),
+                        targets: replicas,
+                    },
+                )
             }
             ReplicaRequest::Store { .. } | ReplicaRequest::Query { .. } => Some(Vec::new()),
         }
@@ -290,242 +315,265 @@ impl Hints {
 
     /// Accepts a record as a fallback. Returns the hint steps to apply atomically with it, so that no record is stored
     /// without its targets. Returns `None` if there is no space or this node is leaving.
-    pub(crate) fn stand_in(&mut self, cx: &mut Context<'_>, held: &Held) -> Option<Vec<Step>> {
-        let Held { place: (group, partition), key, bytes, homes } = held;
-        let &first = homes.first().expect("a fallback record has at least one target");
-        let notes = homes.len() * (NOTE_BYTES + key.bytes().len());
+    pub(crate) fn accept_as_fallback(&mut self, cx: &mut Context<'_>, fallback: &FallbackRecord) -> Option<Vec<Step>> {
+        let FallbackRecord { partition: (group, partition), key, bytes, targets: replicas } = fallback;
+        let &first = replicas.first().expect("a fallback record has at least one target");
+        let hint_bytes = replicas.len() * (HINT_OVERHEAD_BYTES + key.bytes().len());
         let config = &cx.shared.config;
         if cx.shared.cluster.is_leaving(cx.shared.me) {
             // The coordinator does not know yet that this node is leaving.
             return None;
         }
         let bytes = key.bytes().len() + bytes;
-        let has_room = homes.iter().all(|&home| self.room.has(config, home, notes + bytes));
-        if !has_room || notes > config.record_bytes_max as usize {
+        let is_within_quota = replicas.iter().all(|&replica| self.quota.has_space(config, replica, hint_bytes + bytes));
+        if !is_within_quota || hint_bytes > config.record_bytes_max as usize {
             sometimes!(cx, "hints: a fallback write exceeds the hint quota");
             return None;
         }
-        let note = Note { stands: Stands::AsHint, key: key.clone() };
-        let of = |home| Lacking { home, group: *group, partition: *partition };
+        let hint = KeyHint { location: RecordLocation::HintRows, key: key.clone() };
+        let target = |replica| HintTarget { home: replica, group: *group, partition: *partition };
         let mut steps = Vec::new();
-        for of in homes.iter().copied().map(of) {
-            self.note(cx, of, &note, homes, &mut steps);
+        for target in replicas.iter().copied().map(target) {
+            self.add_hint(cx, target, &hint, replicas, &mut steps);
             // Write the fact every time, since an earlier write of it may have failed.
-            let kept = self.kept.get_mut(&of).expect("the backlog was just recorded");
-            kept.stands_in = true;
-            steps.push(Step::Fact(Box::new(Fact::Hints { of, kept: *kept })));
+            let backlog = self.backlogs.get_mut(&target).expect("the backlog was just recorded");
+            backlog.stands_in = true;
+            steps.push(Step::Fact(Box::new(Fact::Hints { of: target, kept: *backlog })));
         }
-        self.room.take(of(first), bytes, cx.now.wall, &mut steps);
-        self.look_later(cx);
+        self.quota.charge(target(first), bytes, cx.now.wall, &mut steps);
+        self.schedule_check(cx);
         Some(steps)
     }
 
-    fn keep_for(&mut self, cx: &mut Context<'_>, place: (GroupId, PartitionId), homes: &[NodeId], note: &Note) {
-        for of in homes.iter().map(|&home| Lacking { home, group: place.0, partition: place.1 }) {
-            let known = self.kept.get(&of).copied();
+    fn record_hints(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: (GroupId, PartitionId),
+        replicas: &[NodeId],
+        hint: &KeyHint,
+    ) {
+        for target in
+            replicas.iter().map(|&replica| HintTarget { home: replica, group: partition.0, partition: partition.1 })
+        {
+            let previous = self.backlogs.get(&target).copied();
             let mut steps = Vec::new();
-            self.note(cx, of, note, homes, &mut steps);
-            let kept = self.kept[&of];
-            steps.extend((known != Some(kept)).then(|| Step::Fact(Box::new(Fact::Hints { of, kept }))));
-            if let Some(steps) = Several::of(steps) {
+            self.add_hint(cx, target, hint, replicas, &mut steps);
+            let backlog = self.backlogs[&target];
+            steps.extend(
+                (previous != Some(backlog)).then(|| Step::Fact(Box::new(Fact::Hints { of: target, kept: backlog }))),
+            );
+            if let Some(steps) = NonEmpty::of(steps) {
                 let token = cx.store(Owner::Hints, StoreOp::Apply { steps });
-                self.at_disk.insert(token, Purpose::Keep(of));
+                self.in_flight.insert(token, StorePurpose::Record(target));
             }
         }
     }
 
     /// Records that a target missed a write, as all the given replicas did. Appends the steps for a key-only hint,
     /// unless the backlog has overflowed.
-    fn note(&mut self, cx: &mut Context<'_>, of: Lacking, note: &Note, homes: &[NodeId], steps: &mut Vec<Step>) {
-        self.handed_on.missed_again(of.home, &note.key);
-        self.handoffs.values_mut().for_each(|handoff| handoff.hands_on_no_more(of, &note.key));
-        let at_work = self.handoffs.get_mut(&of.home).is_some_and(|handoff| handoff.note(of, note));
-        let is_there = self.compare_again(of) || at_work;
-        if self.kept.get(&of).is_some_and(|kept| kept.everything) && !is_there {
+    fn add_hint(
+        &mut self,
+        cx: &mut Context<'_>,
+        target: HintTarget,
+        hint: &KeyHint,
+        replicas: &[NodeId],
+        steps: &mut Vec<Step>,
+    ) {
+        self.relayed.on_new_hint(target.home, &hint.key);
+        self.handoffs.values_mut().for_each(|handoff| handoff.exclude_from_fanout(target, &hint.key));
+        let is_in_replay = self.handoffs.get_mut(&target.home).is_some_and(|handoff| handoff.on_hint(target, hint));
+        let is_reachable = self.compare_again(target) || is_in_replay;
+        if self.backlogs.get(&target).is_some_and(|backlog| backlog.everything) && !is_reachable {
             return sometimes!(cx, "hints: an overflowed target misses another write");
         }
-        let more = NOTE_BYTES + note.key.bytes().len();
-        let is_late = !is_there && self.is_late(cx, of, note);
-        if is_late || !self.room.has(&cx.shared.config, of.home, more) {
-            return self.pass_over(cx, of, is_late);
+        let hint_bytes = HINT_OVERHEAD_BYTES + hint.key.bytes().len();
+        let is_too_old = !is_reachable && self.is_too_old(cx, target, hint);
+        if is_too_old || !self.quota.has_space(&cx.shared.config, target.home, hint_bytes) {
+            return self.mark_overflow(cx, target, is_too_old);
         }
-        let kept = self.kept.entry(of).or_default();
-        kept.stands_in |= note.stands == Stands::AsHint;
-        cx.notice(HintNotice::Kept { home: of.home });
-        self.room.take(of, more, cx.now.wall, steps);
-        steps.push(Step::Put { row: note.row(of), value: region_fanout::beside(cx, of.home, homes) });
+        let backlog = self.backlogs.entry(target).or_default();
+        backlog.stands_in |= hint.location == RecordLocation::HintRows;
+        cx.notice(HintNotice::Kept { home: target.home });
+        self.quota.charge(target, hint_bytes, cx.now.wall, steps);
+        steps.push(Step::Put {
+            row: hint.row(target),
+            value: region_fanout::encode_region_peers(cx, target.home, replicas),
+        });
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let purpose = self.at_disk.remove(&token).expect("each storage operation completes exactly once");
+        let purpose = self.in_flight.remove(&token).expect("each storage operation completes exactly once");
         match (purpose, outcome) {
-            (Purpose::Keep(of), StoreOutcome::Failed { .. }) => self.not_noted(cx, of),
-            (Purpose::Tidy(of), StoreOutcome::Failed { error: StoreError::Full }) => self.tidy_later(cx, of),
-            (Purpose::Keep(_) | Purpose::Tidy(_), _) => {}
-            (Purpose::Begin { home }, outcome) => self.begun(cx, home, token, &outcome),
-            (Purpose::Scan { home }, outcome) => self.scanned(cx, home, token, outcome),
-            (Purpose::Read { home, next }, outcome) => self.read(cx, (home, next), token, outcome),
-            (Purpose::Clear { home }, outcome) => self.cleared(cx, home, token, outcome),
-            (Purpose::Take { from, number, .. }, StoreOutcome::Applied { .. }) => {
-                self.intake.stored(cx, Some((from, number)));
+            (StorePurpose::Record(target), StoreOutcome::Failed { .. }) => self.on_hint_write_failed(cx, target),
+            (StorePurpose::Delete(target), StoreOutcome::Failed { error: StoreError::Full }) => {
+                self.retry_delete_later(cx, target)
             }
-            (Purpose::Take { .. }, _) => {
+            (StorePurpose::Record(_) | StorePurpose::Delete(_), _) => {}
+            (StorePurpose::Begin { replica }, outcome) => self.on_barrier_stored(cx, replica, token, &outcome),
+            (StorePurpose::Scan { replica }, outcome) => self.on_backlog_scanned(cx, replica, token, outcome),
+            (StorePurpose::Read { replica, next }, outcome) => self.on_record_read(cx, (replica, next), token, outcome),
+            (StorePurpose::Clear { replica }, outcome) => self.on_fallback_records_deleted(cx, replica, token, outcome),
+            (StorePurpose::Receive { from, number, .. }, StoreOutcome::Applied { .. }) => {
+                self.receiver.on_write_finished(cx, Some((from, number)));
+            }
+            (StorePurpose::Receive { .. }, _) => {
                 sometimes!(cx, "hints: a replayed record could not be stored");
-                self.intake.stored(cx, None);
+                self.receiver.on_write_finished(cx, None);
             }
         }
     }
 
     /// Retries a deletion on the next check. An immediate retry would spin on the full disk.
-    fn tidy_later(&mut self, cx: &mut Context<'_>, of: Lacking) {
-        self.untidy.insert(of);
-        self.look_later(cx);
+    fn retry_delete_later(&mut self, cx: &mut Context<'_>, target: HintTarget) {
+        self.pending_deletes.insert(target);
+        self.schedule_check(cx);
     }
 
-    fn kept_for(&self, home: NodeId) -> impl Iterator<Item = (&Lacking, &Kept)> {
-        self.kept.range(Lacking::first_of(home)..).take_while(move |(of, _)| of.home == home)
+    fn backlogs_for(&self, replica: NodeId) -> impl Iterator<Item = (&HintTarget, &HintBacklog)> {
+        self.backlogs.range(HintTarget::first_of(replica)..).take_while(move |(target, _)| target.home == replica)
     }
 
-    fn is_kept_for(&self, home: NodeId) -> bool {
-        self.kept_for(home).next().is_some()
+    fn has_backlog_for(&self, replica: NodeId) -> bool {
+        self.backlogs_for(replica).next().is_some()
     }
 
-    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: HintTimer, counts: bool) {
+    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: HintTimer, is_serving: bool) {
         match timer {
-            HintTimer::Look => self.look(cx, counts),
-            HintTimer::Answer => self.intake.answer(cx),
+            HintTimer::Look => self.check_targets(cx, is_serving),
+            HintTimer::Answer => self.receiver.send_acks(cx),
         }
     }
 
     /// Drops stuck replays and starts replays to the targets that have hints. A node that is not serving yet starts
     /// none.
-    fn look(&mut self, cx: &mut Context<'_>, counts: bool) {
-        let patience = cx.shared.config.request_timeout;
+    fn check_targets(&mut self, cx: &mut Context<'_>, is_serving: bool) {
+        let timeout = cx.shared.config.request_timeout;
         let now = cx.instant();
-        self.handed_on.give_up(now);
-        let Self { handoffs, refused, .. } = self;
-        handoffs.retain(|&home, handoff| {
-            let is_stuck = handoff.is_stuck(now, patience);
-            refused.extend(handoff.at_hand().filter(|_| is_stuck).map(|of| (home, of)));
+        self.relayed.expire(now);
+        let Self { handoffs, stalled_at, .. } = self;
+        handoffs.retain(|&replica, handoff| {
+            let is_stuck = handoff.is_stuck(now, timeout);
+            stalled_at.extend(handoff.current_target().filter(|_| is_stuck).map(|target| (replica, target)));
             !is_stuck
         });
-        let done: Vec<Lacking> = self.untidy.iter().copied().filter(|of| !self.kept.contains_key(of)).collect();
-        for of in done {
-            self.untidy.remove(&of);
-            self.kept.insert(of, Kept::default());
+        let done: Vec<HintTarget> =
+            self.pending_deletes.iter().copied().filter(|target| !self.backlogs.contains_key(target)).collect();
+        for target in done {
+            self.pending_deletes.remove(&target);
+            self.backlogs.insert(target, HintBacklog::default());
         }
         let mut after = None;
-        while let Some(home) = self.next_home(after).filter(|_| counts) {
-            after = Some(home);
-            let has_some = self.kept_for(home).any(|(of, _)| !self.waits_for_comparison(of));
-            if has_some && !self.handoffs.contains_key(&home) && !self.is_served_by_another(cx, home) {
-                self.begin(cx, home);
+        while let Some(replica) = self.next_replica(after).filter(|_| is_serving) {
+            after = Some(replica);
+            let has_replayable = self.backlogs_for(replica).any(|(target, _)| !self.waits_for_comparison(target));
+            if has_replayable && !self.handoffs.contains_key(&replica) && !self.is_covered_by_fanout(cx, replica) {
+                self.start_handoff(cx, replica);
             }
         }
-        self.look_later(cx);
+        self.schedule_check(cx);
     }
 
-    fn next_home(&self, after: Option<NodeId>) -> Option<NodeId> {
-        let from = Lacking::first_of(after.map_or(NodeId(0), |home| NodeId(home.0.saturating_add(1))));
-        self.kept.range(from..).next().map(|(of, _)| of.home).filter(|&home| Some(home) != after)
+    fn next_replica(&self, after: Option<NodeId>) -> Option<NodeId> {
+        let from = HintTarget::first_of(after.map_or(NodeId(0), |replica| NodeId(replica.0.saturating_add(1))));
+        self.backlogs.range(from..).next().map(|(target, _)| target.home).filter(|&replica| Some(replica) != after)
     }
 
     /// Schedules the next check with jitter, so that hint holders do not all replay to a returning replica at once.
-    fn look_later(&self, cx: &mut Context<'_>) {
-        let has_work = !self.kept.is_empty() || !self.untidy.is_empty();
+    fn schedule_check(&self, cx: &mut Context<'_>) {
+        let has_work = !self.backlogs.is_empty() || !self.pending_deletes.is_empty();
         if has_work && !cx.shared.timers.is_set(HintTimer::Look) {
             let wait = cx.shared.config.request_timeout.as_micros();
-            let wait = Duration::from_micros(wait / 2 + cx.draw() % wait);
+            let wait = Duration::from_micros(wait / 2 + cx.random_u64() % wait);
             let at = cx.instant() + wait;
             cx.shared.timers.set(HintTimer::Look, at);
         }
     }
 
     /// Returns whether any hints for a partition are still to be replayed.
-    pub(crate) fn keeps_of(&self, place: (GroupId, PartitionId)) -> bool {
-        self.kept.keys().any(|of| (of.group, of.partition) == place)
+    pub(crate) fn has_hints_for(&self, partition: (GroupId, PartitionId)) -> bool {
+        self.backlogs.keys().any(|target| (target.group, target.partition) == partition)
     }
 
     /// Returns whether this node holds any records as a fallback.
-    pub(crate) fn stands_in_for_some(&self) -> bool {
-        self.kept.values().any(|kept| kept.stands_in)
+    pub(crate) fn holds_fallback_records(&self) -> bool {
+        self.backlogs.values().any(|backlog| backlog.stands_in)
     }
 
     /// Returns the bytes used by hints, and the start time of the oldest backlog.
-    pub(crate) fn room(&self) -> (usize, Option<Hlc>) {
-        (self.room.bytes(), self.room.oldest())
+    pub(crate) fn quota(&self) -> (usize, Option<Hlc>) {
+        (self.quota.bytes(), self.quota.oldest())
     }
 
     /// Returns the replicas that hints are held for, each with its number of affected partitions.
-    pub(crate) fn waiting(&self) -> BTreeMap<NodeId, usize> {
-        let mut waiting = BTreeMap::new();
-        self.kept.keys().for_each(|of| *waiting.entry(of.home).or_default() += 1);
-        waiting
+    pub(crate) fn partitions_by_replica(&self) -> BTreeMap<NodeId, usize> {
+        let mut partitions_by_replica = BTreeMap::new();
+        self.backlogs.keys().for_each(|target| *partitions_by_replica.entry(target.home).or_default() += 1);
+        partitions_by_replica
     }
 
-    pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(self.kept.is_empty() || shared.timers.is_set(HintTimer::Look), "pending hints have a timer set");
-        self.intake.invariants(shared);
+    pub(crate) fn check_invariants(&self, shared: &NodeState) {
+        assert!(self.backlogs.is_empty() || shared.timers.is_set(HintTimer::Look), "pending hints have a timer set");
+        self.receiver.check_invariants(shared);
     }
 }
 
-impl Lacking {
+impl HintTarget {
     /// Returns the lowest target of a replica, as a range bound.
-    fn first_of(home: NodeId) -> Self {
-        Self { home, group: GroupId(0), partition: PartitionId(0) }
+    fn first_of(replica: NodeId) -> Self {
+        Self { home: replica, group: GroupId(0), partition: PartitionId(0) }
     }
 
-    fn notes(self) -> RowRange {
+    fn hint_range(self) -> RowRange {
         RowRange { kind: RowKind::Missed, group: self.group, partition: self.partition }
     }
 
-    fn mark(self) -> Row {
-        Fact::Hints { of: self, kept: Kept::default() }.row()
+    fn backlog_row(self) -> Row {
+        Fact::Hints { of: self, kept: HintBacklog::default() }.row()
     }
 }
 
-impl Stands {
+impl RecordLocation {
     fn kind(self) -> RowKind {
         match self {
-            Self::AmongData => RowKind::Data,
-            Self::AsHint => RowKind::Hint,
+            Self::DataRows => RowKind::Data,
+            Self::HintRows => RowKind::Hint,
         }
     }
 }
 
-impl Note {
+impl KeyHint {
     /// Returns the row of the record to replay.
-    fn record(&self, Lacking { group, partition, .. }: Lacking) -> Row {
-        RowRange { kind: self.stands.kind(), group, partition }.row(self.key.bytes().clone())
+    fn record_row(&self, HintTarget { group, partition, .. }: HintTarget) -> Row {
+        RowRange { kind: self.location.kind(), group, partition }.row(self.key.bytes().clone())
     }
 
     /// Returns the hint's row. Its key is the target's id, the record's row kind and the key, so one target's hints are
     /// contiguous.
-    fn row(&self, of: Lacking) -> Row {
-        let mut name = BytesMut::with_capacity(5 + self.key.bytes().len());
-        name.put_u32(of.home.0);
-        name.put_u8(self.stands.kind() as u8);
-        name.put_slice(self.key.bytes());
-        of.notes().row(name.freeze())
+    fn row(&self, target: HintTarget) -> Row {
+        let mut row_key = BytesMut::with_capacity(5 + self.key.bytes().len());
+        row_key.put_u32(target.home.0);
+        row_key.put_u8(self.location.kind() as u8);
+        row_key.put_slice(self.key.bytes());
+        target.hint_range().row(row_key.freeze())
     }
 
     /// Decodes a hint row. Returns `None` if it is for another replica.
-    fn of_row(home: NodeId, name: &Bytes) -> Option<Self> {
-        let (head, key) = name.split_at_checked(5)?;
-        let stands = if head[4] == RowKind::Hint as u8 { Stands::AsHint } else { Stands::AmongData };
-        let key = Key::new(name.slice(name.len() - key.len()..)).ok()?;
-        (head[..4] == home.0.to_be_bytes()).then_some(Self { stands, key })
+    fn from_row(replica: NodeId, row_key: &Bytes) -> Option<Self> {
+        let (head, key) = row_key.split_at_checked(5)?;
+        let location = if head[4] == RowKind::Hint as u8 { RecordLocation::HintRows } else { RecordLocation::DataRows };
+        let key = Key::new(row_key.slice(row_key.len() - key.len()..)).ok()?;
+        (head[..4] == replica.0.to_be_bytes()).then_some(Self { location, key })
     }
 }
 
 /// Returns the target replica of a [`RowKind::Missed`] row, given the row's key, or `None` if the hint is for another
 /// key. For hosts that inspect hints.
-pub fn who_missed(name: &[u8], key: &[u8]) -> Option<NodeId> {
-    let (home, about) = name.split_first_chunk::<4>()?;
-    (about.get(1..)? == key).then(|| NodeId(u32::from_be_bytes(*home)))
+pub fn hint_target(row_key: &[u8], key: &[u8]) -> Option<NodeId> {
+    let (replica, rest) = row_key.split_first_chunk::<4>()?;
+    (rest.get(1..)? == key).then(|| NodeId(u32::from_be_bytes(*replica)))
 }
 
-marks! {
+coverage_points! {
     "hints: a partition moves while this node holds fallback records for it",
     "hints: a non-replica is asked to hold a hint",
     "hints: a fallback write exceeds the hint quota",
@@ -534,5 +582,11 @@ marks! {
 }
 
 /// The coverage tables of this module.
-pub(crate) const TABLES: &[&Marks] =
-    &[&MARKS, &overflow::MARKS, &handoff::MARKS, &receiver::MARKS, &region_fanout::MARKS, &leaf_filter::MARKS];
+pub(crate) const TABLES: &[&CoverageTable] = &[
+    &COVERAGE_POINTS,
+    &overflow::COVERAGE_POINTS,
+    &handoff::COVERAGE_POINTS,
+    &receiver::COVERAGE_POINTS,
+    &region_fanout::COVERAGE_POINTS,
+    &leaf_filter::COVERAGE_POINTS,
+];

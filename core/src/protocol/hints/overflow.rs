@@ -3,11 +3,11 @@
 //! The recorded hints are replayed first. The two nodes then compare their copies until they are equal. Each difference
 //! found is recorded as a key-only hint, like a newly missed write.
 
-use super::{Hints, Note, Purpose, Stands};
+use super::{Hints, KeyHint, RecordLocation, StorePurpose};
 use crate::io::effect::HintNotice;
-use crate::io::storage_op::{Fact, Kept, Lacking};
+use crate::io::storage_op::{Fact, HintBacklog, HintTarget};
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{NodeId, Owner};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -18,98 +18,105 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Comparison {
     /// Its recorded hints must be replayed first.
-    Later,
+    ReplayPending,
     /// All its hints have been replayed since this time; it awaits a comparison.
-    Waits(Instant),
+    AwaitingComparison(Instant),
     /// The differences found exceeded the hint quota too, so it gets the whole partition.
-    InVain,
+    FullTransfer,
 }
 
 impl Hints {
     /// Returns whether anti-entropy is to find what a target lacks. If so, its missed writes are recorded by key again.
-    pub(super) fn leaves_to_comparing(&mut self, cx: &Context<'_>, of: Lacking, kept: Kept) -> bool {
+    pub(super) fn defer_to_anti_entropy(&mut self, cx: &Context<'_>, target: HintTarget, backlog: HintBacklog) -> bool {
         // A former fallback that has become a replica replays its records to itself, and cannot compare with itself.
-        let compares = of.home != cx.shared.me
+        let can_compare = target.home != cx.shared.me
             && cx.shared.config.repair_interval > Duration::ZERO
-            && cx.shared.cluster.replicas(of.group, of.partition).are_compared(cx.shared.me, of.home);
-        let is_compared =
-            kept.everything && !kept.stands_in && compares && self.compared.get(&of) != Some(&Comparison::InVain);
+            && cx
+                .shared
+                .cluster
+                .replicas(target.group, target.partition)
+                .is_anti_entropy_pair(cx.shared.me, target.home);
+        let is_compared = backlog.everything
+            && !backlog.stands_in
+            && can_compare
+            && self.comparisons.get(&target) != Some(&Comparison::FullTransfer);
         if is_compared {
-            self.compared.insert(of, Comparison::Later);
+            self.comparisons.insert(target, Comparison::ReplayPending);
         }
         is_compared
     }
 
     /// Records that a returned target missed another write, so that it needs a later comparison. Returns false if it is
     /// not being compared.
-    pub(super) fn compare_again(&mut self, of: Lacking) -> bool {
-        let comparison = self.compared.get_mut(&of).filter(|comparison| **comparison != Comparison::InVain);
-        comparison.map(|comparison| *comparison = Comparison::Later).is_some()
+    pub(super) fn compare_again(&mut self, target: HintTarget) -> bool {
+        let comparison =
+            self.comparisons.get_mut(&target).filter(|comparison| **comparison != Comparison::FullTransfer);
+        comparison.map(|comparison| *comparison = Comparison::ReplayPending).is_some()
     }
 
     /// Marks a backlog as overflowed after a hint was refused for lack of space or because the target has been down too
     /// long.
-    pub(super) fn pass_over(&mut self, cx: &mut Context<'_>, of: Lacking, is_late: bool) {
-        let kept = self.kept.entry(of).or_default();
-        if !core::mem::replace(&mut kept.everything, true) {
-            cx.notice(HintNotice::Everything { home: of.home, is_late });
+    pub(super) fn mark_overflow(&mut self, cx: &mut Context<'_>, target: HintTarget, is_too_old: bool) {
+        let backlog = self.backlogs.entry(target).or_default();
+        if !core::mem::replace(&mut backlog.everything, true) {
+            cx.notice(HintNotice::Everything { home: target.home, is_late: is_too_old });
         }
-        if let Some(handoff) = self.handoffs.get_mut(&of.home) {
-            handoff.passes_over(of);
+        if let Some(handoff) = self.handoffs.get_mut(&target.home) {
+            handoff.on_hint_dropped(target);
         }
-        if let Some(comparison) = self.compared.get_mut(&of) {
-            *comparison = Comparison::InVain;
+        if let Some(comparison) = self.comparisons.get_mut(&target) {
+            *comparison = Comparison::FullTransfer;
         }
-        sometimes!(cx, is_late, "hints: a replica has been down longer than the hint age limit");
-        sometimes!(cx, !is_late, "hints: a backlog overflows for lack of space");
+        sometimes!(cx, is_too_old, "hints: a replica has been down longer than the hint age limit");
+        sometimes!(cx, !is_too_old, "hints: a backlog overflows for lack of space");
     }
 
     /// Marks a backlog as overflowed after a hint write failed. That fact is one of the node's own rows, for which a
     /// full disk reserves space.
-    pub(super) fn not_noted(&mut self, cx: &mut Context<'_>, of: Lacking) {
+    pub(super) fn on_hint_write_failed(&mut self, cx: &mut Context<'_>, target: HintTarget) {
         sometimes!(cx, "hints: writing a hint fails");
-        self.pass_over(cx, of, false);
-        let token = cx.persist(Owner::Hints, Fact::Hints { of, kept: self.kept[&of] });
-        self.at_disk.insert(token, Purpose::Tidy(of));
-        self.look_later(cx);
+        self.mark_overflow(cx, target, false);
+        let token = cx.persist(Owner::Hints, Fact::Hints { of: target, kept: self.backlogs[&target] });
+        self.in_flight.insert(token, StorePurpose::Delete(target));
+        self.schedule_check(cx);
     }
 
     /// Returns whether a target has been down too long for a new hint. Fallback records are exempt from the age limit.
-    pub(super) fn is_late(&self, cx: &Context<'_>, of: Lacking, note: &Note) -> bool {
-        note.stands == Stands::AmongData && self.room.is_late(&cx.shared.config, of.home, cx.now.wall)
+    pub(super) fn is_too_old(&self, cx: &Context<'_>, target: HintTarget, hint: &KeyHint) -> bool {
+        hint.location == RecordLocation::DataRows && self.quota.is_too_old(&cx.shared.config, target.home, cx.now.wall)
     }
 
     /// Returns whether all of a target's hints have been replayed, so that only a comparison can find the rest.
-    pub(super) fn waits_for_comparison(&self, of: &Lacking) -> bool {
-        matches!(self.compared.get(of), Some(Comparison::Waits(_)))
+    pub(super) fn waits_for_comparison(&self, target: &HintTarget) -> bool {
+        matches!(self.comparisons.get(target), Some(Comparison::AwaitingComparison(_)))
     }
 
     /// Takes the overflowed replicas whose hints have been fully replayed since the last call. One that then compares
     /// unequal waits for its regular anti-entropy round: it may have lost a copy, and immediate comparisons would never
     /// end.
-    pub(crate) fn take_those_to_compare(&mut self) -> BTreeSet<NodeId> {
+    pub(crate) fn take_replicas_to_compare(&mut self) -> BTreeSet<NodeId> {
         core::mem::take(&mut self.to_compare)
     }
 
     /// Clears the backlogs of replicas that anti-entropy found equal after their hints had been replayed. `equal` gives
     /// the time of each comparison.
-    pub(crate) fn on_equal(&mut self, cx: &mut Context<'_>, equal: &BTreeMap<NodeId, Instant>) {
-        let has_all = |(of, comparison): &(&Lacking, &Comparison)| match comparison {
-            Comparison::Waits(since) => equal.get(&of.home).is_some_and(|at| at > since),
-            Comparison::Later | Comparison::InVain => false,
+    pub(crate) fn on_peers_equal(&mut self, cx: &mut Context<'_>, equal: &BTreeMap<NodeId, Instant>) {
+        let is_repaired = |(target, comparison): &(&HintTarget, &Comparison)| match comparison {
+            Comparison::AwaitingComparison(since) => equal.get(&target.home).is_some_and(|at| at > since),
+            Comparison::ReplayPending | Comparison::FullTransfer => false,
         };
-        let done: Vec<Lacking> = self.compared.iter().filter(has_all).map(|(of, _)| *of).collect();
-        for of in done {
+        let done: Vec<HintTarget> = self.comparisons.iter().filter(is_repaired).map(|(target, _)| *target).collect();
+        for target in done {
             sometimes!(cx, "hints: an overflowed replica is found equal");
-            self.lacks_nothing(cx, of);
-            if !self.is_kept_for(of.home) {
-                cx.notice(HintNotice::Drained { home: of.home });
+            self.remove_partition_backlog(cx, target);
+            if !self.has_backlog_for(target.home) {
+                cx.notice(HintNotice::Drained { home: target.home });
             }
         }
     }
 }
 
-marks! {
+coverage_points! {
     "hints: a replica has been down longer than the hint age limit",
     "hints: an overflowed replica is found equal",
     "hints: writing a hint fails",

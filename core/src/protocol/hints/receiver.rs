@@ -12,16 +12,16 @@
 //! pause.
 
 use super::region_fanout;
-use super::region_fanout::Brought;
-use super::{Hints, Purpose};
-use crate::cluster::Place;
+use super::region_fanout::ReplayedRecord;
+use super::{Hints, StorePurpose};
+use crate::cluster::KeyLocation;
 use crate::io::message::{Body, HintMessage, Route};
 use crate::io::storage_op::{Step, StoreOp};
 use crate::io::timers::HintTimer;
 use crate::state::context::{Context, NodeState};
 #[cfg(doc)]
 use crate::types::config::Config;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{GroupId, NodeId, Owner, PartitionId};
 use crate::types::keyspace::Versions;
 use crate::types::row::Row;
@@ -35,124 +35,141 @@ use serde::{Deserialize, Serialize};
 const SENDERS_MAX: usize = 2;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Intake {
-    let_in: BTreeMap<NodeId, Instant>,
+pub(super) struct HintReceiver {
+    admitted: BTreeMap<NodeId, Instant>,
     waiting: BTreeSet<NodeId>,
     /// The number of records being written. `busy_since` is when it last rose from zero.
-    at_disk: usize,
-    since: Instant,
+    pending_writes: usize,
+    busy_since: Instant,
     /// The sender and sequence number of each durable record. They are acknowledged after the pause.
-    taken: Vec<(NodeId, u64)>,
+    pending_acks: Vec<(NodeId, u64)>,
 }
 
-impl Intake {
-    pub(super) fn offered(&mut self, cx: &mut Context<'_>, from: NodeId) {
+impl HintReceiver {
+    pub(super) fn on_offer(&mut self, cx: &mut Context<'_>, from: NodeId) {
         let now = cx.instant();
-        self.let_in.retain(|_, until| *until > now);
-        if self.let_in.len() >= SENDERS_MAX && !self.let_in.contains_key(&from) {
+        self.admitted.retain(|_, until| *until > now);
+        if self.admitted.len() >= SENDERS_MAX && !self.admitted.contains_key(&from) {
             self.waiting.insert(from);
             return sometimes!(cx, "hint receiver: sender must wait for a grant");
         }
         self.waiting.remove(&from);
-        self.let_in.insert(from, now + cx.shared.config.request_timeout);
+        self.admitted.insert(from, now + cx.shared.config.request_timeout);
         let bytes = cx.shared.config.hint_window_bytes;
         cx.send(from, Body::Hint(HintMessage::Grant { bytes }));
     }
 
     /// Extends an admitted sender's grant. Returns false if the sender has not been admitted.
-    pub(super) fn is_heard(&mut self, cx: &Context<'_>, from: NodeId) -> bool {
-        let until = self.let_in.get_mut(&from);
+    pub(super) fn renew_grant(&mut self, cx: &Context<'_>, from: NodeId) -> bool {
+        let until = self.admitted.get_mut(&from);
         until.map(|until| *until = cx.instant() + cx.shared.config.request_timeout).is_some()
     }
 
     /// Counts a replayed record that is about to be written.
-    fn storing(&mut self, cx: &Context<'_>) {
-        if self.at_disk == 0 {
-            self.since = cx.instant();
+    fn on_write_started(&mut self, cx: &Context<'_>) {
+        if self.pending_writes == 0 {
+            self.busy_since = cx.instant();
         }
-        self.at_disk += 1;
+        self.pending_writes += 1;
     }
 
     /// Handles the completed write of a replayed record. `ack` is its sender and sequence number, if it is durable.
-    pub(super) fn stored(&mut self, cx: &mut Context<'_>, taken: Option<(NodeId, u64)>) {
-        self.at_disk -= 1;
-        self.taken.extend(taken);
-        if self.at_disk > 0 {
+    pub(super) fn on_write_finished(&mut self, cx: &mut Context<'_>, ack: Option<(NodeId, u64)>) {
+        self.pending_writes -= 1;
+        self.pending_acks.extend(ack);
+        if self.pending_writes > 0 {
             return;
         }
         let share = u64::from(cx.shared.config.refill_share);
-        let rest = cx.instant().since(self.since).as_micros() * (100 - share) / share;
+        let pause = cx.instant().since(self.busy_since).as_micros() * (100 - share) / share;
         // Cap the pause: a stalled disk has already been idle, and the sender must not time out.
-        let rest = Duration::from_micros(rest).min(cx.shared.config.resend_interval);
-        if rest == Duration::ZERO {
-            return self.answer(cx);
+        let pause = Duration::from_micros(pause).min(cx.shared.config.resend_interval);
+        if pause == Duration::ZERO {
+            return self.send_acks(cx);
         }
         sometimes!(cx, "hint receiver: acknowledgements are delayed to throttle replay");
-        let at = cx.instant() + rest;
+        let at = cx.instant() + pause;
         cx.shared.timers.set(HintTimer::Answer, at);
     }
 
     /// Sends the pending acknowledgements, which lets the senders continue.
-    pub(super) fn answer(&mut self, cx: &mut Context<'_>) {
-        for (to, number) in core::mem::take(&mut self.taken) {
+    pub(super) fn send_acks(&mut self, cx: &mut Context<'_>) {
+        for (to, number) in core::mem::take(&mut self.pending_acks) {
             cx.send(to, Body::Hint(HintMessage::Taken { number }));
         }
     }
 
     /// Handles the end of a sender's replay, and admits the next waiting sender.
-    pub(super) fn done(&mut self, cx: &mut Context<'_>, from: NodeId) {
-        self.let_in.remove(&from);
+    pub(super) fn on_sender_done(&mut self, cx: &mut Context<'_>, from: NodeId) {
+        self.admitted.remove(&from);
         if let Some(next) = self.waiting.pop_first() {
-            self.offered(cx, next);
+            self.on_offer(cx, next);
         }
     }
 
-    pub(super) fn invariants(&self, shared: &NodeState) {
-        assert!(self.let_in.len() <= SENDERS_MAX, "at most SENDERS_MAX senders are admitted");
-        let is_answered = self.at_disk > 0 || shared.timers.is_set(HintTimer::Answer);
-        assert!(self.taken.is_empty() || is_answered, "a pending acknowledgement needs a write in progress or a timer");
+    pub(super) fn check_invariants(&self, shared: &NodeState) {
+        assert!(self.admitted.len() <= SENDERS_MAX, "at most SENDERS_MAX senders are admitted");
+        let will_ack = self.pending_writes > 0 || shared.timers.is_set(HintTimer::Answer);
+        assert!(
+            self.pending_acks.is_empty() || will_ack,
+            "a pending acknowledgement needs a write in progress or a timer"
+        );
     }
 }
 
 impl Hints {
     /// Handles a replayed record, sent by a hint holder or forwarded by a replica in this region.
-    pub(super) fn brought(&mut self, cx: &mut Context<'_>, from: NodeId, number: u64, brought: Brought, route: Route) {
-        let bytes = brought.key.bytes().len() + brought.record.encoded_bytes();
-        let (from, is_let_in) = match route {
+    pub(super) fn on_replayed_record(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        number: u64,
+        replayed: ReplayedRecord,
+        route: Route,
+    ) {
+        let bytes = replayed.key.bytes().len() + replayed.record.encoded_bytes();
+        let (from, is_admitted) = match route {
             Route::HandedOn { coordinator } => {
-                (coordinator, cx.shared.cluster.names(coordinator) && self.has_room_beside(cx, bytes))
+                (coordinator, cx.shared.cluster.is_member(coordinator) && self.has_capacity_for_forwarded(cx, bytes))
             }
-            Route::Direct | Route::HandOn(_) => (from, self.intake.is_heard(cx, from)),
+            Route::Direct | Route::HandOn(_) => (from, self.receiver.renew_grant(cx, from)),
         };
-        let Some((group, partition)) = is_let_in.then(|| fitting(cx, from, &brought)).flatten() else { return };
-        if let Route::HandOn(homes) = route {
-            region_fanout::hand_on(cx, from, homes, number, &brought);
+        let Some((group, partition)) = is_admitted.then(|| accepting_partition(cx, from, &replayed)).flatten() else {
+            return;
+        };
+        if let Route::HandOn(forward_to) = route {
+            region_fanout::forward_in_region(cx, from, forward_to, number, &replayed);
         }
-        let Brought { key, record, .. } = brought;
-        self.intake.storing(cx);
+        let ReplayedRecord { key, record, .. } = replayed;
+        self.receiver.on_write_started(cx);
         let op = StoreOp::step(Step::Merge { row: Row::data(group, partition, key), record });
         let token = cx.store(Owner::Hints, op);
-        self.at_disk.insert(token, Purpose::Take { from, number, bytes });
+        self.in_flight.insert(token, StorePurpose::Receive { from, number, bytes });
     }
 
     /// Returns whether there is capacity for a forwarded record, which arrives without a grant. The limit is the total
     /// window of all admitted senders. A dropped record is replayed directly later.
-    fn has_room_beside(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
-        let taking = |purpose: &Purpose| if let Purpose::Take { bytes, .. } = purpose { *bytes } else { 0 };
-        let waiting: usize = self.at_disk.values().map(taking).sum();
-        let has_room = waiting == 0 || waiting + bytes <= SENDERS_MAX * cx.shared.config.hint_window_bytes as usize;
-        sometimes!(cx, !has_room, "hint receiver: forwarded record is dropped for lack of capacity");
-        has_room
+    fn has_capacity_for_forwarded(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
+        let pending_bytes =
+            |purpose: &StorePurpose| if let StorePurpose::Receive { bytes, .. } = purpose { *bytes } else { 0 };
+        let waiting: usize = self.in_flight.values().map(pending_bytes).sum();
+        let has_capacity = waiting == 0 || waiting + bytes <= SENDERS_MAX * cx.shared.config.hint_window_bytes as usize;
+        sometimes!(cx, !has_capacity, "hint receiver: forwarded record is dropped for lack of capacity");
+        has_capacity
     }
 }
 
 /// Returns the partition of a replayed record, or `None` if this node is not a replica of the key or disagrees with the
 /// sender about the replica set.
-fn fitting(cx: &mut Context<'_>, from: NodeId, brought: &Brought) -> Option<(GroupId, PartitionId)> {
-    let Place { keyspace, group, partition } = cx.shared.cluster.place(&brought.key)?;
-    let is_fitting = matches!(brought.record, Record::Siblings(_)) == (keyspace.rules().versions == Versions::Home);
+fn accepting_partition(
+    cx: &mut Context<'_>,
+    from: NodeId,
+    replayed: &ReplayedRecord,
+) -> Option<(GroupId, PartitionId)> {
+    let KeyLocation { keyspace, group, partition } = cx.shared.cluster.locate(&replayed.key)?;
+    let is_acceptable = matches!(replayed.record, Record::Siblings(_)) == (keyspace.rules().versions == Versions::Home);
     let replicas = cx.shared.cluster.replicas(group, partition);
-    if brought.epoch < replicas.epoch {
+    if replayed.epoch < replicas.epoch {
         // The sender's epoch is stale. Other replicas may need the record too, or instead: a transfer from this node
         // may already have passed this key.
         let config = cx.shared.cluster.partition_config(group, partition);
@@ -161,11 +178,12 @@ fn fitting(cx: &mut Context<'_>, from: NodeId, brought: &Brought) -> Option<(Gro
         return None;
     }
     // If the sender's epoch is newer, drop the record. It is replayed again after this node catches up.
-    let is_fitting = is_fitting && brought.epoch == replicas.epoch && replicas.home(cx.shared.me).is_some();
-    is_fitting.then_some((group, partition))
+    let is_acceptable =
+        is_acceptable && replayed.epoch == replicas.epoch && replicas.replica_on(cx.shared.me).is_some();
+    is_acceptable.then_some((group, partition))
 }
 
-marks! {
+coverage_points! {
     "hint receiver: forwarded record is dropped for lack of capacity",
     "hint receiver: sender must wait for a grant",
     "hint receiver: replica set has changed since the sender's epoch",

@@ -10,15 +10,15 @@
 //!
 //! State: the forwarded records that are not yet acknowledged. Losing it only causes a duplicate replay.
 
-use super::{Hints, Note, Purpose};
-use crate::cluster::Place;
+use super::{Hints, KeyHint, StorePurpose};
+use crate::cluster::KeyLocation;
 use crate::io::effect::HintNotice;
 use crate::io::message::{Body, HintMessage, Route};
-use crate::io::storage_op::{Kept, Lacking, Step};
+use crate::io::storage_op::{HintBacklog, HintTarget, Step};
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::time::Instant;
 use crate::types::version::Record;
 use alloc::collections::BTreeMap;
@@ -27,7 +27,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 /// A record received through hint replay.
-pub(super) struct Brought {
+pub(super) struct ReplayedRecord {
     /// The sender's epoch for the key's partition.
     pub(super) epoch: Epoch,
     pub(super) key: Key,
@@ -35,134 +35,154 @@ pub(super) struct Brought {
 }
 
 /// Maximum number of forwarded records tracked at once. Beyond it, records are replayed directly.
-const HANDED_ON_MAX: usize = 256;
+const MAX_FORWARDED_RECORDS: usize = 256;
 
 /// The records that replicas were asked to forward, by sequence number.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct HandedOn(BTreeMap<u64, Handed>);
+pub(super) struct FanoutTracker(BTreeMap<u64, ForwardedRecord>);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Handed {
-    place: (GroupId, PartitionId),
-    note: Note,
+struct ForwardedRecord {
+    partition_key: (GroupId, PartitionId),
+    hint: KeyHint,
     /// The replicas that have not acknowledged it yet.
-    to: Vec<NodeId>,
+    unacknowledged: Vec<NodeId>,
     /// The deadline for their acknowledgements.
-    until: Instant,
+    deadline: Instant,
 }
 
 /// Encodes the payload of the hint for `replica`: the other `targets` in its region. Empty if that is this node's
 /// region.
-pub(super) fn beside(cx: &Context<'_>, home: NodeId, homes: &[NodeId]) -> Bytes {
+pub(super) fn encode_region_peers(cx: &Context<'_>, replica: NodeId, targets: &[NodeId]) -> Bytes {
     let cluster = &cx.shared.cluster;
-    let region = cluster.region(home);
-    if homes.len() < 2 || !cluster.has_regions() || region == cluster.region(cx.shared.me) {
+    let region = cluster.region(replica);
+    if targets.len() < 2 || !cluster.has_regions() || region == cluster.region(cx.shared.me) {
         return Bytes::new();
     }
-    let mut names = BytesMut::new();
-    homes.iter().filter(|&&other| other != home && cluster.region(other) == region).for_each(|it| names.put_u32(it.0));
-    names.freeze()
+    let mut encoded = BytesMut::new();
+    targets
+        .iter()
+        .filter(|&&other| other != replica && cluster.region(other) == region)
+        .for_each(|it| encoded.put_u32(it.0));
+    encoded.freeze()
 }
 
 /// Decodes the node ids written by `encode_region_peers`.
-pub(super) fn named(names: &[u8]) -> Vec<NodeId> {
-    names.as_chunks().0.iter().map(|name| NodeId(u32::from_be_bytes(*name))).collect()
+pub(super) fn decode_region_peers(encoded: &[u8]) -> Vec<NodeId> {
+    encoded.as_chunks().0.iter().map(|name| NodeId(u32::from_be_bytes(*name))).collect()
 }
 
-impl HandedOn {
+impl FanoutTracker {
     /// Chooses a record's route: it is forwarded to the reachable replicas in the target's region that also missed it,
     /// if there are any.
     pub(super) fn route(
         &mut self,
         cx: &mut Context<'_>,
-        kept: &BTreeMap<Lacking, Kept>,
-        (of, number): (Lacking, u64),
-        note: &Note,
+        backlogs: &BTreeMap<HintTarget, HintBacklog>,
+        (target, number): (HintTarget, u64),
+        hint: &KeyHint,
         mut to: Vec<NodeId>,
     ) -> Route {
         let cluster = &cx.shared.cluster;
-        let replicas = cluster.replicas(of.group, of.partition);
-        to.retain(|&home| {
-            let is_there = replicas.home(home).is_some() && cx.shared.liveness.reachable(home);
-            is_there && kept.contains_key(&Lacking { home, ..of }) && cluster.region(home) == cluster.region(of.home)
+        let replicas = cluster.replicas(target.group, target.partition);
+        to.retain(|&replica| {
+            let is_available = replicas.replica_on(replica).is_some() && cx.shared.reachability.is_reachable(replica);
+            is_available
+                && backlogs.contains_key(&HintTarget { home: replica, ..target })
+                && cluster.region(replica) == cluster.region(target.home)
         });
-        if to.is_empty() || self.0.len() >= HANDED_ON_MAX {
+        if to.is_empty() || self.0.len() >= MAX_FORWARDED_RECORDS {
             return Route::Direct;
         }
         sometimes!(cx, "region fanout: record is replayed once for a whole region");
-        let until = cx.instant() + cx.shared.config.request_timeout;
-        let place = (of.group, of.partition);
-        self.0.insert(number, Handed { place, note: note.clone(), to: to.clone(), until });
+        let deadline = cx.instant() + cx.shared.config.request_timeout;
+        let partition_key = (target.group, target.partition);
+        self.0.insert(
+            number,
+            ForwardedRecord { partition_key, hint: hint.clone(), unacknowledged: to.clone(), deadline },
+        );
         Route::HandOn(to)
     }
 
     /// Stops waiting for a replica that missed another write to `key`, because the record being forwarded may be older.
-    pub(super) fn missed_again(&mut self, home: NodeId, key: &Key) {
-        for handed in self.0.values_mut().filter(|handed| handed.note.key == *key) {
-            handed.to.retain(|other| *other != home);
+    pub(super) fn on_new_hint(&mut self, replica: NodeId, key: &Key) {
+        for forwarded in self.0.values_mut().filter(|forwarded| forwarded.hint.key == *key) {
+            forwarded.unacknowledged.retain(|other| *other != replica);
         }
     }
 
     /// Records a replica's acknowledgement of a forwarded record, and returns the hint to delete.
-    fn signed(&mut self, home: NodeId, number: u64) -> Option<(Lacking, Note)> {
-        let Handed { place: (group, partition), note, to, .. } = self.0.get_mut(&number)?;
-        let signed = to.extract_if(.., |other| *other == home).next()?;
-        let signed = (Lacking { home: signed, group: *group, partition: *partition }, note.clone());
+    fn on_ack(&mut self, replica: NodeId, number: u64) -> Option<(HintTarget, KeyHint)> {
+        let ForwardedRecord { partition_key: (group, partition), hint, unacknowledged: to, .. } =
+            self.0.get_mut(&number)?;
+        let acked = to.extract_if(.., |other| *other == replica).next()?;
+        let acked = (HintTarget { home: acked, group: *group, partition: *partition }, hint.clone());
         if to.is_empty() {
             self.0.remove(&number);
         }
-        Some(signed)
+        Some(acked)
     }
 
-    pub(super) fn give_up(&mut self, now: Instant) {
-        self.0.retain(|_, handed| handed.until > now && !handed.to.is_empty());
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.0.retain(|_, forwarded| forwarded.deadline > now && !forwarded.unacknowledged.is_empty());
     }
 
-    fn is_awaited(&self, home: NodeId) -> bool {
-        self.0.values().any(|handed| handed.to.contains(&home))
+    fn is_awaited(&self, replica: NodeId) -> bool {
+        self.0.values().any(|forwarded| forwarded.unacknowledged.contains(&replica))
     }
 }
 
 impl Hints {
     /// Returns whether a replica is, or may be, receiving its missed writes through another replica in its region. A
     /// rebuilding replica needs everything, so it never waits for that.
-    pub(super) fn is_served_by_another(&self, cx: &Context<'_>, home: NodeId) -> bool {
+    pub(super) fn is_covered_by_fanout(&self, cx: &Context<'_>, replica: NodeId) -> bool {
         let cluster = &cx.shared.cluster;
-        let region = cluster.region(home);
+        let region = cluster.region(replica);
         if !cluster.has_regions() || region == cluster.region(cx.shared.me) {
             return false;
         }
-        let leads = |other: NodeId| {
+        let is_fanout_source = |other: NodeId| {
             // A replica whose last replay failed must not hold up the others.
-            let is_well = self.handoffs[&other].hands_on() && !self.refused.contains_key(&other);
-            other != home && is_well && cluster.region(other) == region
+            let is_healthy = self.handoffs[&other].can_fan_out() && !self.stalled_at.contains_key(&other);
+            other != replica && is_healthy && cluster.region(other) == region
         };
-        let is_new = self.fills.range(Lacking::first_of(home)..).next().is_some_and(|(of, _)| of.home == home);
-        !is_new && (self.handed_on.is_awaited(home) || self.handoffs.keys().any(|&other| leads(other)))
+        let is_rebuilding = self
+            .rebuilds
+            .range(HintTarget::first_of(replica)..)
+            .next()
+            .is_some_and(|(target, _)| target.home == replica);
+        !is_rebuilding
+            && (self.relayed.is_awaited(replica) || self.handoffs.keys().any(|&other| is_fanout_source(other)))
     }
 
     /// Handles the acknowledgement of a forwarded record by deleting its hint. The hint may already be gone, so its
     /// quota is released only with the whole partition's.
-    pub(super) fn taken_from_another(&mut self, cx: &mut Context<'_>, home: NodeId, number: u64) {
-        if let Some((of, note)) = self.handed_on.signed(home, number) {
-            cx.notice(HintNotice::Taken { home });
-            self.apply(cx, Several::one(Step::Delete { row: note.row(of) }), Purpose::Tidy(of));
+    pub(super) fn on_forwarded_ack(&mut self, cx: &mut Context<'_>, replica: NodeId, number: u64) {
+        if let Some((target, hint)) = self.relayed.on_ack(replica, number) {
+            cx.notice(HintNotice::Taken { home: replica });
+            self.apply(cx, NonEmpty::one(Step::Delete { row: hint.row(target) }), StorePurpose::Delete(target));
         }
     }
 }
 
 /// Forwards a replayed record to those of `targets` that are replicas of its key.
-pub(super) fn hand_on(cx: &mut Context<'_>, from: NodeId, homes: Vec<NodeId>, number: u64, brought: &Brought) {
-    let Some(Place { group, partition, .. }) = cx.shared.cluster.place(&brought.key) else { return };
-    for home in homes {
-        if cx.shared.cluster.replicas(group, partition).home(home).is_some() {
-            let (epoch, key, record) = (brought.epoch, brought.key.clone(), brought.record.clone());
+pub(super) fn forward_in_region(
+    cx: &mut Context<'_>,
+    from: NodeId,
+    targets: Vec<NodeId>,
+    number: u64,
+    replayed: &ReplayedRecord,
+) {
+    let Some(KeyLocation { group, partition, .. }) = cx.shared.cluster.locate(&replayed.key) else { return };
+    for replica in targets {
+        if cx.shared.cluster.replicas(group, partition).replica_on(replica).is_some() {
+            let (epoch, key, record) = (replayed.epoch, replayed.key.clone(), replayed.record.clone());
             let route = Route::HandedOn { coordinator: from };
-            cx.send(home, Body::Hint(HintMessage::Bring { number, epoch, key, record, route }));
+            cx.send(replica, Body::Hint(HintMessage::Bring { number, epoch, key, record, route }));
         }
     }
 }
 
-marks! {
+coverage_points! {
     "region fanout: record is replayed once for a whole region",
 }

@@ -1,8 +1,8 @@
 //! The state of one partition's transfer during hint replay: the scan position, the records still to send, and the
 //! hints already delivered.
 
-use super::{Note, Stands};
-use crate::io::storage_op::{Kept, Lacking};
+use super::{KeyHint, RecordLocation};
+use crate::io::storage_op::{HintBacklog, HintTarget};
 use crate::types::id::{Key, NodeId, StoreToken};
 use crate::types::version::Record;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -12,80 +12,84 @@ use serde::{Deserialize, Serialize};
 
 /// The phase of a partition transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Pass {
+pub(super) enum TransferPhase {
     /// Sends all records of one kind: regular data, or fallback records.
-    Everything(Stands),
+    AllRecords(RecordLocation),
     /// Sends the records of the hinted keys.
-    Notes,
+    HintedKeys,
 }
 
 /// A key queued for replay.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Next {
-    pub(super) note: Note,
+pub(super) struct QueuedRecord {
+    pub(super) hint: KeyHint,
     /// Other replicas in the target's region that also missed the write.
-    pub(super) beside: Vec<NodeId>,
+    pub(super) region_peers: Vec<NodeId>,
     /// The record, once it has been read.
     pub(super) record: Option<Record>,
 }
 
 /// The transfer of one partition to one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Leg {
-    pub(super) of: Lacking,
-    pub(super) pass: Pass,
+pub(super) struct PartitionTransfer {
+    pub(super) target: HintTarget,
+    pub(super) phase: TransferPhase,
     /// Whether the target is no longer a replica of the partition.
-    pub(super) is_void: bool,
+    pub(super) is_obsolete: bool,
     /// The scan position. The scan is finished once `is_scan_done` is set.
     pub(super) after: Option<Bytes>,
-    pub(super) is_read: bool,
+    pub(super) is_scan_done: bool,
     /// Bitmap of the Merkle leaves that already match on the target and are skipped. `None` while its hashes are
     /// awaited.
-    pub(super) same: Option<[u64; 4]>,
+    pub(super) matching_leaves: Option<[u64; 4]>,
     /// The storage operation that this transfer waits for. Completions with another token belong to an abandoned
     /// handoff to the same replica, and are ignored.
-    pub(super) waits: Option<StoreToken>,
-    pub(super) next: VecDeque<Next>,
+    pub(super) pending_store: Option<StoreToken>,
+    pub(super) queue: VecDeque<QueuedRecord>,
     /// Keys that other replicas have missed since the transfer began. These are replayed to them directly instead of
     /// being forwarded.
-    pub(super) apart: BTreeSet<(NodeId, Key)>,
+    pub(super) fanout_exclusions: BTreeSet<(NodeId, Key)>,
     /// Hints that have been delivered and can be deleted.
-    pub(super) settled: Vec<Note>,
+    pub(super) delivered: Vec<KeyHint>,
     /// Whether new hints arrived during the transfer, so that another scan is needed.
-    pub(super) once_more: bool,
+    pub(super) needs_rescan: bool,
     /// Whether a write was missed during the transfer that could not be hinted for lack of quota.
-    pub(super) passed_over: bool,
+    pub(super) has_dropped_hints: bool,
     /// Whether the target may have missed more than the hinted keys, which anti-entropy will repair.
-    pub(super) is_compared: bool,
+    pub(super) uses_anti_entropy: bool,
     /// Progress in deleting fallback records: `None` before it starts, then the key to resume after, or `Some(None)`
     /// when done.
-    pub(super) clears: Option<Option<Bytes>>,
+    pub(super) cleanup_cursor: Option<Option<Bytes>>,
 }
 
-impl Leg {
-    pub(super) fn of(of: Lacking, kept: Kept, is_void: bool, is_compared: bool) -> Self {
+impl PartitionTransfer {
+    pub(super) fn target(target: HintTarget, backlog: HintBacklog, is_obsolete: bool, uses_anti_entropy: bool) -> Self {
         // A former fallback replica may have become a regular one, so its regular data is sent as well.
-        let is_all = kept.everything && !is_void && !is_compared;
-        let pass = if is_all { Pass::Everything(Stands::AmongData) } else { Pass::Notes };
+        let is_full_transfer = backlog.everything && !is_obsolete && !uses_anti_entropy;
+        let phase = if is_full_transfer {
+            TransferPhase::AllRecords(RecordLocation::DataRows)
+        } else {
+            TransferPhase::HintedKeys
+        };
         Self {
-            of,
-            pass,
-            is_void,
+            target,
+            phase,
+            is_obsolete,
             after: None,
-            is_read: false,
-            same: Some([0; 4]),
-            waits: None,
-            next: VecDeque::new(),
-            apart: BTreeSet::new(),
-            settled: Vec::new(),
-            once_more: false,
-            passed_over: false,
-            is_compared,
-            clears: None,
+            is_scan_done: false,
+            matching_leaves: Some([0; 4]),
+            pending_store: None,
+            queue: VecDeque::new(),
+            fanout_exclusions: BTreeSet::new(),
+            delivered: Vec::new(),
+            needs_rescan: false,
+            has_dropped_hints: false,
+            uses_anti_entropy,
+            cleanup_cursor: None,
         }
     }
 
-    pub(super) fn begin(&mut self, pass: Pass) {
-        (self.pass, self.after, self.is_read) = (pass, None, false);
+    pub(super) fn start_phase(&mut self, phase: TransferPhase) {
+        (self.phase, self.after, self.is_scan_done) = (phase, None, false);
     }
 }

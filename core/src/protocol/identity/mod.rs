@@ -36,13 +36,13 @@
 mod peers;
 
 use crate::cluster::{ClusterState, Voter};
-use crate::io::effect::{BlankReason, ConfigurationNotice, IdentityNotice, Unavailable};
+use crate::io::effect::{ConfigurationNotice, FenceReason, IdentityNotice, Unavailable};
 use crate::io::input::Input;
 use crate::io::message::{Body, IdentityMessage, IdentityRefusal, Sender};
 use crate::io::storage_op::{DurableState, Fact, IdentityRecord, IdentityStage, KnownPeer, Lineage, StoreOutcome};
 use crate::io::timers::IdentityTimer;
 use crate::state::context::{Context, NodeState, is_durable};
-use crate::types::coverage::{Marks, marks, sometimes};
+use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
 use crate::types::id::{Boot, Epoch, Incarnation, LogPosition, NodeId, Owner, StoreToken};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -52,7 +52,7 @@ use serde::{Deserialize, Serialize};
 
 /// A node's identity status, which determines whether it may serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum IdentityStatus {
     /// The boot counter is not durable yet. The node sends nothing.
     Starting,
     /// Bootstrapping: the incarnation is durable, but not all members have recorded it. Not serving yet.
@@ -64,46 +64,46 @@ pub enum Standing {
     /// Serves requests and counts toward quorums.
     Member,
     /// Fenced: serves no requests.
-    Blank(BlankReason),
+    Blank(FenceReason),
 }
 
 /// Maximum number of times the introduction interval doubles: from 250 ms to 8 s by default.
-const ROUNDS_DOUBLED_MAX: u32 = 5;
+const MAX_BACKOFF_DOUBLINGS: u32 = 5;
 /// The same limit while joining: up to 1 s by default.
-const JOINING_DOUBLED_MAX: u32 = 2;
+const MAX_JOINING_BACKOFF_DOUBLINGS: u32 = 2;
 /// How many request timeouts a restarted node waits to receive a configuration change that a peer has reported.
-const READER_ANSWERS_WITHIN: u64 = 8;
+const CATCH_UP_REQUEST_TIMEOUTS: u64 = 8;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    standing: Standing,
+    status: IdentityStatus,
     stage: IdentityStage,
     nonce: u64,
     lineage: Lineage,
     recovered: LogPosition,
     /// The members that have accepted this boot.
-    known_by: BTreeSet<NodeId>,
+    accepted_by: BTreeSet<NodeId>,
     /// The highest epoch reported by those members, and the member that reported it.
-    reader: (Epoch, NodeId),
-    remembered: BTreeMap<NodeId, KnownPeer>,
+    most_advanced_peer: (Epoch, NodeId),
+    recorded_peers: BTreeMap<NodeId, KnownPeer>,
     /// Log state per peer and incarnation. A new incarnation has a new disk and a new log.
     logs: BTreeMap<(NodeId, Incarnation), PeerLog>,
     /// The number of introduction rounds so far, capped at `MAX_BACKOFF_DOUBLINGS`.
     rounds: u32,
     /// Until this time, a restarted node waits for all reachable members, not only a majority.
-    patient_until: Instant,
+    wait_for_all_until: Instant,
     /// Pending storage writes, and what each is for.
-    pending: BTreeMap<StoreToken, Purpose>,
+    pending: BTreeMap<StoreToken, PendingWrite>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum Purpose {
+enum PendingWrite {
     /// This node's identity and boot counter. Once they are durable, it may send messages.
     Start,
     /// This node's full membership. Once it is durable, the node serves.
     Complete,
     /// A peer's incarnation and boot. Once they are durable, the peer is accepted.
-    Remember { peer: NodeId, known: KnownPeer, lineage: u64 },
+    RecordPeer { peer: NodeId, known: KnownPeer, lineage: u64 },
     /// The confirmation that this disk has lost no data. Once it is durable, the node serves.
     Return,
     /// Like `Return`, but forced by an operator without a majority. This node then becomes the only voter.
@@ -115,23 +115,23 @@ impl Identity {
     pub(crate) fn recover(durable: &DurableState, recovered: LogPosition) -> Self {
         let stage = durable.identity.as_ref().expect("a recovered node has an identity record").stage;
         Self {
-            standing: Standing::Starting,
+            status: IdentityStatus::Starting,
             stage,
             nonce: 0,
             lineage: durable.lineage,
             recovered,
-            known_by: BTreeSet::new(),
-            reader: (Epoch(0), NodeId(0)),
-            remembered: durable.peers.clone(),
+            accepted_by: BTreeSet::new(),
+            most_advanced_peer: (Epoch(0), NodeId(0)),
+            recorded_peers: durable.peers.clone(),
             logs: BTreeMap::new(),
             rounds: 0,
-            patient_until: Instant::ZERO,
+            wait_for_all_until: Instant::ZERO,
             pending: BTreeMap::new(),
         }
     }
 
     /// Returns whether an input can change this node's status, the peers it accepts, or the peers that accept it.
-    pub(crate) fn is_concerned_by(input: &Input) -> bool {
+    pub(crate) fn is_affected_by(input: &Input) -> bool {
         match input {
             Input::Message { message, .. } => matches!(message.body, Body::Identity(_)),
             Input::Stored { token, .. } => matches!(token.owner, Owner::Identity | Owner::Configuration),
@@ -142,35 +142,35 @@ impl Identity {
         }
     }
 
-    pub(crate) fn asks_in(&self) -> bool {
+    pub(crate) fn is_joining(&self) -> bool {
         self.stage == IdentityStage::Joining
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        self.standing
+    pub(crate) fn status(&self) -> IdentityStatus {
+        self.status
     }
 
     /// Starts a new boot. The node sends nothing until the boot counter, and for a new incarnation the identity, are
     /// durable.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
-        let random = cx.draw();
+        let random = cx.random_u64();
         self.nonce = cx.lease_guard.boot_nonce(random, &cx.shared.config);
-        if self.lineage.is_over() {
+        if self.lineage.needs_renewal() {
             self.lineage = Lineage { mark: self.nonce, since: self.recovered, has_counted: false };
         }
         let boot = cx.shared.sender.boot;
         let unfinished = self.stage != IdentityStage::Member;
-        sometimes!(cx, unfinished && self.is_started_again(cx), "identity: bootstrap or join resumes after a restart");
+        sometimes!(cx, unfinished && self.has_restarted(cx), "identity: bootstrap or join resumes after a restart");
         // Persist both atomically: a boot counter without its identity would be attributed to another incarnation.
         let identity = unfinished.then(|| Fact::Identity(self.record(cx, self.stage)));
         let token = cx
             .persist_all(Owner::Identity, identity.into_iter().chain([Fact::Boot(boot), Fact::Lineage(self.lineage)]));
-        self.pending.insert(token, Purpose::Start);
+        self.pending.insert(token, PendingWrite::Start);
     }
 
     fn record(&self, cx: &Context<'_>, stage: IdentityStage) -> IdentityRecord {
         let incarnation = cx.shared.sender.incarnation;
-        IdentityRecord { me: cx.shared.me, incarnation, founding: cx.shared.cluster.founding().clone(), stage }
+        IdentityRecord { me: cx.shared.me, incarnation, founding: cx.shared.cluster.bootstrap().clone(), stage }
     }
 
     /// Handles the outcome of a write. Returns this node as a voter once [`Self::force_return`] is complete.
@@ -181,95 +181,97 @@ impl Identity {
         outcome: StoreOutcome,
     ) -> Option<Voter> {
         let purpose = self.pending.remove(&token).expect("each storage operation completes exactly once");
-        let forced = if let Purpose::ForcedReturn(voter) = purpose { Some(voter) } else { None };
+        let forced = if let PendingWrite::ForcedReturn(voter) = purpose { Some(voter) } else { None };
         self.on_outcome(cx, purpose, is_durable(&outcome));
-        forced.filter(|_| self.standing == Standing::Member)
+        forced.filter(|_| self.status == IdentityStatus::Member)
     }
 
-    fn on_outcome(&mut self, cx: &mut Context<'_>, purpose: Purpose, durable: bool) {
+    fn on_outcome(&mut self, cx: &mut Context<'_>, purpose: PendingWrite, durable: bool) {
         sometimes!(cx, !durable, "identity: write fails to become durable");
         match purpose {
             // The disk is full. Retry when the introduction timer fires.
-            Purpose::Start | Purpose::Complete | Purpose::Return | Purpose::ForcedReturn(_) if !durable => {
+            PendingWrite::Start | PendingWrite::Complete | PendingWrite::Return | PendingWrite::ForcedReturn(_)
+                if !durable =>
+            {
                 self.introduce_later(cx)
             }
-            Purpose::Start => {
-                self.standing = match self.stage {
-                    IdentityStage::Founding => Standing::Founding,
-                    IdentityStage::Joining => Standing::Joining,
-                    IdentityStage::Member => Standing::Returning,
+            PendingWrite::Start => {
+                self.status = match self.stage {
+                    IdentityStage::Founding => IdentityStatus::Founding,
+                    IdentityStage::Joining => IdentityStatus::Joining,
+                    IdentityStage::Member => IdentityStatus::Returning,
                 };
-                if let Some(reason) = self.why_over(cx) {
-                    return self.become_blank(cx, reason);
+                if let Some(reason) = self.fence_reason(cx) {
+                    return self.fence(cx, reason);
                 }
                 // Connected peers reply immediately, so one interval is enough.
-                self.patient_until = cx.instant() + cx.shared.config.introduce_interval;
+                self.wait_for_all_until = cx.instant() + cx.shared.config.introduce_interval;
                 let epoch = cx.shared.cluster.epoch();
                 cx.notice(ConfigurationNotice::Configured { epoch });
-                self.speak(cx);
+                self.announce(cx);
             }
             // The node may have been fenced while the write was pending.
-            Purpose::Return | Purpose::ForcedReturn(_) if self.standing != Standing::Returning => {}
-            Purpose::Return | Purpose::ForcedReturn(_) => {
-                self.standing = Standing::Member;
+            PendingWrite::Return | PendingWrite::ForcedReturn(_) if self.status != IdentityStatus::Returning => {}
+            PendingWrite::Return | PendingWrite::ForcedReturn(_) => {
+                self.status = IdentityStatus::Member;
                 cx.notice(IdentityNotice::Ready);
             }
-            Purpose::Complete => {
-                let asked = self.stage == IdentityStage::Joining;
+            PendingWrite::Complete => {
+                let was_joining = self.stage == IdentityStage::Joining;
                 self.stage = IdentityStage::Member;
-                if matches!(self.standing, Standing::Blank(_)) {
+                if matches!(self.status, IdentityStatus::Blank(_)) {
                     return;
                 }
-                if asked && self.is_started_again(cx) {
+                if was_joining && self.has_restarted(cx) {
                     sometimes!(cx, "identity: node admitted before its last restart waits for confirmation");
-                    self.standing = Standing::Returning;
-                    return self.speak(cx);
+                    self.status = IdentityStatus::Returning;
+                    return self.announce(cx);
                 }
-                self.standing = Standing::Member;
+                self.status = IdentityStatus::Member;
                 cx.notice(IdentityNotice::Ready);
-                if asked {
+                if was_joining {
                     sometimes!(cx, "identity: joining node is admitted");
                     self.rounds = 0;
                     self.introduce(cx);
                 }
             }
-            Purpose::Remember { peer, known, lineage } if durable => {
-                self.log_of(peer, known.incarnation).disk = Some(lineage);
+            PendingWrite::RecordPeer { peer, known, lineage } if durable => {
+                self.log_of(peer, known.incarnation).accepted_lineage = Some(lineage);
                 self.accept(cx, peer, known);
             }
             // A peer is accepted only once it is recorded durably. It will repeat its introduction.
-            Purpose::Remember { .. } => {}
+            PendingWrite::RecordPeer { .. } => {}
         }
     }
 
     /// Sends introductions or join requests, depending on the status, and advances the status if possible.
-    fn speak(&mut self, cx: &mut Context<'_>) {
-        match self.standing {
-            Standing::Founding | Standing::Member => {
+    fn announce(&mut self, cx: &mut Context<'_>) {
+        match self.status {
+            IdentityStatus::Founding | IdentityStatus::Member => {
                 self.introduce(cx);
-                self.complete_founding(cx);
+                self.complete_bootstrap(cx);
             }
-            Standing::Returning => {
+            IdentityStatus::Returning => {
                 self.introduce(cx);
                 self.complete_return(cx);
             }
-            Standing::Joining => {
-                self.ask_in(cx);
+            IdentityStatus::Joining => {
+                self.request_join(cx);
                 self.complete_joining(cx);
             }
-            Standing::Starting | Standing::Blank(_) => {}
+            IdentityStatus::Starting | IdentityStatus::Blank(_) => {}
         }
     }
 
     /// Sends a join request to every member, and schedules a retry.
-    fn ask_in(&mut self, cx: &mut Context<'_>) {
+    fn request_join(&mut self, cx: &mut Context<'_>) {
         let members: Vec<_> = self.peers(cx).collect();
         for peer in members {
-            let founding = cx.shared.fingerprint;
-            cx.send(peer, Body::Identity(IdentityMessage::AskIn { founding }));
+            let fingerprint = cx.shared.fingerprint;
+            cx.send(peer, Body::Identity(IdentityMessage::AskIn { founding: fingerprint }));
         }
         self.introduce_later(cx);
-        self.rounds = (self.rounds + 1).min(ROUNDS_DOUBLED_MAX);
+        self.rounds = (self.rounds + 1).min(MAX_BACKOFF_DOUBLINGS);
     }
 
     /// Returns every member except this node.
@@ -280,41 +282,41 @@ impl Identity {
 
     /// Sends an introduction to every member that has not accepted this boot, and schedules a retry.
     fn introduce(&mut self, cx: &mut Context<'_>) {
-        let strangers: Vec<_> = self.peers(cx).filter(|id| !self.known_by.contains(id)).collect();
-        if strangers.is_empty() {
+        let unconfirmed: Vec<_> = self.peers(cx).filter(|id| !self.accepted_by.contains(id)).collect();
+        if unconfirmed.is_empty() {
             return sometimes!(cx, "identity: all members have already accepted this boot");
         }
         sometimes!(cx, self.rounds > 0, "identity: introduction is repeated");
-        let is_rarest = self.rounds == ROUNDS_DOUBLED_MAX;
-        sometimes!(cx, is_rarest, "identity: introduction backoff reaches its maximum");
-        for peer in strangers {
+        let is_max_backoff = self.rounds == MAX_BACKOFF_DOUBLINGS;
+        sometimes!(cx, is_max_backoff, "identity: introduction backoff reaches its maximum");
+        for peer in unconfirmed {
             self.introduce_to(cx, peer);
         }
         self.introduce_later(cx);
-        self.rounds = (self.rounds + 1).min(ROUNDS_DOUBLED_MAX);
+        self.rounds = (self.rounds + 1).min(MAX_BACKOFF_DOUBLINGS);
     }
 
     /// Lets a restarted node start serving once enough peers have confirmed that it has lost no data.
     fn complete_return(&mut self, cx: &mut Context<'_>) {
-        let is_majority = 2 * (self.known_by.len() + 1) > cx.shared.cluster.members_len();
-        let have_all_spoken =
-            self.peers(cx).all(|peer| self.known_by.contains(&peer) || !cx.shared.liveness.reachable(peer));
-        let is_at_disk = self.pending.values().any(|purpose| matches!(purpose, Purpose::Return));
-        if self.standing != Standing::Returning || !is_majority || is_at_disk {
+        let is_majority = 2 * (self.accepted_by.len() + 1) > cx.shared.cluster.members_len();
+        let have_all_replied =
+            self.peers(cx).all(|peer| self.accepted_by.contains(&peer) || !cx.shared.reachability.is_reachable(peer));
+        let is_write_pending = self.pending.values().any(|purpose| matches!(purpose, PendingWrite::Return));
+        if self.status != IdentityStatus::Returning || !is_majority || is_write_pending {
             return;
         }
-        if self.behind(cx).is_some() {
+        if self.catch_up_source(cx).is_some() {
             // A majority of an outdated member list need not be a majority of the current one.
             self.introduce_later(cx);
             return sometimes!(cx, "identity: restarted node has an outdated member list");
         }
-        if have_all_spoken || cx.instant() >= self.patient_until {
-            sometimes!(cx, !have_all_spoken, "identity: restarted node stops waiting for the remaining peers");
+        if have_all_replied || cx.instant() >= self.wait_for_all_until {
+            sometimes!(cx, !have_all_replied, "identity: restarted node stops waiting for the remaining peers");
             // Persist this before serving: the node will then advertise newer log positions, so its next boot must
             // start a new lineage to be compared with them.
             let lineage = Lineage { has_counted: true, ..self.lineage };
             let token = cx.persist(Owner::Identity, Fact::Lineage(lineage));
-            self.pending.insert(token, Purpose::Return);
+            self.pending.insert(token, PendingWrite::Return);
         }
     }
 
@@ -322,10 +324,11 @@ impl Identity {
     /// majority is gone, and the operator accepts the loss. A node that a peer has rejected stays fenced.
     pub(crate) fn force_return(&mut self, cx: &mut Context<'_>, voter: Voter) {
         let is_this_node = cx.shared.cluster.as_voter(cx.shared.me) == Some(voter);
-        let is_pending = |purpose: &Purpose| matches!(purpose, Purpose::Return | Purpose::ForcedReturn(_));
-        if self.standing == Standing::Returning && is_this_node && !self.pending.values().any(is_pending) {
+        let is_pending =
+            |purpose: &PendingWrite| matches!(purpose, PendingWrite::Return | PendingWrite::ForcedReturn(_));
+        if self.status == IdentityStatus::Returning && is_this_node && !self.pending.values().any(is_pending) {
             let token = cx.persist(Owner::Identity, Fact::Lineage(Lineage { has_counted: true, ..self.lineage }));
-            self.pending.insert(token, Purpose::ForcedReturn(voter));
+            self.pending.insert(token, PendingWrite::ForcedReturn(voter));
         }
     }
 
@@ -335,23 +338,24 @@ impl Identity {
     /// The wait is bounded: the peer may be gone, and without this node's vote the others may never commit the change.
     /// While no node is serving, none is detected as down either, so even a peer that appears reachable gets only a few
     /// request timeouts.
-    pub(crate) fn behind(&self, cx: &Context<'_>) -> Option<(NodeId, Epoch)> {
-        let (epoch, reader) = self.reader;
-        let is_behind = self.standing == Standing::Returning && epoch > cx.shared.cluster.epoch();
-        let patience = if cx.shared.liveness.reachable(reader) { READER_ANSWERS_WITHIN } else { 0 };
-        let until = self.patient_until + Duration::from_micros(patience * cx.shared.config.request_timeout.as_micros());
-        let can_tell = cx.instant() < until;
-        (is_behind && can_tell).then_some((reader, epoch))
+    pub(crate) fn catch_up_source(&self, cx: &Context<'_>) -> Option<(NodeId, Epoch)> {
+        let (epoch, source) = self.most_advanced_peer;
+        let is_behind = self.status == IdentityStatus::Returning && epoch > cx.shared.cluster.epoch();
+        let timeouts = if cx.shared.reachability.is_reachable(source) { CATCH_UP_REQUEST_TIMEOUTS } else { 0 };
+        let until =
+            self.wait_for_all_until + Duration::from_micros(timeouts * cx.shared.config.request_timeout.as_micros());
+        let is_within_deadline = cx.instant() < until;
+        (is_behind && is_within_deadline).then_some((source, epoch))
     }
 
     /// Schedules the next round with exponential backoff, so that a member that is down for a week is not contacted
     /// four times a second.
     fn introduce_later(&self, cx: &mut Context<'_>) {
         if !cx.shared.timers.is_set(IdentityTimer::Introduce) {
-            let rounds = match self.standing {
-                Standing::Returning => 0,
+            let rounds = match self.status {
+                IdentityStatus::Returning => 0,
                 // Keep the backoff short, because an operator may be waiting for the admission.
-                Standing::Joining => self.rounds.min(JOINING_DOUBLED_MAX),
+                IdentityStatus::Joining => self.rounds.min(MAX_JOINING_BACKOFF_DOUBLINGS),
                 _ => self.rounds,
             };
             let wait = cx.shared.config.introduce_interval.as_micros() << rounds;
@@ -361,23 +365,23 @@ impl Identity {
     }
 
     fn introduce_to(&self, cx: &mut Context<'_>, peer: NodeId) {
-        let founding = cx.shared.fingerprint;
+        let fingerprint = cx.shared.fingerprint;
         let Self { nonce, lineage: Lineage { mark: lineage, since: recovered, .. }, .. } = *self;
-        let introduce = IdentityMessage::Introduce { nonce, lineage, recovered, founding };
+        let introduce = IdentityMessage::Introduce { nonce, lineage, recovered, founding: fingerprint };
         cx.send(peer, Body::Identity(introduce));
     }
 
     /// Handles a reconnected peer: a node that is waiting for acceptance introduces itself at once.
     pub(crate) fn on_peer_back(&self, cx: &mut Context<'_>, peer: NodeId) {
-        let waits = matches!(self.standing, Standing::Founding | Standing::Returning);
-        if waits && !self.known_by.contains(&peer) && cx.shared.cluster.names(peer) {
+        let is_waiting = matches!(self.status, IdentityStatus::Founding | IdentityStatus::Returning);
+        if is_waiting && !self.accepted_by.contains(&peer) && cx.shared.cluster.is_member(peer) {
             self.introduce_to(cx, peer);
         }
     }
 
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, IdentityTimer::Introduce: IdentityTimer) {
-        match self.standing {
-            Standing::Starting if self.pending.is_empty() => {
+        match self.status {
+            IdentityStatus::Starting if self.pending.is_empty() => {
                 sometimes!(
                     cx,
                     cx.shared.stores_issued > cx.shared.config.counters_from,
@@ -385,13 +389,13 @@ impl Identity {
                 );
                 self.start(cx);
             }
-            Standing::Starting
-            | Standing::Founding
-            | Standing::Joining
-            | Standing::Returning
-            | Standing::Member
-            | Standing::Blank(_) => {
-                self.speak(cx);
+            IdentityStatus::Starting
+            | IdentityStatus::Founding
+            | IdentityStatus::Joining
+            | IdentityStatus::Returning
+            | IdentityStatus::Member
+            | IdentityStatus::Blank(_) => {
+                self.announce(cx);
             }
         }
     }
@@ -400,18 +404,18 @@ impl Identity {
     pub(crate) fn on_members_changed(&mut self, cx: &mut Context<'_>, members: &[NodeId]) {
         for &member in members {
             if member == cx.shared.me {
-                match self.why_over(cx) {
-                    Some(reason) => self.become_blank(cx, reason),
+                match self.fence_reason(cx) {
+                    Some(reason) => self.fence(cx, reason),
                     None => self.complete_joining(cx),
                 }
                 continue;
             }
-            let (accepted, cluster) = (cx.shared.accepted.get(&member), &cx.shared.cluster);
-            let is_over = |&(incarnation, _): &(Incarnation, Boot)| !is_current(cluster, member, incarnation);
-            if !cluster.names(member) || accepted.is_some_and(is_over) {
+            let (accepted, cluster) = (cx.shared.accepted_peers.get(&member), &cx.shared.cluster);
+            let is_superseded = |&(incarnation, _): &(Incarnation, Boot)| !is_current(cluster, member, incarnation);
+            if !cluster.is_member(member) || accepted.is_some_and(is_superseded) {
                 sometimes!(cx, "identity: peer's incarnation is removed or replaced");
-                cx.shared.accepted.remove(&member);
-                self.known_by.remove(&member);
+                cx.shared.accepted_peers.remove(&member);
+                self.accepted_by.remove(&member);
             }
             self.logs.retain(|&(peer, life), _| peer != member || is_current(&cx.shared.cluster, peer, life));
             self.introduce_later(cx);
@@ -420,51 +424,52 @@ impl Identity {
 
     /// Persists full membership if a committed change has admitted this incarnation.
     fn complete_joining(&mut self, cx: &mut Context<'_>) {
-        let is_in = is_let_in(&cx.shared.cluster, cx.shared.me, cx.shared.sender.incarnation);
-        if self.standing == Standing::Joining && is_in && !self.is_completing() {
-            self.complete(cx);
+        let has_admission = is_admitted(&cx.shared.cluster, cx.shared.me, cx.shared.sender.incarnation);
+        if self.status == IdentityStatus::Joining && has_admission && !self.is_completing() {
+            self.persist_membership(cx);
         }
     }
 
     /// Returns whether this is not the first boot of this incarnation.
-    fn is_started_again(&self, cx: &Context<'_>) -> bool {
+    fn has_restarted(&self, cx: &Context<'_>) -> bool {
         cx.shared.sender.boot > Boot(cx.shared.config.counters_from + 1)
     }
 
     fn is_completing(&self) -> bool {
-        self.pending.values().any(|purpose| matches!(purpose, Purpose::Complete))
+        self.pending.values().any(|purpose| matches!(purpose, PendingWrite::Complete))
     }
 
-    fn complete(&mut self, cx: &mut Context<'_>) {
+    fn persist_membership(&mut self, cx: &mut Context<'_>) {
         // A bootstrapping node was confirmed by every member, and a first boot has nothing to lose. But an admitted
         // node may have served before this restart, and may now run on an older copy of its disk.
-        let has_counted = self.stage == IdentityStage::Founding || !self.is_started_again(cx);
+        let has_counted = self.stage == IdentityStage::Founding || !self.has_restarted(cx);
         let lineage = Lineage { has_counted, ..self.lineage };
         let facts = [Fact::Identity(self.record(cx, IdentityStage::Member)), Fact::Lineage(lineage)];
         let token = cx.persist_all(Owner::Identity, facts.into_iter());
-        self.pending.insert(token, Purpose::Complete);
+        self.pending.insert(token, PendingWrite::Complete);
     }
 
     /// Returns the members that have not yet recorded this node's bootstrap. Empty once this node is a member.
-    pub(crate) fn awaited(&self, shared: &NodeState) -> Vec<NodeId> {
-        let is_founding = self.stage == IdentityStage::Founding && !matches!(self.standing, Standing::Blank(_));
+    pub(crate) fn pending_bootstrap_members(&self, shared: &NodeState) -> Vec<NodeId> {
+        let is_bootstrapping =
+            self.stage == IdentityStage::Founding && !matches!(self.status, IdentityStatus::Blank(_));
         let others = shared.cluster.members().map(|member| member.id).filter(|&id| id != shared.me);
-        others.filter(|id| is_founding && !self.known_by.contains(id)).collect()
+        others.filter(|id| is_bootstrapping && !self.accepted_by.contains(id)).collect()
     }
 
     /// Returns `Ok` if clients may be served, or else the error to send them.
     pub(crate) fn admits_clients(&self, cx: &mut Context<'_>) -> Result<(), Unavailable> {
-        match self.standing {
-            Standing::Member => Ok(()),
-            Standing::Starting | Standing::Founding | Standing::Returning => {
+        match self.status {
+            IdentityStatus::Member => Ok(()),
+            IdentityStatus::Starting | IdentityStatus::Founding | IdentityStatus::Returning => {
                 sometimes!(cx, "identity: client request before the node is serving");
                 Err(Unavailable::Starting)
             }
-            Standing::Joining => {
+            IdentityStatus::Joining => {
                 sometimes!(cx, "identity: client request before the node is admitted");
                 Err(Unavailable::Blank)
             }
-            Standing::Blank(_) => {
+            IdentityStatus::Blank(_) => {
                 sometimes!(cx, "identity: client request to a fenced node");
                 Err(Unavailable::Blank)
             }
@@ -474,13 +479,14 @@ impl Identity {
     /// Returns the reason to fence this incarnation, if the applied configuration has one: the node was removed, or it
     /// is joining with an incarnation that was already replaced. A new incarnation of a removed node may still ask to
     /// join.
-    fn why_over(&self, cx: &Context<'_>) -> Option<BlankReason> {
+    fn fence_reason(&self, cx: &Context<'_>) -> Option<FenceReason> {
         let (me, incarnation, cluster) = (cx.shared.me, cx.shared.sender.incarnation, &cx.shared.cluster);
-        let is_its = || cluster.life(me).is_none_or(|life| life.incarnation == incarnation);
-        if has_left(cluster, me) && (self.stage == IdentityStage::Member || is_its()) {
-            return Some(BlankReason::Removed);
+        let is_same_incarnation =
+            || cluster.admitted_incarnation(me).is_none_or(|admission| admission.incarnation == incarnation);
+        if has_left(cluster, me) && (self.stage == IdentityStage::Member || is_same_incarnation()) {
+            return Some(FenceReason::Removed);
         }
-        (self.asks_in() && cluster.was_replaced(me, incarnation)).then_some(BlankReason::Replaced)
+        (self.is_joining() && cluster.was_replaced(me, incarnation)).then_some(FenceReason::Replaced)
     }
 
     /// Handles an identity message. `epoch` is the sender's applied configuration epoch. Returns true for a join
@@ -494,47 +500,51 @@ impl Identity {
     ) -> bool {
         assert!(from != cx.shared.me, "a node never sends identity messages to itself");
         let boot = cx.shared.sender.boot;
-        let is_ours = |about: Boot, nonce: u64| about == boot && nonce == self.nonce;
+        let is_this_boot = |about: Boot, nonce: u64| about == boot && nonce == self.nonce;
         match message {
-            IdentityMessage::Introduce { nonce, lineage, recovered, founding } => {
+            IdentityMessage::Introduce { nonce, lineage, recovered, founding: fingerprint } => {
                 let introduced = KnownPeer { incarnation: sender.incarnation, boot: sender.boot, nonce };
-                self.on_introduce(cx, (from, epoch), introduced, (recovered, lineage), founding);
+                self.on_introduce(cx, (from, epoch), introduced, (recovered, lineage), fingerprint);
             }
-            IdentityMessage::AskIn { founding } if founding == cx.shared.fingerprint => {
+            IdentityMessage::AskIn { founding: fingerprint } if fingerprint == cx.shared.fingerprint => {
                 if cx.shared.cluster.was_admitted(from, sender.incarnation) {
                     sometimes!(cx, "identity: join request from an already admitted node");
                     return true;
                 }
                 sometimes!(cx, "identity: join request is received");
                 // The previous incarnation is gone, or else it will introduce itself again.
-                if cx.shared.accepted.get(&from).is_some_and(|&(accepted, _)| accepted != sender.incarnation) {
-                    cx.shared.accepted.remove(&from);
-                    self.known_by.remove(&from);
+                if cx.shared.accepted_peers.get(&from).is_some_and(|&(accepted, _)| accepted != sender.incarnation) {
+                    cx.shared.accepted_peers.remove(&from);
+                    self.accepted_by.remove(&from);
                     self.introduce_later(cx);
                 }
                 cx.notice(IdentityNotice::AsksIn { node: from, incarnation: sender.incarnation });
             }
             // The request is for a different cluster.
             IdentityMessage::AskIn { .. } => {}
-            IdentityMessage::Known { boot, nonce } if is_ours(boot, nonce) => {
-                self.reader = self.reader.max((epoch, from));
-                let is_news = self.known_by.insert(from);
-                sometimes!(cx, !is_news, "identity: duplicate acceptance from a peer");
-                self.complete_founding(cx);
+            IdentityMessage::Known { boot, nonce } if is_this_boot(boot, nonce) => {
+                self.most_advanced_peer = self.most_advanced_peer.max((epoch, from));
+                let is_new = self.accepted_by.insert(from);
+                sometimes!(cx, !is_new, "identity: duplicate acceptance from a peer");
+                self.complete_bootstrap(cx);
                 self.complete_return(cx);
             }
             IdentityMessage::Refused { boot, nonce, reason: IdentityRefusal::OtherIncarnation { .. } }
-                if is_ours(boot, nonce)
-                    && cx.shared.cluster.life(cx.shared.me).is_some_and(|life| epoch < life.admitted) =>
+                if is_this_boot(boot, nonce)
+                    && cx
+                        .shared
+                        .cluster
+                        .admitted_incarnation(cx.shared.me)
+                        .is_some_and(|admission| epoch < admission.admitted) =>
             {
                 // The peer has not yet applied the change that admitted this node.
             }
-            IdentityMessage::Refused { boot, nonce, reason } if is_ours(boot, nonce) => {
-                self.become_blank(cx, BlankReason::Refused { by: from, reason });
+            IdentityMessage::Refused { boot, nonce, reason } if is_this_boot(boot, nonce) => {
+                self.fence(cx, FenceReason::Refused { by: from, reason });
             }
             IdentityMessage::Stranger { boot: about } if about == boot => {
-                let knew_us = self.known_by.remove(&from);
-                sometimes!(cx, knew_us, "identity: peer that accepted this boot has forgotten it");
+                let had_accepted = self.accepted_by.remove(&from);
+                sometimes!(cx, had_accepted, "identity: peer that accepted this boot has forgotten it");
                 self.introduce_to(cx, from);
                 self.introduce_later(cx);
             }
@@ -546,24 +556,25 @@ impl Identity {
         false
     }
 
-    fn complete_founding(&mut self, cx: &mut Context<'_>) {
+    fn complete_bootstrap(&mut self, cx: &mut Context<'_>) {
         // Only bootstrap members must confirm; members admitted since then need not.
         let (me, cluster) = (cx.shared.me, &cx.shared.cluster);
-        let mut founders = cluster.founding().members().iter().map(|member| member.id);
-        let everybody = founders.all(|id| id == me || !cluster.names(id) || self.known_by.contains(&id));
-        if self.standing != Standing::Founding || !everybody {
+        let mut bootstrap_members = cluster.bootstrap().members().iter().map(|member| member.id);
+        let have_all_accepted =
+            bootstrap_members.all(|id| id == me || !cluster.is_member(id) || self.accepted_by.contains(&id));
+        if self.status != IdentityStatus::Founding || !have_all_accepted {
             return;
         }
         if self.is_completing() {
             return sometimes!(cx, "identity: bootstrap completion is already in progress");
         }
-        self.complete(cx);
+        self.persist_membership(cx);
     }
 
-    fn become_blank(&mut self, cx: &mut Context<'_>, reason: BlankReason) {
-        if !matches!(self.standing, Standing::Blank(_)) {
-            sometimes!(cx, self.standing == Standing::Founding, "identity: node is rejected during bootstrap");
-            self.standing = Standing::Blank(reason);
+    fn fence(&mut self, cx: &mut Context<'_>, reason: FenceReason) {
+        if !matches!(self.status, IdentityStatus::Blank(_)) {
+            sometimes!(cx, self.status == IdentityStatus::Founding, "identity: node is rejected during bootstrap");
+            self.status = IdentityStatus::Blank(reason);
             cx.shared.timers.cancel(IdentityTimer::Introduce);
             cx.notice(IdentityNotice::Blank(reason));
         }
@@ -571,7 +582,7 @@ impl Identity {
 
     /// Checks the invariants that need a pass over all peers.
     pub(crate) fn scan(&self, shared: &NodeState) {
-        for (&peer, &(incarnation, _)) in &shared.accepted {
+        for (&peer, &(incarnation, _)) in &shared.accepted_peers {
             assert!(
                 is_current(&shared.cluster, peer, incarnation),
                 "an accepted peer is a member in its current incarnation"
@@ -580,16 +591,17 @@ impl Identity {
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(!self.known_by.contains(&shared.me));
-        assert!(!shared.accepted.contains_key(&shared.me));
-        let speaks = matches!(self.standing, Standing::Founding | Standing::Returning | Standing::Member);
-        if speaks && self.known_by.len() + 1 < shared.cluster.members_len() {
+        assert!(!self.accepted_by.contains(&shared.me));
+        assert!(!shared.accepted_peers.contains_key(&shared.me));
+        let sends_introductions =
+            matches!(self.status, IdentityStatus::Founding | IdentityStatus::Returning | IdentityStatus::Member);
+        if sends_introductions && self.accepted_by.len() + 1 < shared.cluster.members_len() {
             assert!(
                 shared.timers.is_set(IdentityTimer::Introduce),
                 "introductions are retried until every member has accepted this boot"
             );
         }
-        if self.standing == Standing::Member {
+        if self.status == IdentityStatus::Member {
             assert!(
                 self.stage == IdentityStage::Member,
                 "a node serves only after bootstrap completes or a change admits it"
@@ -603,16 +615,18 @@ fn has_left(cluster: &ClusterState, node: NodeId) -> bool {
 }
 
 /// Returns whether a committed change has admitted this incarnation, and no later one.
-fn is_let_in(cluster: &ClusterState, node: NodeId, incarnation: Incarnation) -> bool {
-    cluster.names(node) && cluster.life(node).is_some_and(|life| life.incarnation == incarnation)
+fn is_admitted(cluster: &ClusterState, node: NodeId, incarnation: Incarnation) -> bool {
+    cluster.is_member(node)
+        && cluster.admitted_incarnation(node).is_some_and(|admission| admission.incarnation == incarnation)
 }
 
 /// Returns whether a node is a member and `incarnation` is its current one.
 fn is_current(cluster: &ClusterState, node: NodeId, incarnation: Incarnation) -> bool {
-    cluster.names(node) && cluster.life(node).is_none_or(|life| life.incarnation == incarnation)
+    cluster.is_member(node)
+        && cluster.admitted_incarnation(node).is_none_or(|admission| admission.incarnation == incarnation)
 }
 
-marks! {
+coverage_points! {
     "identity: start is retried after a failed write",
     "identity: bootstrap or join resumes after a restart",
     "identity: peer's incarnation is removed or replaced",
@@ -637,4 +651,4 @@ marks! {
 }
 
 /// The coverage tables of this module.
-pub(crate) const TABLES: &[&Marks] = &[&MARKS, &peers::MARKS];
+pub(crate) const COVERAGE_TABLES: &[&CoverageTable] = &[&COVERAGE_POINTS, &peers::COVERAGE_POINTS];

@@ -4,11 +4,11 @@
 //! sender, which replies with the missing entries or, if it no longer keeps them, with a snapshot of the cluster
 //! metadata.
 
-use super::{ConfigLog, Role};
+use super::{Raft, Role};
 use crate::cluster::{ClusterRow, Entry};
 use crate::io::message::{Body, ConfigLogMessage};
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{EntryId, Epoch, NodeId};
 use crate::types::time::Instant;
 use alloc::vec::Vec;
@@ -16,110 +16,112 @@ use serde::{Deserialize, Serialize};
 
 /// The catch-up state of a lagging node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Fetching {
+pub(super) enum CatchUp {
     /// Waiting for the reply to a fetch, until the given time.
-    Answer { until: Instant },
+    AwaitingReply { until: Instant },
     /// A snapshot has arrived. Conflicting uncommitted entries must be deleted from disk before it is applied.
-    State { read: EntryId, rows: Option<Vec<ClusterRow>> },
+    Snapshot { applied: EntryId, rows: Option<Vec<ClusterRow>> },
 }
 
-impl ConfigLog {
+impl Raft {
     /// Starts a fetch from a peer that has applied more changes than this node.
-    pub(crate) fn on_behind(&mut self, cx: &mut Context<'_>, peer: NodeId, epoch: Epoch) {
+    pub(crate) fn on_peer_ahead(&mut self, cx: &mut Context<'_>, peer: NodeId, epoch: Epoch) {
         // A voter gets entries from its leader. Check for recent contact, because a removed voter may not know that it
         // was removed.
-        let hears = self.heard.is_some_and(|heard| cx.instant() < heard + cx.shared.config.election_timeout);
+        let has_recent_contact = self
+            .leader_contact_at
+            .is_some_and(|contact_at| cx.instant() < contact_at + cx.shared.config.election_timeout);
         let has_leader = matches!(self.role, Role::Follower { leader: Some(_) });
-        let is_led = has_leader && hears && self.is_voter(cx.shared, cx.shared.me);
-        let waits = match &self.fetching {
-            Some(Fetching::Answer { until }) => cx.instant() < *until,
-            Some(Fetching::State { .. }) => true,
+        let is_following = has_leader && has_recent_contact && self.is_voter(cx.shared, cx.shared.me);
+        let is_fetching = match &self.fetching {
+            Some(CatchUp::AwaitingReply { until }) => cx.instant() < *until,
+            Some(CatchUp::Snapshot { .. }) => true,
             None => false,
         };
-        if !Self::is_on(cx) || epoch <= self.committed || is_led || waits {
+        if !Self::is_enabled(cx) || epoch <= self.committed || is_following || is_fetching {
             return;
         }
         sometimes!(cx, "catch-up: a peer has applied more changes");
         let until = cx.instant() + cx.shared.config.resend_interval;
-        self.fetching = Some(Fetching::Answer { until });
+        self.fetching = Some(CatchUp::AwaitingReply { until });
         cx.send(peer, Body::ConfigLog(ConfigLogMessage::Fetch { after: self.committed }));
     }
 
     pub(crate) fn on_fetch(&mut self, cx: &mut Context<'_>, from: NodeId, after: Epoch) {
-        let read = cx.shared.cluster.epoch();
-        if after >= read {
+        let applied = cx.shared.cluster.epoch();
+        if after >= applied {
             return;
         }
-        if self.book.entry(after.next()).is_none() {
-            return self.tell_state(cx, from);
+        if self.log.entry(after.next()).is_none() {
+            return self.send_snapshot(cx, from);
         }
-        let mut entries = self.book.batch(after.next(), cx.shared.config.record_bytes_max as usize / 2);
-        entries.truncate((read.0 - after.0) as usize);
+        let mut entries = self.log.batch(after.next(), cx.shared.config.record_bytes_max as usize / 2);
+        entries.truncate((applied.0 - after.0) as usize);
         cx.send(from, Body::ConfigLog(ConfigLogMessage::Entries { after, entries }));
     }
 
     /// Sends a node a snapshot of the applied cluster metadata.
-    pub(super) fn tell_state(&self, cx: &mut Context<'_>, to: NodeId) {
+    pub(super) fn send_snapshot(&self, cx: &mut Context<'_>, to: NodeId) {
         sometimes!(cx, "catch-up: a snapshot is sent");
-        let (read, rows) = (cx.shared.cluster.last_read(), cx.shared.cluster.rows().all().collect());
-        cx.send(to, Body::ConfigLog(ConfigLogMessage::State { read, rows }));
+        let (applied, rows) = (cx.shared.cluster.last_applied(), cx.shared.cluster.rows().all().collect());
+        cx.send(to, Body::ConfigLog(ConfigLogMessage::State { read: applied, rows }));
     }
 
     pub(super) fn on_entries(&mut self, cx: &mut Context<'_>, after: Epoch, entries: Vec<Entry>) {
-        if after > self.committed || self.is_catching_up() {
+        if after > self.committed || self.is_installing_snapshot() {
             return;
         }
         self.fetching = None;
         for (epoch, entry) in (after.0 + 1..).map(Epoch).zip(entries) {
-            self.hear_of(entry.term);
-            self.take(cx, epoch, entry);
+            self.observe_term(entry.term);
+            self.store_entry(cx, epoch, entry);
             self.committed = self.committed.max(epoch);
         }
     }
 
-    pub(super) fn on_state(&mut self, cx: &mut Context<'_>, read: EntryId, rows: Vec<ClusterRow>) {
-        let could_be = |row: &ClusterRow| match row {
-            ClusterRow::Partition(config) => cx.shared.cluster.could_be(config),
+    pub(super) fn on_snapshot(&mut self, cx: &mut Context<'_>, applied: EntryId, rows: Vec<ClusterRow>) {
+        let is_valid = |row: &ClusterRow| match row {
+            ClusterRow::Partition(config) => cx.shared.cluster.is_valid_config(config),
             ClusterRow::Learned(_) => false,
             ClusterRow::Member(_) | ClusterRow::Replaced(..) | ClusterRow::Voters(_) => true,
-            ClusterRow::Read(last) => *last == read,
+            ClusterRow::Read(last) => *last == applied,
         };
-        let is_whole = rows.last() == Some(&ClusterRow::Read(read)) && rows.iter().all(could_be);
-        if read.epoch <= self.committed || !is_whole || self.is_catching_up() {
+        let is_complete = rows.last() == Some(&ClusterRow::Read(applied)) && rows.iter().all(is_valid);
+        if applied.epoch <= self.committed || !is_complete || self.is_installing_snapshot() {
             return;
         }
-        self.hear_of(read.term);
-        if self.book.id(read.epoch) != Some(read) && self.book.last().epoch >= read.epoch {
-            self.book.cut(read.epoch);
-            self.same_as_leader = self.same_as_leader.min(self.book.last().epoch);
+        self.observe_term(applied.term);
+        if self.log.id(applied.epoch) != Some(applied) && self.log.last().epoch >= applied.epoch {
+            self.log.truncate(applied.epoch);
+            self.matched_up_to = self.matched_up_to.min(self.log.last().epoch);
         }
-        self.fetching = Some(Fetching::State { read, rows: Some(rows) });
+        self.fetching = Some(CatchUp::Snapshot { applied, rows: Some(rows) });
     }
 
     /// Returns whether a snapshot is being installed. Nothing may be added to the log until it is applied, because a
     /// crash in between would leave those entries behind.
-    pub(super) fn is_catching_up(&self) -> bool {
-        matches!(self.fetching, Some(Fetching::State { .. }))
+    pub(super) fn is_installing_snapshot(&self) -> bool {
+        matches!(self.fetching, Some(CatchUp::Snapshot { .. }))
     }
 
     /// Takes the received snapshot once the log's truncation is durable.
-    pub(crate) fn take_state(&mut self) -> Option<(EntryId, Vec<ClusterRow>)> {
-        let is_ready = self.book.is_written();
+    pub(crate) fn take_snapshot(&mut self) -> Option<(EntryId, Vec<ClusterRow>)> {
+        let is_ready = self.log.is_durable();
         match &mut self.fetching {
-            Some(Fetching::State { read, rows }) if is_ready => Some((*read, rows.take()?)),
+            Some(CatchUp::Snapshot { applied, rows }) if is_ready => Some((*applied, rows.take()?)),
             _ => None,
         }
     }
 
     /// Completes the snapshot installation if it is covered by the applied `epoch`.
-    pub(super) fn has_caught_up(&mut self, epoch: Epoch) {
-        if matches!(&self.fetching, Some(Fetching::State { read, .. }) if read.epoch <= epoch) {
+    pub(super) fn finish_snapshot(&mut self, epoch: Epoch) {
+        if matches!(&self.fetching, Some(CatchUp::Snapshot { applied, .. }) if applied.epoch <= epoch) {
             self.fetching = None;
         }
     }
 }
 
-marks! {
+coverage_points! {
     "catch-up: a peer has applied more changes",
     "catch-up: a snapshot is sent",
 }

@@ -5,116 +5,126 @@
 //! with a higher term. A voter grants no vote while it is in contact with a leader, nor right after a restart, when it
 //! may have forgotten such contact.
 
-use super::{ConfigLog, Role};
+use super::{Raft, Role};
 use crate::io::message::ConfigLogMessage;
 use crate::io::storage_op::Vote;
 use crate::io::timers::ConfigLogTimer;
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{EntryId, NodeId, Term};
 use crate::types::time::Duration;
 use alloc::collections::BTreeSet;
 
-impl ConfigLog {
+impl Raft {
     /// Sets the election timer if this node is a voter and not the leader.
-    pub(super) fn wait_for_leader(&self, cx: &mut Context<'_>) {
-        let leads = matches!(self.role, Role::Leader(_));
-        if !leads && !cx.shared.timers.is_set(ConfigLogTimer::Election) && self.is_voter(cx.shared, cx.shared.me) {
-            cx.shared.timers.set(ConfigLogTimer::Election, self.patient_until.max(cx.instant()));
+    pub(super) fn arm_election_timer(&self, cx: &mut Context<'_>) {
+        let is_leader = matches!(self.role, Role::Leader(_));
+        if !is_leader && !cx.shared.timers.is_set(ConfigLogTimer::Election) && self.is_voter(cx.shared, cx.shared.me) {
+            cx.shared.timers.set(ConfigLogTimer::Election, self.election_deadline.max(cx.instant()));
         }
     }
 
     /// Resets the election deadline, randomized so that voters do not all time out at once.
-    pub(super) fn be_patient(&mut self, cx: &mut Context<'_>) {
-        self.wait(cx, cx.shared.config.election_timeout);
+    pub(super) fn reset_election_deadline(&mut self, cx: &mut Context<'_>) {
+        self.set_random_deadline(cx, cx.shared.config.election_timeout);
     }
 
     /// Sets the election deadline to between one and two times `shortest` from now.
-    fn wait(&mut self, cx: &mut Context<'_>, shortest: Duration) {
+    fn set_random_deadline(&mut self, cx: &mut Context<'_>, shortest: Duration) {
         let shortest = shortest.as_micros().max(1);
-        self.patient_until = cx.instant() + Duration::from_micros(shortest + cx.draw() % shortest);
+        self.election_deadline = cx.instant() + Duration::from_micros(shortest + cx.random_u64() % shortest);
     }
 
     /// Starts a pre-vote if the election deadline has passed. A node that is not serving yet checks again later.
-    pub(super) fn look_for_leader(&mut self, cx: &mut Context<'_>, counts: bool) {
-        if self.heard.is_none() {
-            self.heard = Some(cx.instant());
-            self.be_patient(cx);
+    pub(super) fn on_election_timer(&mut self, cx: &mut Context<'_>, is_serving: bool) {
+        if self.leader_contact_at.is_none() {
+            self.leader_contact_at = Some(cx.instant());
+            self.reset_election_deadline(cx);
             Self::expect_leases(cx);
         }
-        if matches!(self.role, Role::Leader(_)) || !counts && cx.shared.cluster.as_voter(cx.shared.me).is_none() {
+        if matches!(self.role, Role::Leader(_)) || !is_serving && cx.shared.cluster.as_voter(cx.shared.me).is_none() {
             return;
         }
-        if !counts {
-            self.be_patient(cx);
-        } else if cx.instant() >= self.patient_until && self.is_voter(cx.shared, cx.shared.me) {
+        if !is_serving {
+            self.reset_election_deadline(cx);
+        } else if cx.instant() >= self.election_deadline && self.is_voter(cx.shared, cx.shared.me) {
             sometimes!(cx, matches!(self.role, Role::Candidate { .. }), "election: a round ends without a leader");
-            self.stand(cx, true, false);
+            self.campaign(cx, true, false);
         }
-        self.wait_for_leader(cx);
+        self.arm_election_timer(cx);
     }
 
     /// Starts an election or a pre-vote.
-    fn stand(&mut self, cx: &mut Context<'_>, is_trial: bool, is_called: bool) {
+    fn campaign(&mut self, cx: &mut Context<'_>, is_pre_vote: bool, is_transfer: bool) {
         let term = Term(self.term().0 + 1);
         let me = cx.shared.me;
         // Retry soon: some voters may have had contact with the old leader slightly later, and reject this round.
         let shortest = cx.shared.config.election_timeout.as_micros();
-        self.wait(cx, Duration::from_micros(if is_trial { shortest / 4 } else { shortest / 2 }));
-        self.follow(None);
-        self.role = Role::Candidate { is_trial, granted: BTreeSet::new() };
-        if !is_trial {
-            self.vote(Vote { term, given_to: Some(me) });
+        self.set_random_deadline(cx, Duration::from_micros(if is_pre_vote { shortest / 4 } else { shortest / 2 }));
+        self.become_follower(None);
+        self.role = Role::Candidate { is_pre_vote, granted: BTreeSet::new() };
+        if !is_pre_vote {
+            self.set_vote(Vote { term, given_to: Some(me) });
         }
-        let last = self.book.last();
+        let last = self.log.last();
         for voter in self.voters(cx.shared).into_owned() {
             if voter.node != me {
-                self.say(cx, voter.node, ConfigLogMessage::RequestVote { term, last, is_trial, is_called });
+                self.send_when_durable(
+                    cx,
+                    voter.node,
+                    ConfigLogMessage::RequestVote { term, last, is_trial: is_pre_vote, is_called: is_transfer },
+                );
             }
         }
         // Like any other vote, the candidate's own counts only once it is durable.
-        let vote = ConfigLogMessage::Vote { term: self.term(), asked: term, is_trial, is_given: true };
-        self.say(cx, me, vote);
+        let vote = ConfigLogMessage::Vote { term: self.term(), asked: term, is_trial: is_pre_vote, is_given: true };
+        self.send_when_durable(cx, me, vote);
     }
 
     /// Handles a leadership transfer to this node.
-    pub(super) fn on_call(&mut self, cx: &mut Context<'_>, from: NodeId, term: Term) {
+    pub(super) fn on_timeout_now(&mut self, cx: &mut Context<'_>, from: NodeId, term: Term) {
         let is_from_leader = term == self.term() && self.known_leader() == Some(from);
-        if is_from_leader && self.is_voter(cx.shared, cx.shared.me) && !self.is_catching_up() {
+        if is_from_leader && self.is_voter(cx.shared, cx.shared.me) && !self.is_installing_snapshot() {
             sometimes!(cx, "election: leadership is transferred");
-            self.stand(cx, false, true);
+            self.campaign(cx, false, true);
         }
     }
 
-    pub(super) fn on_request(
+    pub(super) fn on_request_vote(
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
-        (asked, last): (Term, EntryId),
-        (is_trial, is_called): (bool, bool),
+        (requested_term, last): (Term, EntryId),
+        (is_pre_vote, is_transfer): (bool, bool),
     ) {
         // A leader transfers leadership only when that is safe.
-        if !is_called && cx.lease_guard.is_unsafe_leader(from, cx.instant()) {
+        if !is_transfer && cx.lease_guard.is_unsafe_leader(from, cx.instant()) {
             return;
         }
         let shortest = cx.shared.config.election_timeout;
-        let hears = |heard| cx.instant() < heard + shortest || matches!(self.role, Role::Leader(_));
-        if self.heard.is_none_or(|heard| !is_called && hears(heard)) {
+        let has_leader_contact =
+            |contact_at| cx.instant() < contact_at + shortest || matches!(self.role, Role::Leader(_));
+        if self.leader_contact_at.is_none_or(|contact_at| !is_transfer && has_leader_contact(contact_at)) {
             return sometimes!(cx, "election: a voter ignores a candidate after recent leader contact or a restart");
         }
-        if !is_trial {
-            self.hear_of(asked);
+        if !is_pre_vote {
+            self.observe_term(requested_term);
         }
-        let Vote { term, given_to } = self.book.vote();
-        let is_free = asked > term || asked == term && given_to.is_none_or(|given_to| given_to == from);
-        let is_given = is_free && last >= self.book.last();
-        sometimes!(cx, is_free && !is_given, "election: a candidate's log is behind a voter's");
-        if is_given && !is_trial {
-            self.be_patient(cx);
-            self.vote(Vote { term: asked, given_to: Some(from) });
+        let Vote { term, given_to: voted_for } = self.log.vote();
+        let can_vote =
+            requested_term > term || requested_term == term && voted_for.is_none_or(|voted_for| voted_for == from);
+        let is_granted = can_vote && last >= self.log.last();
+        sometimes!(cx, can_vote && !is_granted, "election: a candidate's log is behind a voter's");
+        if is_granted && !is_pre_vote {
+            self.reset_election_deadline(cx);
+            self.set_vote(Vote { term: requested_term, given_to: Some(from) });
         }
         let term = self.term();
-        self.say(cx, from, ConfigLogMessage::Vote { term, asked, is_trial, is_given });
+        self.send_when_durable(
+            cx,
+            from,
+            ConfigLogMessage::Vote { term, asked: requested_term, is_trial: is_pre_vote, is_given: is_granted },
+        );
     }
 
     pub(super) fn on_vote(
@@ -122,28 +132,28 @@ impl ConfigLog {
         cx: &mut Context<'_>,
         from: NodeId,
         term: Term,
-        (asked, was_trial, is_given): (Term, bool, bool),
+        (requested_term, was_pre_vote, is_granted): (Term, bool, bool),
     ) {
         // Adopt the term of a rejection, or a candidate with a lower term would be rejected forever.
-        sometimes!(cx, was_trial && term > self.term(), "election: a pre-vote reply has a newer term");
-        self.hear_of(term);
-        let standing = Term(self.term().0 + u64::from(was_trial));
-        let Role::Candidate { is_trial, granted } = &mut self.role else { return };
-        if !is_given || *is_trial != was_trial || asked != standing {
+        sometimes!(cx, was_pre_vote && term > self.term(), "election: a pre-vote reply has a newer term");
+        self.observe_term(term);
+        let campaign_term = Term(self.term().0 + u64::from(was_pre_vote));
+        let Role::Candidate { is_pre_vote, granted } = &mut self.role else { return };
+        if !is_granted || *is_pre_vote != was_pre_vote || requested_term != campaign_term {
             return;
         }
         granted.insert(from);
         let granted = granted.clone();
         if self.is_majority(cx.shared, |node| granted.contains(&node)) {
-            match was_trial {
-                true => self.stand(cx, false, false),
-                false => self.lead(cx),
+            match was_pre_vote {
+                true => self.campaign(cx, false, false),
+                false => self.become_leader(cx),
             }
         }
     }
 }
 
-marks! {
+coverage_points! {
     "election: a candidate's log is behind a voter's",
     "election: leadership is transferred",
     "election: a pre-vote reply has a newer term",

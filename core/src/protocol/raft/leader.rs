@@ -4,15 +4,15 @@
 //! An entry is committed once it is durable on a majority and belongs to the leader's own term. Entries of earlier
 //! terms commit with the first entry of the current one, so a new leader immediately appends a no-op.
 
-use super::leases::Granted;
-use super::{ConfigLog, Role};
+use super::leases::LeaseGrants;
+use super::{Raft, Role};
 use crate::cluster::{Change, Entry};
 use crate::io::effect::ConfigLogNotice;
 use crate::io::message::{Body, ConfigLogMessage};
 use crate::io::storage_op::Vote;
 use crate::io::timers::ConfigLogTimer;
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{EntryId, Epoch, NodeId, Term};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
@@ -20,346 +20,351 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// Number of heartbeats per election timeout.
-const BEATS: u64 = 3;
+const HEARTBEATS_PER_TIMEOUT: u64 = 3;
 
 /// The term increment of a forced recovery: an allowance for elections that the voters presumed lost may have held.
-const TERMS_AHEAD: u64 = 1_000;
+const FORCED_RECOVERY_TERM_JUMP: u64 = 1_000;
 
 /// The leader's volatile state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Led {
+pub(super) struct LeaderState {
     /// The index of this leader's first entry.
-    first: Epoch,
-    voters: BTreeMap<NodeId, Follower>,
+    first_index: Epoch,
+    voters: BTreeMap<NodeId, Progress>,
     /// The read leases granted to chain members.
-    pub(super) granted: Granted,
+    pub(super) granted: LeaseGrants,
     /// The epoch of the last rebalancing check, and the time until which its result holds.
-    balanced: Option<(Epoch, Instant)>,
+    last_balance_check: Option<(Epoch, Instant)>,
 }
 
 /// The leader's view of one voter's progress.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Follower {
+struct Progress {
     /// The voter's log matches the leader's up to this index.
-    has: Epoch,
+    matched: Epoch,
     /// The next index to send.
     next: Epoch,
-    heard: Instant,
+    last_contact: Instant,
     /// The send time of the latest heartbeat that the voter has acknowledged.
-    sent: Option<Instant>,
+    acked_heartbeat_at: Option<Instant>,
     /// Whether the voter has responded to this leader at all.
-    has_answered: bool,
+    has_responded: bool,
     /// The send time of the unacknowledged append, if any.
-    brought: Option<Instant>,
+    append_sent_at: Option<Instant>,
 }
 
-impl ConfigLog {
+impl Raft {
     /// Becomes leader after winning an election.
-    pub(super) fn lead(&mut self, cx: &mut Context<'_>) {
-        let (term, last) = (self.term(), self.book.last());
+    pub(super) fn become_leader(&mut self, cx: &mut Context<'_>) {
+        let (term, last) = (self.term(), self.log.last());
         let first = last.epoch.next();
         Self::expect_leases(cx);
-        self.role =
-            Role::Leader(Led { first, voters: BTreeMap::new(), granted: Granted::new(cx.instant()), balanced: None });
+        self.role = Role::Leader(LeaderState {
+            first_index: first,
+            voters: BTreeMap::new(),
+            granted: LeaseGrants::new(cx.instant()),
+            last_balance_check: None,
+        });
         cx.shared.timers.cancel(ConfigLogTimer::Election);
         cx.notice(ConfigLogNotice::Leads { term, last });
-        self.book.push(Entry { term, known: last.epoch, change: Change::Nothing });
-        self.beat(cx);
+        self.log.push(Entry { term, known: last.epoch, change: Change::Nothing });
+        self.broadcast_heartbeat(cx);
     }
 
     /// Forces recovery after the operator has declared a majority of the voters permanently lost. This node becomes
     /// leader without an election, and is the only voter until it adds others. Its uncommitted entries are kept, since
     /// a majority may have had them. If the other voters are in fact alive, there are now two clusters; the large term
     /// jump makes them follow this one if they ever reconnect.
-    pub(super) fn take_over(&mut self, cx: &mut Context<'_>, alone: Change) {
+    pub(super) fn force_leadership(&mut self, cx: &mut Context<'_>, change: Change) {
         let me = cx.shared.me;
-        if cx.shared.cluster.as_voter(me).map(Change::Alone).as_ref() != Some(&alone) {
+        if cx.shared.cluster.as_voter(me).map(Change::Alone).as_ref() != Some(&change) {
             return;
         }
-        let term = Term(self.term().0 + TERMS_AHEAD);
-        self.vote(Vote { term, given_to: Some(me) });
-        let last = self.book.last();
-        self.follow(None);
-        self.role = Role::Leader(Led {
-            first: last.epoch.next(),
+        let term = Term(self.term().0 + FORCED_RECOVERY_TERM_JUMP);
+        self.set_vote(Vote { term, given_to: Some(me) });
+        let last = self.log.last();
+        self.become_follower(None);
+        self.role = Role::Leader(LeaderState {
+            first_index: last.epoch.next(),
             voters: BTreeMap::new(),
-            granted: Granted::new(cx.instant()),
-            balanced: None,
+            granted: LeaseGrants::new(cx.instant()),
+            last_balance_check: None,
         });
         cx.shared.timers.cancel(ConfigLogTimer::Election);
         cx.notice(ConfigLogNotice::Leads { term, last });
-        self.book.push(Entry { term, known: last.epoch, change: alone });
-        self.beat(cx);
+        self.log.push(Entry { term, known: last.epoch, change });
+        self.broadcast_heartbeat(cx);
     }
 
     /// Returns a voter's progress, or `None` if this node is not the leader.
-    fn led(&mut self, cx: &Context<'_>, node: NodeId) -> Option<&mut Follower> {
-        let Role::Leader(Led { first, voters, .. }) = &mut self.role else { return None };
-        let new = Follower {
-            has: Epoch(0),
+    fn progress_of(&mut self, cx: &Context<'_>, node: NodeId) -> Option<&mut Progress> {
+        let Role::Leader(LeaderState { first_index: first, voters, .. }) = &mut self.role else { return None };
+        let new = Progress {
+            matched: Epoch(0),
             next: *first,
-            heard: cx.instant(),
-            sent: None,
-            has_answered: false,
-            brought: None,
+            last_contact: cx.instant(),
+            acked_heartbeat_at: None,
+            has_responded: false,
+            append_sent_at: None,
         };
         Some(voters.entry(node).or_insert(new))
     }
 
-    fn others(&self, cx: &Context<'_>) -> Vec<NodeId> {
+    fn other_voters(&self, cx: &Context<'_>) -> Vec<NodeId> {
         let voters = self.voters(cx.shared);
         voters.iter().map(|voter| voter.node).filter(|&node| node != cx.shared.me).collect()
     }
 
     /// Sends every voter a heartbeat or entries, to prevent election timeouts. Steps down if a majority no longer
     /// responds.
-    pub(super) fn beat(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn broadcast_heartbeat(&mut self, cx: &mut Context<'_>) {
         if !matches!(self.role, Role::Leader(_)) {
             return;
         }
-        if !cx.shared.cluster.names(cx.shared.me) {
+        if !cx.shared.cluster.is_member(cx.shared.me) {
             // The leader has removed itself from the cluster; the entries that it appended since then are abandoned.
-            return self.give_up(cx);
+            return self.step_down(cx);
         }
         let (now, shortest) = (cx.instant(), cx.shared.config.election_timeout);
-        let others = self.others(cx);
-        let patience = shortest + shortest;
-        let heard: Vec<NodeId> = others
+        let others = self.other_voters(cx);
+        let timeout = shortest + shortest;
+        let responsive: Vec<NodeId> = others
             .iter()
             .copied()
-            .filter(|&node| self.led(cx, node).is_some_and(|led| now < led.heard + patience))
+            .filter(|&node| self.progress_of(cx, node).is_some_and(|progress| now < progress.last_contact + timeout))
             .collect();
         let me = cx.shared.me;
-        if !self.is_majority(cx.shared, |node| node == me || heard.contains(&node)) && self.is_voter(cx.shared, me) {
+        if !self.is_majority(cx.shared, |node| node == me || responsive.contains(&node)) && self.is_voter(cx.shared, me)
+        {
             sometimes!(cx, "leader: steps down after losing contact with a majority");
-            return self.give_up(cx);
+            return self.step_down(cx);
         }
         // A voter may have been readmitted since the last check.
-        self.tend(cx);
-        let wait = Duration::from_micros(shortest.as_micros() / BEATS);
+        self.maintain_cluster(cx);
+        let wait = Duration::from_micros(shortest.as_micros() / HEARTBEATS_PER_TIMEOUT);
         for node in others {
-            let lacks = self.lacks(cx, node);
-            let Some(led) = self.led(cx, node) else { return };
+            let is_behind = self.is_behind(cx, node);
+            let Some(progress) = self.progress_of(cx, node) else { return };
             // A silent voter gets only heartbeats until it responds.
-            match lacks && heard.contains(&node) && led.brought.is_none_or(|brought| now >= brought + wait) {
-                true => self.bring(cx, node),
-                false => self.beat_to(cx, node),
+            match is_behind
+                && responsive.contains(&node)
+                && progress.append_sent_at.is_none_or(|append_sent_at| now >= append_sent_at + wait)
+            {
+                true => self.send_append(cx, node),
+                false => self.send_heartbeat(cx, node),
             }
         }
         cx.shared.timers.set(ConfigLogTimer::Heartbeat, now + wait);
     }
 
-    fn beat_to(&self, cx: &mut Context<'_>, node: NodeId) {
+    fn send_heartbeat(&self, cx: &mut Context<'_>, node: NodeId) {
         let (term, committed, sent) = (self.term(), self.committed, cx.instant());
         let heartbeat = ConfigLogMessage::Heartbeat { term, committed, sent };
         cx.send(node, Body::ConfigLog(heartbeat));
     }
 
-    fn give_up(&mut self, cx: &mut Context<'_>) {
-        self.follow(None);
-        self.be_patient(cx);
-        self.wait_for_leader(cx);
+    fn step_down(&mut self, cx: &mut Context<'_>) {
+        self.become_follower(None);
+        self.reset_election_deadline(cx);
+        self.arm_election_timer(cx);
     }
 
-    fn lacks(&mut self, cx: &Context<'_>, node: NodeId) -> bool {
-        let last = self.book.last().epoch;
-        self.led(cx, node).is_some_and(|led| led.has < last)
+    fn is_behind(&mut self, cx: &Context<'_>, node: NodeId) -> bool {
+        let last = self.log.last().epoch;
+        self.progress_of(cx, node).is_some_and(|progress| progress.matched < last)
     }
 
     /// Sends a voter its next entries, or a snapshot if they are no longer kept.
-    fn bring(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    fn send_append(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let (now, term, committed) = (cx.instant(), self.term(), self.committed);
-        let Some(led) = self.led(cx, node) else { return };
-        led.brought = Some(now);
-        let next = led.next;
-        let Some(before) = self.book.id(Epoch(next.0 - 1)) else {
+        let Some(progress) = self.progress_of(cx, node) else { return };
+        progress.append_sent_at = Some(now);
+        let next = progress.next;
+        let Some(previous) = self.log.id(Epoch(next.0 - 1)) else {
             sometimes!(cx, "leader: a voter needs a snapshot");
-            let read = cx.shared.cluster.epoch();
-            self.led(cx, node).expect("this node is the leader, as checked above").next = read.next();
-            return self.tell_state(cx, node);
+            let applied = cx.shared.cluster.epoch();
+            self.progress_of(cx, node).expect("this node is the leader, as checked above").next = applied.next();
+            return self.send_snapshot(cx, node);
         };
-        let entries = self.book.batch(next, cx.shared.config.record_bytes_max as usize / 2);
-        let append = ConfigLogMessage::Append { term, before, entries, committed };
+        let entries = self.log.batch(next, cx.shared.config.record_bytes_max as usize / 2);
+        let append = ConfigLogMessage::Append { term, before: previous, entries, committed };
         cx.send(node, Body::ConfigLog(append));
     }
 
-    pub(super) fn on_heard(&mut self, cx: &mut Context<'_>, from: NodeId, term: Term, sent: Instant) {
-        let is_over = term > self.term() && matches!(self.role, Role::Leader(_));
-        sometimes!(cx, is_over, "leader: a reply has a newer term");
-        self.hear_of(term);
+    pub(super) fn on_heartbeat_ack(&mut self, cx: &mut Context<'_>, from: NodeId, term: Term, sent: Instant) {
+        let is_deposed = term > self.term() && matches!(self.role, Role::Leader(_));
+        sometimes!(cx, is_deposed, "leader: a reply has a newer term");
+        self.observe_term(term);
         let now = cx.instant();
         if term == self.term()
-            && let Some(led) = self.led(cx, from)
+            && let Some(progress) = self.progress_of(cx, from)
         {
-            (led.heard, led.has_answered) = (now, true);
-            led.sent = led.sent.max((sent > Instant::ZERO).then_some(sent));
+            (progress.last_contact, progress.has_responded) = (now, true);
+            progress.acked_heartbeat_at = progress.acked_heartbeat_at.max((sent > Instant::ZERO).then_some(sent));
         }
     }
 
     /// Returns the send time of the latest heartbeat that a majority, including this leader, has acknowledged.
-    pub(super) fn heard_by_majority(&self, cx: &Context<'_>) -> Option<Instant> {
-        let Role::Leader(Led { voters, .. }) = &self.role else { return None };
+    pub(super) fn majority_heartbeat_time(&self, cx: &Context<'_>) -> Option<Instant> {
+        let Role::Leader(LeaderState { voters, .. }) = &self.role else { return None };
         let sent = |node: NodeId| match node == cx.shared.me {
             true => Some(cx.instant()),
-            false => voters.get(&node).and_then(|led| led.sent),
+            false => voters.get(&node).and_then(|progress| progress.acked_heartbeat_at),
         };
         let times = self.voters(cx.shared).iter().filter_map(|voter| sent(voter.node)).collect::<Vec<_>>();
         times.into_iter().filter(|time| self.is_majority(cx.shared, |node| sent(node) >= Some(*time))).max()
     }
 
-    pub(super) fn on_appended(
-        &mut self,
-        cx: &mut Context<'_>,
-        from: NodeId,
-        term: Term,
-        is_fitting: bool,
-        up_to: Epoch,
-    ) {
-        self.on_heard(cx, from, term, Instant::ZERO);
+    pub(super) fn on_appended(&mut self, cx: &mut Context<'_>, from: NodeId, term: Term, is_match: bool, up_to: Epoch) {
+        self.on_heartbeat_ack(cx, from, term, Instant::ZERO);
         if term != self.term() {
             return;
         }
-        let end = self.book.last().epoch.next();
-        let Some(led) = self.led(cx, from) else { return };
-        let before = (led.has, led.next);
-        if is_fitting {
-            led.has = led.has.max(up_to);
-            led.next = led.has.next().min(end);
+        let end = self.log.last().epoch.next();
+        let Some(progress) = self.progress_of(cx, from) else { return };
+        let before = (progress.matched, progress.next);
+        if is_match {
+            progress.matched = progress.matched.max(up_to);
+            progress.next = progress.matched.next().min(end);
         } else {
-            led.next = up_to.next().clamp(led.has.next(), led.next);
+            progress.next = up_to.next().clamp(progress.matched.next(), progress.next);
         }
-        if before == (led.has, led.next) {
+        if before == (progress.matched, progress.next) {
             // A late or duplicate reply. Sending entries in response would multiply the messages in flight.
             return;
         }
-        led.brought = None;
-        sometimes!(cx, !is_fitting, "leader: a voter rejects an append");
-        self.count(cx);
-        if self.lacks(cx, from) {
-            self.bring(cx, from);
+        progress.append_sent_at = None;
+        sometimes!(cx, !is_match, "leader: a voter rejects an append");
+        self.advance_commit(cx);
+        if self.is_behind(cx, from) {
+            self.send_append(cx, from);
         }
     }
 
     /// Advances the commit index to the highest entry that is durable on a majority.
-    pub(super) fn count(&mut self, cx: &mut Context<'_>) {
-        let Role::Leader(Led { voters: led, .. }) = &self.role else { return };
-        let (me, written) = (cx.shared.me, Epoch(self.book.written().0 - 1));
-        let has = |node: NodeId| if node == me { written } else { led.get(&node).map_or(Epoch(0), |led| led.has) };
-        let is_decided = |epoch: &Epoch| self.is_majority(cx.shared, |node| has(node) >= *epoch);
-        let unknown = (self.committed.0 + 1..=self.book.last().epoch.0).map(Epoch);
-        let Some(committed) = unknown.rev().find(is_decided) else { return };
-        if self.book.id(committed).is_none_or(|id| id.term != self.term()) {
+    pub(super) fn advance_commit(&mut self, cx: &mut Context<'_>) {
+        let Role::Leader(LeaderState { voters: progress, .. }) = &self.role else { return };
+        let (me, durable_index) = (cx.shared.me, Epoch(self.log.durable_end().0 - 1));
+        let matched = |node: NodeId| {
+            if node == me { durable_index } else { progress.get(&node).map_or(Epoch(0), |progress| progress.matched) }
+        };
+        let is_on_majority = |epoch: &Epoch| self.is_majority(cx.shared, |node| matched(node) >= *epoch);
+        let uncommitted = (self.committed.0 + 1..=self.log.last().epoch.0).map(Epoch);
+        let Some(committed) = uncommitted.rev().find(is_on_majority) else { return };
+        if self.log.id(committed).is_none_or(|id| id.term != self.term()) {
             // An entry of an older term commits only together with one of this term (Raft paper, section 5.4.2).
             return;
         }
         self.committed = committed;
-        self.others(cx).into_iter().for_each(|node| self.beat_to(cx, node));
+        self.other_voters(cx).into_iter().for_each(|node| self.send_heartbeat(cx, node));
     }
 
     /// Appends a proposal, unless it is already in the log or is not allowed now.
     pub(super) fn append(&mut self, cx: &mut Context<'_>, known: Epoch, change: Change) {
-        let Role::Leader(Led { first, .. }) = self.role else { return };
-        let (read, last) = (cx.shared.cluster.epoch(), self.book.last().epoch);
-        let unread = (read.0 + 1..=last.0).map(Epoch);
-        let is_on_its_way = |epoch: Epoch| self.book.entry(epoch).is_some_and(|entry| entry.change == change);
-        if unread.into_iter().any(is_on_its_way) {
+        let Role::Leader(LeaderState { first_index: first, .. }) = self.role else { return };
+        let (applied, last) = (cx.shared.cluster.epoch(), self.log.last().epoch);
+        let unapplied = (applied.0 + 1..=last.0).map(Epoch);
+        let is_duplicate = |epoch: Epoch| self.log.entry(epoch).is_some_and(|entry| entry.change == change);
+        if unapplied.into_iter().any(is_duplicate) {
             return sometimes!(cx, "leader: a duplicate proposal is ignored");
         }
-        if !self.may_leave_out(cx, &change) || matches!(change, Change::Voters(_)) && self.must_keep_voters(cx) {
+        if !self.can_exclude(cx, &change) || matches!(change, Change::Voters(_)) && self.must_keep_voters(cx) {
             return;
         }
         let entry = Entry { term: self.term(), known, change };
         // Two concurrent voter changes could create disjoint majorities. Until an entry of this term has committed, a
         // voter change of an earlier leader may still be pending.
-        let is_settled = read == last && first <= self.committed;
-        let is_voters = matches!(entry.change, Change::Voters(_));
+        let is_quiescent = applied == last && first <= self.committed;
+        let is_voter_change = matches!(entry.change, Change::Voters(_));
         let next = EntryId { term: entry.term, epoch: last.next() };
-        let is_unfit = is_settled && cx.shared.cluster.rows_of(next, known, &entry.change).1.is_some();
-        if is_unfit || is_voters && !is_settled || entry.bytes() > cx.shared.config.record_bytes_max as usize / 2 {
+        let is_invalid = is_quiescent && cx.shared.cluster.rows_of(next, known, &entry.change).1.is_some();
+        if is_invalid
+            || is_voter_change && !is_quiescent
+            || entry.bytes() > cx.shared.config.record_bytes_max as usize / 2
+        {
             return sometimes!(cx, "leader: an invalid or premature proposal is dropped");
         }
-        self.book.push(entry);
-        for node in self.others(cx) {
-            if self.led(cx, node).is_some_and(|led| led.brought.is_none()) {
-                self.bring(cx, node);
+        self.log.push(entry);
+        for node in self.other_voters(cx) {
+            if self.progress_of(cx, node).is_some_and(|progress| progress.append_sent_at.is_none()) {
+                self.send_append(cx, node);
             }
         }
     }
 
     /// Returns whether the leader considers a member to be up, for planning changes.
-    fn is_there(&self, cx: &Context<'_>, node: NodeId) -> bool {
-        let Role::Leader(Led { voters, .. }) = &self.role else { return false };
-        let (now, patience) = (cx.instant(), cx.shared.config.election_timeout + cx.shared.config.election_timeout);
+    fn is_up(&self, cx: &Context<'_>, node: NodeId) -> bool {
+        let Role::Leader(LeaderState { voters, .. }) = &self.role else { return false };
+        let (now, timeout) = (cx.instant(), cx.shared.config.election_timeout + cx.shared.config.election_timeout);
         // For voters, the leader's own heartbeats are the best evidence.
-        let votes = cx.shared.cluster.voters().iter().any(|voter| voter.node == node);
-        let answers = |led: &Follower| led.has_answered && now < led.heard + patience;
-        let is_heard = !votes || voters.get(&node).is_some_and(answers);
-        let (accepted, liveness) = (&cx.shared.accepted, &cx.shared.liveness);
-        node == cx.shared.me || accepted.contains_key(&node) && liveness.does_its_work(node) && is_heard
+        let is_voter = cx.shared.cluster.voters().iter().any(|voter| voter.node == node);
+        let is_recent = |progress: &Progress| progress.has_responded && now < progress.last_contact + timeout;
+        let is_responsive = !is_voter || voters.get(&node).is_some_and(is_recent);
+        let (accepted, reachability) = (&cx.shared.accepted_peers, &cx.shared.reachability);
+        node == cx.shared.me || accepted.contains_key(&node) && reachability.is_healthy(node) && is_responsive
     }
 
     /// Returns whether a member is up and, if it is a voter, has the latest entry. A voter that has just crashed still
     /// appears to be up, and removing another voter on that basis could leave a set that never has a majority again.
-    fn keeps_up(&self, cx: &Context<'_>, node: NodeId) -> bool {
-        let Role::Leader(Led { voters, .. }) = &self.role else { return false };
-        let lags = voters.get(&node).is_some_and(|led| led.has < self.book.last().epoch);
-        self.is_there(cx, node) && !(lags && self.is_voter(cx.shared, node))
+    fn is_up_to_date(&self, cx: &Context<'_>, node: NodeId) -> bool {
+        let Role::Leader(LeaderState { voters, .. }) = &self.role else { return false };
+        let lags = voters.get(&node).is_some_and(|progress| progress.matched < self.log.last().epoch);
+        self.is_up(cx, node) && !(lags && self.is_voter(cx.shared, node))
     }
 
     /// Starts a leadership transfer to a voter that has all entries, is up and is not leaving. Returns false if there
     /// is none.
-    pub(crate) fn hand_over(&mut self, cx: &mut Context<'_>) -> bool {
-        let Role::Leader(Led { voters, .. }) = &self.role else { return false };
-        let last = self.book.last().epoch;
-        let can_lead = |(node, led): &(&NodeId, &Follower)| {
+    pub(crate) fn transfer_leadership(&mut self, cx: &mut Context<'_>) -> bool {
+        let Role::Leader(LeaderState { voters, .. }) = &self.role else { return false };
+        let last = self.log.last().epoch;
+        let can_lead = |(node, state): &(&NodeId, &Progress)| {
             let is_safe = !cx.lease_guard.is_unsafe_leader(**node, cx.instant());
-            is_safe && led.has >= last && !cx.shared.cluster.is_leaving(**node) && self.is_there(cx, **node)
+            is_safe && state.matched >= last && !cx.shared.cluster.is_leaving(**node) && self.is_up(cx, **node)
         };
-        let heirs: Vec<NodeId> = voters.iter().filter(can_lead).map(|(node, _)| *node).collect();
-        if heirs.is_empty() {
+        let candidates: Vec<NodeId> = voters.iter().filter(can_lead).map(|(node, _)| *node).collect();
+        if candidates.is_empty() {
             return false;
         }
-        let heir = heirs[cx.draw() as usize % heirs.len()];
-        cx.send(heir, Body::ConfigLog(ConfigLogMessage::TimeoutNow { term: self.term() }));
-        if let Role::Leader(led) = &mut self.role {
-            led.granted.has_called = true;
+        let target = candidates[cx.random_u64() as usize % candidates.len()];
+        cx.send(target, Body::ConfigLog(ConfigLogMessage::TimeoutNow { term: self.term() }));
+        if let Role::Leader(state) = &mut self.role {
+            state.granted.is_transferring = true;
         }
         true
     }
 
     /// Proposes the next voter change or partition moves. Steps down if this node is no longer a voter.
-    pub(super) fn tend(&mut self, cx: &mut Context<'_>) {
-        let Role::Leader(Led { first, balanced, .. }) = self.role else { return };
-        if first > self.committed || cx.shared.cluster.epoch() < self.book.last().epoch {
+    pub(super) fn maintain_cluster(&mut self, cx: &mut Context<'_>) {
+        let Role::Leader(LeaderState { first_index: first, last_balance_check, .. }) = self.role else { return };
+        if first > self.committed || cx.shared.cluster.epoch() < self.log.last().epoch {
             return;
         }
         let me = cx.shared.me;
         if !self.is_voter(cx.shared, me) {
-            return self.give_up(cx);
+            return self.step_down(cx);
         }
         // After forced recovery, another restarted survivor is reachable but cannot vote until a majority of the members is
         // back. As the second voter it would block the admissions that bring them back.
-        let has_majority = 2 * (cx.shared.accepted.len() + 1) > cx.shared.cluster.members_len();
+        let has_majority = 2 * (cx.shared.accepted_peers.len() + 1) > cx.shared.cluster.members_len();
         let may_grow = has_majority || cx.shared.cluster.voters().len() > 1;
-        let most = if may_grow { usize::from(cx.shared.config.voters_max) } else { 1 };
+        let voters_max = if may_grow { usize::from(cx.shared.config.voters_max) } else { 1 };
         let epoch = cx.shared.cluster.epoch();
-        if let Some(all) = cx.shared.cluster.next_voters(most, me, |node| self.keeps_up(cx, node)) {
+        if let Some(all) = cx.shared.cluster.next_voters(voters_max, me, |node| self.is_up_to_date(cx, node)) {
             sometimes!(cx, "leader: a voter is added or removed");
             return self.append(cx, epoch, Change::Voters(all));
         }
         // Only another leader can remove this one from the voters. Propose nothing else until the transfer completes.
-        if cx.shared.cluster.is_leaving(me) && self.hand_over(cx) {
+        if cx.shared.cluster.is_leaving(me) && self.transfer_leadership(cx) {
             return;
         }
         let now = cx.instant();
         // Checking all partitions is slow. Do it once per change, and periodically in case a member has come back.
-        if balanced.is_some_and(|(at, until)| at == epoch && now < until) {
+        if last_balance_check.is_some_and(|(at, until)| at == epoch && now < until) {
             return;
         }
-        let change =
-            cx.shared.cluster.next_moves(usize::from(cx.shared.config.moves_max), |node| self.is_there(cx, node));
-        if let Role::Leader(led) = &mut self.role {
-            led.balanced = Some((epoch, now + cx.shared.config.request_timeout));
+        let change = cx.shared.cluster.next_moves(usize::from(cx.shared.config.moves_max), |node| self.is_up(cx, node));
+        if let Role::Leader(leader) = &mut self.role {
+            leader.last_balance_check = Some((epoch, now + cx.shared.config.request_timeout));
         }
         if let Some(change) = change {
             sometimes!(cx, "leader: partition moves are proposed");
@@ -368,7 +373,7 @@ impl ConfigLog {
     }
 }
 
-marks! {
+coverage_points! {
     "leader: steps down after losing contact with a majority",
     "leader: a voter is added or removed",
     "leader: a voter rejects an append",

@@ -12,11 +12,11 @@
 //!
 //! Source: Ongaro's thesis, section 6.4.1, for the period in which no other leader can be elected.
 
-use super::{ConfigLog, Role};
+use super::{Raft, Role};
 use crate::cluster::Change;
 use crate::io::message::{Body, ConfigLogMessage};
 use crate::state::context::Context;
-use crate::types::coverage::{marks, sometimes};
+use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Epoch, NodeId};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
@@ -24,54 +24,59 @@ use serde::{Deserialize, Serialize};
 
 /// The leader's record of the leases that it has granted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Granted {
+pub(super) struct LeaseGrants {
     /// The time at which this node became leader.
-    since: Instant,
+    leader_since: Instant,
     /// The latest time at which each member's lease may be valid.
-    until: BTreeMap<NodeId, Instant>,
+    expiry: BTreeMap<NodeId, Instant>,
     /// Members that are to be excluded from a chain, with the time until which they get no lease.
-    closing: BTreeMap<NodeId, Instant>,
+    blocked_until: BTreeMap<NodeId, Instant>,
     /// Whether a leadership transfer has been started.
-    pub(super) has_called: bool,
+    pub(super) is_transferring: bool,
 }
 
-impl Granted {
+impl LeaseGrants {
     pub(super) fn new(since: Instant) -> Self {
-        Self { since, until: BTreeMap::new(), closing: BTreeMap::new(), has_called: false }
+        Self { leader_since: since, expiry: BTreeMap::new(), blocked_until: BTreeMap::new(), is_transferring: false }
     }
 }
 
-impl ConfigLog {
+impl Raft {
     /// Requests a read lease from the leader, if one is known.
-    pub(crate) fn ask_for_lease(&mut self, cx: &mut Context<'_>) {
-        let leads = matches!(self.role, Role::Leader(_));
-        if let Some(leader) = self.known_leader().or(leads.then_some(cx.shared.me)) {
-            let (now, name) = (cx.instant(), cx.draw());
-            cx.shared.lease.ask(now, name);
-            cx.send(leader, Body::ConfigLog(ConfigLogMessage::AskLease { name }));
+    pub(crate) fn request_lease(&mut self, cx: &mut Context<'_>) {
+        let is_leader = matches!(self.role, Role::Leader(_));
+        if let Some(leader) = self.known_leader().or(is_leader.then_some(cx.shared.me)) {
+            let (now, request_id) = (cx.instant(), cx.random_u64());
+            cx.shared.lease.on_requested(now, request_id);
+            cx.send(leader, Body::ConfigLog(ConfigLogMessage::AskLease { name: request_id }));
         }
     }
 
-    pub(super) fn on_ask_lease(&mut self, cx: &mut Context<'_>, from: NodeId, name: u64) {
-        let (now, lease, patience) = (cx.instant(), cx.shared.config.lease, cx.shared.config.election_timeout);
-        let since = self.book.last().epoch;
-        let is_sure = self.heard_by_majority(cx).is_some_and(|sent| now + patience.clock_drift() < sent + patience);
+    pub(super) fn on_lease_request(&mut self, cx: &mut Context<'_>, from: NodeId, request_id: u64) {
+        let (now, lease, timeout) = (cx.instant(), cx.shared.config.lease, cx.shared.config.election_timeout);
+        let min_epoch = self.log.last().epoch;
+        let is_leadership_confirmed =
+            self.majority_heartbeat_time(cx).is_some_and(|sent| now + timeout.clock_drift() < sent + timeout);
         let is_mismatched = cx.lease_guard.is_mismatched(from)
             || self.voters(cx.shared).iter().any(|voter| cx.lease_guard.is_mismatched(voter.node));
-        let Role::Leader(led) = &mut self.role else { return };
-        let Granted { until, closing, has_called, .. } = &mut led.granted;
-        if !is_sure || is_mismatched || *has_called || closing.get(&from).is_some_and(|until| now < *until) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let LeaseGrants { expiry: until, blocked_until, is_transferring, .. } = &mut leader.granted;
+        if !is_leadership_confirmed
+            || is_mismatched
+            || *is_transferring
+            || blocked_until.get(&from).is_some_and(|until| now < *until)
+        {
             return sometimes!(cx, "leases: a lease request is denied");
         }
         until.insert(from, now + lease + lease.clock_drift());
         cx.lease_guard.extend(now + lease + lease.clock_drift());
-        cx.send(from, Body::ConfigLog(ConfigLogMessage::Lease { name, since }));
+        cx.send(from, Body::ConfigLog(ConfigLogMessage::Lease { name: request_id, since: min_epoch }));
     }
 
-    pub(super) fn on_lease(cx: &mut Context<'_>, from: NodeId, name: u64, since: Epoch) {
+    pub(super) fn on_lease(cx: &mut Context<'_>, from: NodeId, request_id: u64, min_epoch: Epoch) {
         // A leader of release 0.1.0 grants without comparing settings.
         if !cx.lease_guard.is_mismatched(from) {
-            cx.shared.lease.given(name, since, &cx.shared.config);
+            cx.shared.lease.on_granted(request_id, min_epoch, &cx.shared.config);
         }
     }
 
@@ -88,30 +93,30 @@ impl ConfigLog {
 
     /// Returns whether the leases of all members that a change would exclude from a chain have expired. Blocks the
     /// renewal of those that have not.
-    pub(super) fn may_leave_out(&mut self, cx: &mut Context<'_>, change: &Change) -> bool {
+    pub(super) fn can_exclude(&mut self, cx: &mut Context<'_>, change: &Change) -> bool {
         let lease = cx.shared.config.lease;
-        let left_out = cx.shared.cluster.left_out(change);
-        if lease == Duration::ZERO || left_out.is_empty() {
+        let excluded = cx.shared.cluster.excluded_by(change);
+        if lease == Duration::ZERO || excluded.is_empty() {
             return true;
         }
         // The excluded members can be determined only after all earlier entries have been applied.
-        let is_read = cx.shared.cluster.epoch() == self.book.last().epoch;
-        let (now, span) = (cx.instant(), lease + lease.clock_drift());
-        let Role::Leader(led) = &mut self.role else { return false };
-        let Granted { since, until, closing, .. } = &mut led.granted;
-        let mut may = is_read && now >= *since + span;
-        for node in left_out {
+        let is_all_applied = cx.shared.cluster.epoch() == self.log.last().epoch;
+        let (now, max_duration) = (cx.instant(), lease + lease.clock_drift());
+        let Role::Leader(leader) = &mut self.role else { return false };
+        let LeaseGrants { leader_since, expiry: until, blocked_until, .. } = &mut leader.granted;
+        let mut is_safe = is_all_applied && now >= *leader_since + max_duration;
+        for node in excluded {
             if until.get(&node).is_some_and(|until| now < *until) {
-                closing.insert(node, now + span + span);
-                may = false;
+                blocked_until.insert(node, now + max_duration + max_duration);
+                is_safe = false;
             }
         }
-        sometimes!(cx, !may, "leases: an exclusion waits because a lease may still be valid");
-        may
+        sometimes!(cx, !is_safe, "leases: an exclusion waits because a lease may still be valid");
+        is_safe
     }
 }
 
-marks! {
+coverage_points! {
     "leases: a lease request is denied",
     "leases: an exclusion waits because a lease may still be valid",
 }

@@ -11,7 +11,7 @@ use crate::cluster::Entry;
 use crate::io::storage_op::{DurableState, Fact, Step, StoreOp, Vote};
 use crate::state::context::Context;
 use crate::types::id::{EntryId, Epoch, Owner, StoreToken};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -19,12 +19,12 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum bytes of entries kept in memory before applied ones are dropped. A node that is further behind gets a
 /// snapshot.
-const KEPT_BYTES: usize = 1 << 20;
+const RETAINED_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of applied entries that one flush deletes.
-const CLEARED_MAX: u64 = 256;
+const DELETES_PER_FLUSH_MAX: u64 = 256;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Book {
+pub(super) struct RaftLog {
     vote: Vote,
     /// The id of the entry just before the first one in `entries`.
     base: EntryId,
@@ -32,17 +32,17 @@ pub(super) struct Book {
     /// Total size of `entries`.
     bytes: usize,
     /// Whether the vote has changed since the last flush.
-    is_vote_new: bool,
+    is_vote_dirty: bool,
     /// The first entry that has changed since the last flush.
-    new_from: Epoch,
+    dirty_from: Epoch,
     /// The half-open range of indexes that may have rows on disk.
     rows: (Epoch, Epoch),
-    load: Option<Load>,
+    flush: Option<Flush>,
 }
 
 /// The flush in flight.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Load {
+struct Flush {
     token: StoreToken,
     has_vote: bool,
     /// The first entry written, or the end of the log if there is none.
@@ -51,25 +51,25 @@ struct Load {
     rows: (Epoch, Epoch),
 }
 
-impl Book {
+impl RaftLog {
     /// Recovers the log from disk. `applied` is the last applied entry.
-    pub(super) fn recover(durable: &DurableState, read: EntryId) -> Self {
-        let behind = |epoch: &&Epoch| **epoch > read.epoch;
+    pub(super) fn recover(durable: &DurableState, applied: EntryId) -> Self {
+        let is_unapplied = |epoch: &&Epoch| **epoch > applied.epoch;
         let rows = (durable.entries.keys().next(), durable.entries.keys().next_back());
-        let rows = rows.0.zip(rows.1).map_or((read.epoch.next(), read.epoch.next()), |(a, b)| (*a, b.next()));
-        let later = durable.entries.keys().filter(behind).zip(read.epoch.0 + 1..);
+        let rows = rows.0.zip(rows.1).map_or((applied.epoch.next(), applied.epoch.next()), |(a, b)| (*a, b.next()));
+        let later = durable.entries.keys().filter(is_unapplied).zip(applied.epoch.0 + 1..);
         let entries: VecDeque<Entry> = later
             .take_while(|(epoch, expected)| epoch.0 == *expected)
             .map(|(epoch, _)| durable.entries[epoch].clone())
             .collect();
-        let end = Epoch(read.epoch.0 + entries.len() as u64 + 1);
+        let end = Epoch(applied.epoch.0 + entries.len() as u64 + 1);
         let bytes = entries.iter().map(Entry::bytes).sum();
         // A committed entry may have become durable before its term did. This node has cast no vote in that term.
-        let vote = match durable.vote.term < read.term {
-            true => Vote { term: read.term, given_to: None },
+        let vote = match durable.vote.term < applied.term {
+            true => Vote { term: applied.term, given_to: None },
             false => durable.vote,
         };
-        Self { vote, base: read, entries, bytes, is_vote_new: false, new_from: end, rows, load: None }
+        Self { vote, base: applied, entries, bytes, is_vote_dirty: false, dirty_from: end, rows, flush: None }
     }
 
     pub(super) fn vote(&self) -> Vote {
@@ -114,7 +114,7 @@ impl Book {
 
     pub(super) fn set_vote(&mut self, vote: Vote) {
         assert!(vote.term >= self.vote.term, "the term never decreases");
-        (self.vote, self.is_vote_new) = (vote, true);
+        (self.vote, self.is_vote_dirty) = (vote, true);
     }
 
     pub(super) fn push(&mut self, entry: Entry) {
@@ -123,92 +123,92 @@ impl Book {
     }
 
     /// Removes the entries from index `from` on, which can never be committed.
-    pub(super) fn cut(&mut self, from: Epoch) {
+    pub(super) fn truncate(&mut self, from: Epoch) {
         assert!(from > self.base.epoch, "applied entries cannot be truncated");
         let kept = (from.0 - self.base.epoch.0 - 1) as usize;
         self.bytes -= self.entries.iter().skip(kept).map(Entry::bytes).sum::<usize>();
         self.entries.truncate(kept);
-        self.new_from = self.new_from.min(self.end());
+        self.dirty_from = self.dirty_from.min(self.end());
     }
 
     /// Records that all entries up to `applied` have been applied. They are kept only for lagging nodes, within the
     /// size limit.
-    pub(super) fn was_read(&mut self, read: EntryId) {
-        if self.id(read.epoch) != Some(read) {
+    pub(super) fn on_applied(&mut self, applied: EntryId) {
+        if self.id(applied.epoch) != Some(applied) {
             // A snapshot was installed that the log does not contain: discard the log.
             self.entries.clear();
-            (self.base, self.bytes, self.new_from) = (read, 0, read.epoch.next());
+            (self.base, self.bytes, self.dirty_from) = (applied, 0, applied.epoch.next());
         }
-        while self.bytes > KEPT_BYTES && self.base.epoch < read.epoch {
+        while self.bytes > RETAINED_BYTES_MAX && self.base.epoch < applied.epoch {
             let first =
                 self.entries.pop_front().expect("the log holds every entry between its base and the applied index");
             self.bytes -= first.bytes();
             self.base = EntryId { term: first.term, epoch: self.base.epoch.next() };
         }
-        self.new_from = self.new_from.max(self.base.epoch.next());
+        self.dirty_from = self.dirty_from.max(self.base.epoch.next());
     }
 
     /// Returns the index before which every entry is durable or applied.
-    pub(super) fn written(&self) -> Epoch {
-        self.load.as_ref().map_or(self.new_from, |load| load.from.min(self.new_from))
+    pub(super) fn durable_end(&self) -> Epoch {
+        self.flush.as_ref().map_or(self.dirty_from, |flush| flush.from.min(self.dirty_from))
     }
 
     /// Returns whether the vote and all entries are durable.
-    pub(super) fn is_written(&self) -> bool {
-        !self.is_vote_new && self.load.is_none() && self.new_from == self.end() && self.rows.1 <= self.end()
+    pub(super) fn is_durable(&self) -> bool {
+        !self.is_vote_dirty && self.flush.is_none() && self.dirty_from == self.end() && self.rows.1 <= self.end()
     }
 
     /// Starts a flush of the changes, unless one is already in flight.
-    pub(super) fn write(&mut self, cx: &mut Context<'_>) {
-        if self.load.is_some() || self.is_written() {
+    pub(super) fn start_flush(&mut self, cx: &mut Context<'_>) {
+        if self.flush.is_some() || self.is_durable() {
             return;
         }
-        let read = cx.shared.cluster.epoch();
+        let applied = cx.shared.cluster.epoch();
         // Applied entries need not be written.
-        let from = self.new_from.max(read.next()).min(self.end());
+        let from = self.dirty_from.max(applied.next()).min(self.end());
         let fact = |fact| Step::Fact(Box::new(fact));
-        let mut steps: Vec<Step> = self.is_vote_new.then(|| fact(Fact::Vote(self.vote))).into_iter().collect();
+        let mut steps: Vec<Step> = self.is_vote_dirty.then(|| fact(Fact::Vote(self.vote))).into_iter().collect();
         let entries = self.batch(from, cx.shared.config.record_bytes_max as usize / 2);
         let to = Epoch(from.0 + entries.len() as u64);
-        let placed = (from.0..).map(Epoch).zip(entries);
-        steps.extend(placed.map(|(epoch, entry)| fact(Fact::Entry { epoch, entry })));
+        let indexed = (from.0..).map(Epoch).zip(entries);
+        steps.extend(indexed.map(|(epoch, entry)| fact(Fact::Entry { epoch, entry })));
         // Delete the rows of applied entries and of truncated ones.
         let (first, end) = self.rows;
-        let left = first.0.max(end.0.min(read.0 + 1).min(first.0 + CLEARED_MAX));
-        let gone = (first.0..left).chain(self.end().0.max(left)..end.0);
-        steps.extend(gone.map(|epoch| Step::Delete { row: Fact::entry_row(Epoch(epoch)) }));
-        let Some(steps) = Several::of(steps) else {
+        let first_retained = first.0.max(end.0.min(applied.0 + 1).min(first.0 + DELETES_PER_FLUSH_MAX));
+        let obsolete = (first.0..first_retained).chain(self.end().0.max(first_retained)..end.0);
+        steps.extend(obsolete.map(|epoch| Step::Delete { row: Fact::entry_row(Epoch(epoch)) }));
+        let Some(steps) = NonEmpty::of(steps) else {
             // All new entries have been applied meanwhile.
-            self.new_from = to;
+            self.dirty_from = to;
             return;
         };
         let token = cx.store(Owner::ConfigLog, StoreOp::Apply { steps });
-        let rows = hull((Epoch(left), end.min(self.end())), (from, to));
-        self.load = Some(Load { token, has_vote: self.is_vote_new, from, rows });
-        self.rows = hull(self.rows, (from, to));
-        (self.is_vote_new, self.new_from) = (false, to);
+        let rows = covering_range((Epoch(first_retained), end.min(self.end())), (from, to));
+        self.flush = Some(Flush { token, has_vote: self.is_vote_dirty, from, rows });
+        self.rows = covering_range(self.rows, (from, to));
+        (self.is_vote_dirty, self.dirty_from) = (false, to);
     }
 
     /// Handles completion of a flush. After a failure, its contents are written again.
-    pub(super) fn arrived(&mut self, token: StoreToken, is_durable: bool) {
-        let load = self.load.take().expect("exactly one flush is in flight");
-        assert!(load.token == token, "each storage operation completes exactly once");
-        if is_durable {
-            self.rows = load.rows;
+    pub(super) fn on_flushed(&mut self, token: StoreToken, succeeded: bool) {
+        let flush = self.flush.take().expect("exactly one flush is in flight");
+        assert!(flush.token == token, "each storage operation completes exactly once");
+        if succeeded {
+            self.rows = flush.rows;
         } else {
-            self.is_vote_new |= load.has_vote;
-            self.new_from = self.new_from.min(load.from);
+            self.is_vote_dirty |= flush.has_vote;
+            self.dirty_from = self.dirty_from.min(flush.from);
         }
     }
 
-    pub(super) fn invariants(&self) {
-        assert!(self.new_from <= self.end(), "the first dirty index is within the log");
+    pub(super) fn check_invariants(&self) {
+        assert!(self.dirty_from <= self.end(), "the first dirty index is within the log");
         assert!(self.last().term <= self.vote.term, "no entry has a term above the current one");
     }
 }
 
 /// Returns the smallest half-open range that contains both ranges.
-fn hull(a: (Epoch, Epoch), b: (Epoch, Epoch)) -> (Epoch, Epoch) {
+fn covering_range(a: (Epoch, Epoch), b: (Epoch, Epoch)) -> (Epoch, Epoch) {
     match (a.0 < a.1, b.0 < b.1) {
         (true, true) => (a.0.min(b.0), a.1.max(b.1)),
         (true, false) => a,

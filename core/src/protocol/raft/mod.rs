@@ -40,78 +40,78 @@ use crate::io::message::{Body, ConfigLogMessage};
 use crate::io::storage_op::{DurableState, StoreOutcome, Vote};
 use crate::io::timers::ConfigLogTimer;
 use crate::state::context::{Context, NodeState, is_durable};
-use crate::types::coverage::{Marks, marks, sometimes};
+use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
 use crate::types::id::{EntryId, Epoch, NodeId, StoreToken, Term};
 use crate::types::time::{Duration, Instant};
 use alloc::borrow::Cow;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use catch_up::Fetching;
-use leader::Led;
-use log::Book;
+use catch_up::CatchUp;
+use leader::LeaderState;
+use log::RaftLog;
 use serde::{Deserialize, Serialize};
 
 /// The Raft state of this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ConfigLog {
-    book: Book,
+pub(crate) struct Raft {
+    log: RaftLog,
     /// The commit index.
     committed: Epoch,
     role: Role,
     /// The time of the last message from a leader. Initially the start of this boot, because a promise made to a leader
     /// before the restart may still hold.
-    heard: Option<Instant>,
+    leader_contact_at: Option<Instant>,
     /// The time at which to start an election, unless a message from the leader arrives first.
-    patient_until: Instant,
+    election_deadline: Instant,
     /// The log is known to match the current leader's up to this index. The leader does not resend acknowledged
     /// entries, so this must survive a temporary loss of contact.
-    same_as_leader: Epoch,
+    matched_up_to: Epoch,
     /// Messages to send once the log is durable.
-    held: Vec<(NodeId, ConfigLogMessage)>,
-    fetching: Option<Fetching>,
+    deferred: Vec<(NodeId, ConfigLogMessage)>,
+    fetching: Option<CatchUp>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Role {
     Follower { leader: Option<NodeId> },
-    Candidate { is_trial: bool, granted: BTreeSet<NodeId> },
-    Leader(Led),
+    Candidate { is_pre_vote: bool, granted: BTreeSet<NodeId> },
+    Leader(LeaderState),
 }
 
-impl ConfigLog {
-    pub(crate) fn recover(durable: &DurableState, read: EntryId) -> Self {
-        let book = Book::recover(durable, read);
+impl Raft {
+    pub(crate) fn recover(durable: &DurableState, applied: EntryId) -> Self {
+        let log = RaftLog::recover(durable, applied);
         // The same leader may still be in office, and will not resend acknowledged entries. Only it can have written
         // entries of this term, and logs that share an entry share all earlier ones (Raft paper, section 5.3).
-        let last = book.last();
+        let last = log.last();
         Self {
-            same_as_leader: if last.term == book.vote().term { last.epoch } else { Epoch(0) },
-            book,
-            committed: read.epoch,
+            matched_up_to: if last.term == log.vote().term { last.epoch } else { Epoch(0) },
+            log,
+            committed: applied.epoch,
             role: Role::Follower { leader: None },
-            heard: None,
-            patient_until: Instant::ZERO,
-            held: Vec::new(),
+            leader_contact_at: None,
+            election_deadline: Instant::ZERO,
+            deferred: Vec::new(),
             fetching: None,
         }
     }
 
     /// Returns whether Raft is enabled. If not, the host delivers committed changes itself.
-    fn is_on(cx: &Context<'_>) -> bool {
+    fn is_enabled(cx: &Context<'_>) -> bool {
         cx.shared.config.election_timeout > Duration::ZERO
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: ConfigLogMessage) {
-        if !Self::is_on(cx) {
+        if !Self::is_enabled(cx) {
             return;
         }
         match message {
-            ConfigLogMessage::RequestVote { term, last, is_trial, is_called } => {
-                self.on_request(cx, from, (term, last), (is_trial, is_called));
+            ConfigLogMessage::RequestVote { term, last, is_trial: is_pre_vote, is_called: is_transfer } => {
+                self.on_request_vote(cx, from, (term, last), (is_pre_vote, is_transfer));
             }
-            ConfigLogMessage::TimeoutNow { term } => self.on_call(cx, from, term),
-            ConfigLogMessage::Vote { term, asked, is_trial, is_given } => {
-                self.on_vote(cx, from, term, (asked, is_trial, is_given));
+            ConfigLogMessage::TimeoutNow { term } => self.on_timeout_now(cx, from, term),
+            ConfigLogMessage::Vote { term, asked: requested_term, is_trial: is_pre_vote, is_given: is_granted } => {
+                self.on_vote(cx, from, term, (requested_term, is_pre_vote, is_granted));
             }
             ConfigLogMessage::Append { term, before, entries, committed } => {
                 self.on_append(cx, from, (term, committed), before, entries);
@@ -119,62 +119,62 @@ impl ConfigLog {
             ConfigLogMessage::Heartbeat { term, committed, sent } => {
                 self.on_heartbeat(cx, from, (term, committed), sent);
             }
-            ConfigLogMessage::Appended { term, is_fitting, up_to } => {
-                self.on_appended(cx, from, term, is_fitting, up_to);
+            ConfigLogMessage::Appended { term, is_fitting: is_match, up_to } => {
+                self.on_appended(cx, from, term, is_match, up_to);
             }
-            ConfigLogMessage::Heard { term, sent } => self.on_heard(cx, from, term, sent),
-            ConfigLogMessage::AskLease { name } => self.on_ask_lease(cx, from, name),
-            ConfigLogMessage::Lease { name, since } => Self::on_lease(cx, from, name, since),
-            ConfigLogMessage::Propose { known, change, is_passed_on } => {
-                if !is_passed_on {
+            ConfigLogMessage::Heard { term, sent } => self.on_heartbeat_ack(cx, from, term, sent),
+            ConfigLogMessage::AskLease { name: request_id } => self.on_lease_request(cx, from, request_id),
+            ConfigLogMessage::Lease { name: request_id, since } => Self::on_lease(cx, from, request_id, since),
+            ConfigLogMessage::Propose { known, change, is_passed_on: is_forwarded } => {
+                if !is_forwarded {
                     // The proposer may have stale metadata. Send it the newer entries, since no other node may be
                     // talking to it.
                     self.on_fetch(cx, from, known);
                 }
-                self.on_propose(cx, known, change, is_passed_on);
+                self.on_propose(cx, known, change, is_forwarded);
             }
             ConfigLogMessage::Fetch { after } => self.on_fetch(cx, from, after),
             ConfigLogMessage::Entries { after, entries } => self.on_entries(cx, after, entries),
-            ConfigLogMessage::State { read, rows } => self.on_state(cx, read, rows),
+            ConfigLogMessage::State { read: applied, rows } => self.on_snapshot(cx, applied, rows),
         }
-        self.wait_for_leader(cx);
-        self.write(cx);
+        self.arm_election_timer(cx);
+        self.flush(cx);
     }
 
     /// Proposes a change. It may be committed later or never: the caller must check the cluster state and retry.
     pub(crate) fn propose(&mut self, cx: &mut Context<'_>, change: Change) {
-        if !Self::is_on(cx) {
+        if !Self::is_enabled(cx) {
             return;
         }
         let known = cx.shared.cluster.epoch();
         match self.known_leader() {
-            _ if matches!(change, Change::Alone(_)) => self.take_over(cx, change),
+            _ if matches!(change, Change::Alone(_)) => self.force_leadership(cx, change),
             _ if matches!(self.role, Role::Leader(_)) => self.append(cx, known, change),
-            Some(leader) => Self::pass_on(cx, leader, (known, change), true),
+            Some(leader) => Self::forward_proposal(cx, leader, (known, change), true),
             // A voter may know the leader.
             None => {
-                if let Some(voter) = self.some_voter(cx) {
-                    Self::pass_on(cx, voter, (known, change), false);
+                if let Some(voter) = self.random_voter(cx) {
+                    Self::forward_proposal(cx, voter, (known, change), false);
                 }
             }
         }
-        self.write(cx);
+        self.flush(cx);
     }
 
     /// Handles a peer's proposal. It is forwarded at most once, and only to a known leader; otherwise it could
     /// circulate among leaderless nodes until the next election.
-    fn on_propose(&mut self, cx: &mut Context<'_>, known: Epoch, change: Change, is_passed_on: bool) {
+    fn on_propose(&mut self, cx: &mut Context<'_>, known: Epoch, change: Change, is_forwarded: bool) {
         match self.known_leader() {
             // Only the node's own operator may force recovery.
             _ if matches!(change, Change::Alone(_)) => {}
             _ if matches!(self.role, Role::Leader(_)) => self.append(cx, known, change),
-            Some(leader) if !is_passed_on => Self::pass_on(cx, leader, (known, change), true),
+            Some(leader) if !is_forwarded => Self::forward_proposal(cx, leader, (known, change), true),
             Some(_) | None => sometimes!(cx, "raft: a non-leader drops a proposal"),
         }
     }
 
-    fn pass_on(cx: &mut Context<'_>, to: NodeId, (known, change): (Epoch, Change), is_passed_on: bool) {
-        cx.send(to, Body::ConfigLog(ConfigLogMessage::Propose { known, change, is_passed_on }));
+    fn forward_proposal(cx: &mut Context<'_>, to: NodeId, (known, change): (Epoch, Change), is_forwarded: bool) {
+        cx.send(to, Body::ConfigLog(ConfigLogMessage::Propose { known, change, is_passed_on: is_forwarded }));
     }
 
     fn known_leader(&self) -> Option<NodeId> {
@@ -185,114 +185,115 @@ impl ConfigLog {
     }
 
     /// Returns a random reachable voter other than this node.
-    fn some_voter(&self, cx: &mut Context<'_>) -> Option<NodeId> {
+    fn random_voter(&self, cx: &mut Context<'_>) -> Option<NodeId> {
         let me = cx.shared.me;
         let voters = cx.shared.cluster.voters().iter().map(|voter| voter.node);
-        let there: Vec<NodeId> = voters.filter(|&node| node != me && cx.shared.liveness.reachable(node)).collect();
-        let at = cx.draw().checked_rem(there.len() as u64)?;
-        Some(there[at as usize])
+        let reachable: Vec<NodeId> =
+            voters.filter(|&node| node != me && cx.shared.reachability.is_reachable(node)).collect();
+        let at = cx.random_u64().checked_rem(reachable.len() as u64)?;
+        Some(reachable[at as usize])
     }
 
     /// Returns the entry at `next` if it is committed.
-    pub(crate) fn decided(&self, next: Epoch) -> Option<(EntryId, Entry)> {
-        let entry = self.book.entry(next).filter(|_| next <= self.committed)?;
+    pub(crate) fn committed_entry(&self, next: Epoch) -> Option<(EntryId, Entry)> {
+        let entry = self.log.entry(next).filter(|_| next <= self.committed)?;
         Some((EntryId { term: entry.term, epoch: next }, entry.clone()))
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         let durable = is_durable(&outcome);
-        self.book.arrived(token, durable);
+        self.log.on_flushed(token, durable);
         if !durable {
             // The entries of the failed write may have been applied meanwhile, and need no longer be written.
-            self.say_held(cx);
-            let again = cx.instant() + cx.shared.config.resend_interval;
-            return cx.shared.timers.set(ConfigLogTimer::Write, again);
+            self.send_deferred(cx);
+            let retry_at = cx.instant() + cx.shared.config.resend_interval;
+            return cx.shared.timers.set(ConfigLogTimer::Write, retry_at);
         }
-        self.write(cx);
-        self.count(cx);
-        self.write(cx);
+        self.flush(cx);
+        self.advance_commit(cx);
+        self.flush(cx);
     }
 
-    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: ConfigLogTimer, counts: bool) {
+    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: ConfigLogTimer, is_serving: bool) {
         match timer {
             ConfigLogTimer::Write => {}
-            ConfigLogTimer::Election => self.look_for_leader(cx, counts),
-            ConfigLogTimer::Heartbeat => self.beat(cx),
+            ConfigLogTimer::Election => self.on_election_timer(cx, is_serving),
+            ConfigLogTimer::Heartbeat => self.broadcast_heartbeat(cx),
         }
-        self.write(cx);
+        self.flush(cx);
     }
 
     /// Updates the Raft state after the entries up to the current epoch have been applied.
-    pub(crate) fn on_read(&mut self, cx: &mut Context<'_>) {
-        if !Self::is_on(cx) {
+    pub(crate) fn on_applied(&mut self, cx: &mut Context<'_>) {
+        if !Self::is_enabled(cx) {
             return;
         }
-        let read = cx.shared.cluster.last_read();
-        self.committed = self.committed.max(read.epoch);
-        self.hear_of(read.term);
-        self.book.was_read(read);
-        self.has_caught_up(read.epoch);
-        self.wait_for_leader(cx);
-        self.tend(cx);
-        self.write(cx);
+        let applied = cx.shared.cluster.last_applied();
+        self.committed = self.committed.max(applied.epoch);
+        self.observe_term(applied.term);
+        self.log.on_applied(applied);
+        self.finish_snapshot(applied.epoch);
+        self.arm_election_timer(cx);
+        self.maintain_cluster(cx);
+        self.flush(cx);
     }
 
     /// Sends a message once everything now in the log is durable.
-    fn say(&mut self, cx: &mut Context<'_>, to: NodeId, message: ConfigLogMessage) {
-        match self.held.is_empty() && self.book.is_written() {
+    fn send_when_durable(&mut self, cx: &mut Context<'_>, to: NodeId, message: ConfigLogMessage) {
+        match self.deferred.is_empty() && self.log.is_durable() {
             true => cx.send(to, Body::ConfigLog(message)),
-            false => self.held.push((to, message)),
+            false => self.deferred.push((to, message)),
         }
     }
 
     /// Persists the log's changes. If all new entries have already been applied, there is nothing to write and the
     /// deferred messages are sent at once.
-    fn write(&mut self, cx: &mut Context<'_>) {
-        self.book.write(cx);
-        self.say_held(cx);
+    fn flush(&mut self, cx: &mut Context<'_>) {
+        self.log.start_flush(cx);
+        self.send_deferred(cx);
     }
 
-    fn say_held(&mut self, cx: &mut Context<'_>) {
-        if self.book.is_written() {
-            for (to, message) in core::mem::take(&mut self.held) {
+    fn send_deferred(&mut self, cx: &mut Context<'_>) {
+        if self.log.is_durable() {
+            for (to, message) in core::mem::take(&mut self.deferred) {
                 cx.send(to, Body::ConfigLog(message));
             }
         }
     }
 
     /// Steps down to follower if `term` is newer than the current term.
-    fn hear_of(&mut self, term: Term) {
+    fn observe_term(&mut self, term: Term) {
         if term > self.term() {
-            self.vote(Vote { term, given_to: None });
-            self.follow(None);
+            self.set_vote(Vote { term, given_to: None });
+            self.become_follower(None);
         }
     }
 
-    fn vote(&mut self, vote: Vote) {
+    fn set_vote(&mut self, vote: Vote) {
         if vote.term > self.term() {
-            self.same_as_leader = Epoch(0);
+            self.matched_up_to = Epoch(0);
         }
-        self.book.set_vote(vote);
+        self.log.set_vote(vote);
     }
 
-    fn follow(&mut self, leader: Option<NodeId>) {
+    fn become_follower(&mut self, leader: Option<NodeId>) {
         self.role = Role::Follower { leader };
-        self.held.clear();
+        self.deferred.clear();
     }
 
     fn term(&self) -> Term {
-        self.book.vote().term
+        self.log.vote().term
     }
 
     /// Returns the voters according to the latest voter change in the log, committed or not.
     fn voters<'a>(&self, shared: &'a NodeState) -> Cow<'a, [Voter]> {
-        let unread = (shared.cluster.epoch().0 + 1..=self.book.last().epoch.0).rev();
-        let chosen = unread.filter_map(|epoch| match self.book.entry(Epoch(epoch)) {
+        let unapplied = (shared.cluster.epoch().0 + 1..=self.log.last().epoch.0).rev();
+        let voter_sets = unapplied.filter_map(|epoch| match self.log.entry(Epoch(epoch)) {
             Some(Entry { change: Change::Voters(all), .. }) => Some(all.clone()),
             Some(Entry { change: Change::Alone(voter), .. }) => Some(Vec::from([*voter])),
             _ => None,
         });
-        chosen.into_iter().next().map_or(Cow::Borrowed(shared.cluster.voters()), Cow::Owned)
+        voter_sets.into_iter().next().map_or(Cow::Borrowed(shared.cluster.voters()), Cow::Owned)
     }
 
     fn is_voter(&self, shared: &NodeState, node: NodeId) -> bool {
@@ -302,34 +303,43 @@ impl ConfigLog {
     /// Returns whether the nodes that satisfy the predicate include a majority of the voters.
     fn is_majority(&self, shared: &NodeState, nodes: impl Fn(NodeId) -> bool) -> bool {
         let voters = self.voters(shared);
-        let speaks = |voter: &&Voter| nodes(voter.node) && shared.cluster.as_voter(voter.node) == Some(**voter);
-        2 * voters.iter().filter(speaks).count() > voters.len()
+        let supports = |voter: &&Voter| nodes(voter.node) && shared.cluster.as_voter(voter.node) == Some(**voter);
+        2 * voters.iter().filter(supports).count() > voters.len()
     }
 
     /// Returns the current term and its leader, if known.
     pub(crate) fn leader(&self, shared: &NodeState) -> (Term, Option<NodeId>) {
-        let leads = matches!(self.role, Role::Leader(_));
-        (self.term(), self.known_leader().or(leads.then_some(shared.me)))
+        let is_leader = matches!(self.role, Role::Leader(_));
+        (self.term(), self.known_leader().or(is_leader.then_some(shared.me)))
     }
 
     pub(crate) fn last_entry(&self) -> EntryId {
-        self.book.last()
+        self.log.last()
     }
 
-    pub(crate) fn leads_others(&self, shared: &NodeState) -> bool {
+    pub(crate) fn can_transfer_leadership(&self, shared: &NodeState) -> bool {
         matches!(self.role, Role::Leader(_)) && shared.cluster.voters().len() > 1
     }
 
-    pub(crate) fn invariants(&self) {
-        self.book.invariants();
-        assert!(self.held.is_empty() || !self.book.is_written(), "no message stays deferred once the log is durable");
+    pub(crate) fn check_invariants(&self) {
+        self.log.check_invariants();
+        assert!(
+            self.deferred.is_empty() || !self.log.is_durable(),
+            "no message stays deferred once the log is durable"
+        );
     }
 }
 
-marks! {
+coverage_points! {
     "raft: a non-leader drops a proposal",
 }
 
 /// The coverage tables of this module.
-pub(crate) const TABLES: &[&Marks] =
-    &[&MARKS, &election::MARKS, &follower::MARKS, &leases::MARKS, &leader::MARKS, &catch_up::MARKS];
+pub(crate) const TABLES: &[&CoverageTable] = &[
+    &COVERAGE_POINTS,
+    &election::COVERAGE_POINTS,
+    &follower::COVERAGE_POINTS,
+    &leases::COVERAGE_POINTS,
+    &leader::COVERAGE_POINTS,
+    &catch_up::COVERAGE_POINTS,
+];

@@ -35,131 +35,136 @@ use crate::io::effect::MembershipNotice;
 use crate::io::message::{Body, MembershipMessage};
 use crate::io::timers::MembershipTimer;
 use crate::state::context::{Context, NodeState};
-use crate::types::coverage::{Marks, marks, sometimes};
+use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
 use crate::types::id::{Boot, NodeId};
-use crate::types::member_state::{Presence, Rank, Rumour};
+use crate::types::member_state::{MemberState, Rank, Rumour};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
-use gossip::{Known, Rumours, Suspicion};
+use gossip::{KnownRumour, Rumours, Suspicion};
 use serde::{Deserialize, Serialize};
 
 /// Number of members asked to probe an unresponsive target indirectly.
-const RELAYS: usize = 3;
+const INDIRECT_PROBES: usize = 3;
 /// Maximum number of relayed probes that are remembered.
 const RELAYED_MAX: usize = 64;
 /// Number of extra members pinged while there are new rumours. This happens `GOSSIP_ROUNDS_PER_PERIOD` times per
 /// period.
-const NEWS_TO: usize = 2;
-const NEWS_TIMES: u64 = 5;
+const GOSSIP_FANOUT: usize = 2;
+const GOSSIP_ROUNDS_PER_PERIOD: u64 = 5;
 /// Suspicion timeout in periods per power of ten of the cluster size. The next constants are its minimum, and the
 /// factor applied while the suspicion is unconfirmed.
 const SUSPICION_PERIODS: u64 = 3;
 const SUSPICION_PERIODS_MIN: u64 = 4;
-const SUSPICION_LONGEST: u64 = 6;
+const SUSPICION_MAX_FACTOR: u64 = 6;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Membership {
     rumours: Rumours,
     /// Number of suspicions that this boot has refuted.
-    denials: u32,
+    refutations: u32,
     /// Local health score: the protocol period is multiplied by one plus this value. Zero is healthy.
-    health: u8,
+    local_health: u8,
     /// Members still to be probed in this round, taken from the end.
-    round: Vec<NodeId>,
+    probe_order: Vec<NodeId>,
     /// Whether the last probe went to a suspect instead of the next member in the round.
-    was_suspect: bool,
+    last_probe_was_suspect: bool,
     probe: Option<Probe>,
     /// Sequence number of the last ping sent.
-    asked: u64,
-    relayed: VecDeque<Relayed>,
+    last_sequence: u64,
+    relayed: VecDeque<RelayedProbe>,
 }
 
 /// The probe in progress.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Probe {
-    of: NodeId,
+    target: NodeId,
     number: u64,
-    began: Instant,
+    started_at: Instant,
     /// Whether indirect probes were requested.
-    is_relayed: bool,
-    is_answered: bool,
+    is_indirect: bool,
+    is_acked: bool,
     /// Whether a relay has confirmed the request for an indirect probe.
-    is_heard: bool,
+    has_relay_reply: bool,
 }
 
 /// A ping that this node sent on behalf of another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Relayed {
+struct RelayedProbe {
     number: u64,
     /// The requesting node and its own sequence number for the probe.
-    of: (NodeId, u64),
+    origin: (NodeId, u64),
 }
 
 impl Membership {
     /// Returns this node's current rank, which orders the rumours about it.
     fn rank(&self, shared: &NodeState) -> Rank {
-        let life = shared.cluster.life(shared.me).map_or(ClusterState::FOUNDED, |life| life.admitted);
-        Rank { life, boot: shared.sender.boot, denials: self.denials }
+        let incarnation = shared
+            .cluster
+            .admitted_incarnation(shared.me)
+            .map_or(ClusterState::BOOTSTRAP_EPOCH, |incarnation| incarnation.admitted);
+        Rank { life: incarnation, boot: shared.sender.boot, denials: self.refutations }
     }
 
     fn period(&self, cx: &Context<'_>) -> Duration {
-        Duration::from_micros(cx.shared.config.probe_interval.as_micros() * (1 + u64::from(self.health)))
+        Duration::from_micros(cx.shared.config.probe_interval.as_micros() * (1 + u64::from(self.local_health)))
     }
 
     /// Handles a timer. A node that is not serving yet (`is_serving` is false) sends no probes.
-    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: MembershipTimer, counts: bool) {
+    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: MembershipTimer, is_serving: bool) {
         match timer {
-            MembershipTimer::Probe if !counts => {
+            MembershipTimer::Probe if !is_serving => {
                 let later = cx.instant() + cx.shared.config.probe_interval;
                 cx.shared.timers.set(MembershipTimer::Probe, later);
             }
-            MembershipTimer::Probe => self.go_on(cx),
-            MembershipTimer::Suspects => self.look_at_suspects(cx),
-            MembershipTimer::News if counts => self.tell_news(cx),
+            MembershipTimer::Probe => self.advance_probe(cx),
+            MembershipTimer::Suspects => self.expire_suspects(cx),
+            MembershipTimer::News if is_serving => self.gossip(cx),
             // A node that is not serving spreads rumours only in its acks.
             MembershipTimer::News => {}
         }
     }
 
     /// Advances the current probe, and starts the next one when it has finished.
-    fn go_on(&mut self, cx: &mut Context<'_>) {
+    fn advance_probe(&mut self, cx: &mut Context<'_>) {
         let (now, period) = (cx.instant(), self.period(cx));
-        if let Some(Probe { of, number, began, is_relayed, is_answered, is_heard }) = self.probe.clone() {
+        if let Some(Probe { target, number, started_at: began, is_indirect, is_acked, has_relay_reply }) =
+            self.probe.clone()
+        {
             // The indirect probes get as long as the direct one had. An unanswered probe then ends at once, without
             // waiting for the rest of the period.
-            let end = began + if is_answered { period } else { Duration::from_micros(period.as_micros() * 2 / 3) };
+            let end = began + if is_acked { period } else { Duration::from_micros(period.as_micros() * 2 / 3) };
             if now < end {
-                if !is_answered && !is_relayed {
-                    self.ask_others(cx, of, number);
+                if !is_acked && !is_indirect {
+                    self.request_indirect_probes(cx, target, number);
                 }
                 return cx.shared.timers.set(MembershipTimer::Probe, end);
             }
-            if !is_answered {
+            if !is_acked {
                 // If no relay replied either, this node may be the faulty one, so it slows down.
-                self.does_well(cx, is_heard);
-                self.suspect(cx, of);
+                self.update_local_health(cx, has_relay_reply);
+                self.suspect(cx, target);
             }
         }
         self.probe = None;
-        let Some(next) = self.next(cx) else {
+        let Some(next) = self.next_target(cx) else {
             return cx.shared.timers.set(MembershipTimer::Probe, now + period);
         };
-        self.asked += 1;
-        let number = self.asked;
-        let (is_relayed, is_answered, is_heard) = (false, false, false);
-        self.probe = Some(Probe { of: next, number, began: now, is_relayed, is_answered, is_heard });
-        self.ask(cx, next, number);
+        self.last_sequence += 1;
+        let number = self.last_sequence;
+        let (is_indirect, is_acked, has_relay_reply) = (false, false, false);
+        self.probe = Some(Probe { target: next, number, started_at: now, is_indirect, is_acked, has_relay_reply });
+        self.send_ping(cx, next, number);
         let third = Duration::from_micros(self.period(cx).as_micros() / 3);
         cx.shared.timers.set(MembershipTimer::Probe, now + third);
     }
 
     /// Returns the next probe target. Suspects alternate with the regular round, so that many suspects do not delay the
     /// detection of other failures.
-    fn next(&mut self, cx: &mut Context<'_>) -> Option<NodeId> {
-        let suspect = if self.was_suspect { None } else { self.rumours.next_suspect() };
-        self.was_suspect = suspect.is_some();
+    fn next_target(&mut self, cx: &mut Context<'_>) -> Option<NodeId> {
+        let suspect = if self.last_probe_was_suspect { None } else { self.rumours.next_suspect() };
+        self.last_probe_was_suspect = suspect.is_some();
         suspect.or_else(|| self.next_in_round(cx))
     }
 
@@ -167,17 +172,17 @@ impl Membership {
     fn next_in_round(&mut self, cx: &mut Context<'_>) -> Option<NodeId> {
         let me = cx.shared.me;
         loop {
-            match self.round.pop() {
-                Some(node) if cx.shared.cluster.names(node) => return Some(node),
+            match self.probe_order.pop() {
+                Some(node) if cx.shared.cluster.is_member(node) => return Some(node),
                 Some(_) => {}
                 None => {
                     let others = cx.shared.cluster.members().map(|member| member.id).filter(|&node| node != me);
-                    self.round = others.collect();
-                    for at in (1..self.round.len()).rev() {
-                        let other = cx.draw() % (at as u64 + 1);
-                        self.round.swap(at, other as usize);
+                    self.probe_order = others.collect();
+                    for at in (1..self.probe_order.len()).rev() {
+                        let other = cx.random_u64() % (at as u64 + 1);
+                        self.probe_order.swap(at, other as usize);
                     }
-                    if self.round.is_empty() {
+                    if self.probe_order.is_empty() {
                         return None;
                     }
                 }
@@ -186,146 +191,146 @@ impl Membership {
     }
 
     /// Sends a ping. Any rumour that accuses the target is included first.
-    fn ask(&mut self, cx: &mut Context<'_>, node: NodeId, number: u64) {
-        let rumours = self.rumours.pick(cx.shared.me, cx.shared.cluster.members_len(), node);
+    fn send_ping(&mut self, cx: &mut Context<'_>, node: NodeId, number: u64) {
+        let rumours = self.rumours.select_for(cx.shared.me, cx.shared.cluster.members_len(), node);
         cx.send(node, Body::Membership(MembershipMessage::Ping { number, rumours }));
     }
 
-    fn ask_others(&mut self, cx: &mut Context<'_>, of: NodeId, number: u64) {
+    fn request_indirect_probes(&mut self, cx: &mut Context<'_>, target: NodeId, number: u64) {
         sometimes!(cx, "membership: a member is probed indirectly");
-        self.probe.as_mut().expect("the caller checked that a probe is in progress").is_relayed = true;
-        for relay in some(cx, RELAYS, Some(of)) {
-            cx.send(relay, Body::Membership(MembershipMessage::PingFor { number, node: of }));
+        self.probe.as_mut().expect("the caller checked that a probe is in progress").is_indirect = true;
+        for relay in random_members(cx, INDIRECT_PROBES, Some(target)) {
+            cx.send(relay, Body::Membership(MembershipMessage::PingFor { number, node: target }));
         }
     }
 
     /// Schedules a gossip round to spread new rumours soon.
-    fn spread_news(&self, cx: &mut Context<'_>) {
+    fn schedule_gossip(&self, cx: &mut Context<'_>) {
         let interval = cx.shared.config.probe_interval;
         if interval > Duration::ZERO && !cx.shared.timers.is_set(MembershipTimer::News) {
-            let soon = Duration::from_micros(interval.as_micros() / NEWS_TIMES);
+            let soon = Duration::from_micros(interval.as_micros() / GOSSIP_ROUNDS_PER_PERIOD);
             cx.shared.timers.set(MembershipTimer::News, cx.instant() + soon);
         }
     }
 
     /// Pings a few extra members, only to exchange new rumours. Their acks do not count as answers to a probe.
-    fn tell_news(&mut self, cx: &mut Context<'_>) {
-        if !self.rumours.has_news() {
+    fn gossip(&mut self, cx: &mut Context<'_>) {
+        if !self.rumours.has_pending() {
             return;
         }
-        for other in some(cx, NEWS_TO, None) {
-            self.asked += 1;
-            self.ask(cx, other, self.asked);
+        for other in random_members(cx, GOSSIP_FANOUT, None) {
+            self.last_sequence += 1;
+            self.send_ping(cx, other, self.last_sequence);
         }
         // Messages can be lost, including the refutation. Ask a suspect directly, or this node would eventually declare
         // it down.
         if let Some(suspect) = self.rumours.next_suspect() {
-            self.asked += 1;
-            let rumours = vec![self.rumours.word(cx.shared.me, suspect)];
-            cx.send(suspect, Body::Membership(MembershipMessage::Ping { number: self.asked, rumours }));
+            self.last_sequence += 1;
+            let rumours = vec![self.rumours.rumour_about(cx.shared.me, suspect)];
+            cx.send(suspect, Body::Membership(MembershipMessage::Ping { number: self.last_sequence, rumours }));
         }
-        self.spread_news(cx);
+        self.schedule_gossip(cx);
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: MembershipMessage) {
         match message {
             MembershipMessage::Ping { number, rumours } => {
-                self.hear(cx, rumours);
-                let rumours = self.rumours.pick(cx.shared.me, cx.shared.cluster.members_len(), from);
+                self.on_rumours(cx, rumours);
+                let rumours = self.rumours.select_for(cx.shared.me, cx.shared.cluster.members_len(), from);
                 cx.send(from, Body::Membership(MembershipMessage::Ack { number, rumours }));
             }
             MembershipMessage::PingFor { number, node } => {
                 cx.send(from, Body::Membership(MembershipMessage::Asking { number }));
-                self.asked += 1;
+                self.last_sequence += 1;
                 if self.relayed.len() == RELAYED_MAX {
                     self.relayed.pop_front();
                 }
-                self.relayed.push_back(Relayed { number: self.asked, of: (from, number) });
-                self.ask(cx, node, self.asked);
+                self.relayed.push_back(RelayedProbe { number: self.last_sequence, origin: (from, number) });
+                self.send_ping(cx, node, self.last_sequence);
             }
             MembershipMessage::Asking { number } => {
                 if let Some(probe) = self.probe.as_mut().filter(|probe| probe.number == number) {
-                    probe.is_heard = true;
+                    probe.has_relay_reply = true;
                 }
             }
             MembershipMessage::Ack { number, rumours } => {
-                self.hear(cx, rumours);
+                self.on_rumours(cx, rumours);
                 if let Some(at) = self.relayed.iter().position(|relayed| relayed.number == number) {
-                    let Relayed { of: (asker, number), .. } =
+                    let RelayedProbe { origin: (requester, number), .. } =
                         self.relayed.remove(at).expect("the index was just found");
-                    let rumours = self.rumours.pick(cx.shared.me, cx.shared.cluster.members_len(), asker);
-                    return cx.send(asker, Body::Membership(MembershipMessage::Ack { number, rumours }));
+                    let rumours = self.rumours.select_for(cx.shared.me, cx.shared.cluster.members_len(), requester);
+                    return cx.send(requester, Body::Membership(MembershipMessage::Ack { number, rumours }));
                 }
-                if let Some(probe) = self.probe.as_mut().filter(|probe| probe.number == number && !probe.is_answered) {
-                    probe.is_answered = true;
-                    sometimes!(cx, probe.is_relayed, "membership: a probe is answered late or indirectly");
-                    self.does_well(cx, true);
+                if let Some(probe) = self.probe.as_mut().filter(|probe| probe.number == number && !probe.is_acked) {
+                    probe.is_acked = true;
+                    sometimes!(cx, probe.is_indirect, "membership: a probe is answered late or indirectly");
+                    self.update_local_health(cx, true);
                 }
             }
         }
     }
 
-    fn does_well(&mut self, cx: &mut Context<'_>, well: bool) {
-        let before = self.health;
-        self.health = match well {
+    fn update_local_health(&mut self, cx: &mut Context<'_>, is_success: bool) {
+        let before = self.local_health;
+        self.local_health = match is_success {
             true => before.saturating_sub(1),
             false => (before + 1).min(cx.shared.config.local_health_max),
         };
-        sometimes!(cx, self.health > before, "membership: a node's local health worsens");
+        sometimes!(cx, self.local_health > before, "membership: a node's local health worsens");
     }
 
-    fn hear(&mut self, cx: &mut Context<'_>, rumours: Vec<Rumour>) {
+    fn on_rumours(&mut self, cx: &mut Context<'_>, rumours: Vec<Rumour>) {
         for rumour in rumours {
             if rumour.of == cx.shared.me {
-                self.hear_of_itself(cx, rumour);
-            } else if cx.shared.cluster.names(rumour.of) {
-                self.learn(cx, rumour);
+                self.on_rumour_about_self(cx, rumour);
+            } else if cx.shared.cluster.is_member(rumour.of) {
+                self.apply_rumour(cx, rumour);
             }
         }
     }
 
     /// Handles a rumour about this node. If it is an accusation, refutes it with a higher rank.
-    fn hear_of_itself(&mut self, cx: &mut Context<'_>, said: Rumour) {
-        if said.presence == Presence::Alive {
+    fn on_rumour_about_self(&mut self, cx: &mut Context<'_>, rumour: Rumour) {
+        if rumour.presence == MemberState::Alive {
             return;
         }
         // An accusation of lower rank, such as one about an earlier boot, is already outranked and needs no new
         // refutation.
-        if said.rank >= self.rank(cx.shared) {
+        if rumour.rank >= self.rank(cx.shared) {
             sometimes!(cx, "membership: a node refutes a suspicion about itself");
-            self.denials = said.rank.denials.max(self.denials).saturating_add(1);
-            self.does_well(cx, false);
+            self.refutations = rumour.rank.denials.max(self.refutations).saturating_add(1);
+            self.update_local_health(cx, false);
         }
         let rank = self.rank(cx.shared);
         let me = cx.shared.me;
-        self.rumours.say(Rumour { of: me, rank, presence: Presence::Alive, by: me });
-        self.spread_news(cx);
+        self.rumours.publish(Rumour { of: me, rank, presence: MemberState::Alive, by: me });
+        self.schedule_gossip(cx);
     }
 
-    fn learn(&mut self, cx: &mut Context<'_>, rumour: Rumour) {
+    fn apply_rumour(&mut self, cx: &mut Context<'_>, rumour: Rumour) {
         let Rumour { of, presence, by, .. } = rumour;
-        let before = self.rumours.of(of).presence;
+        let before = self.rumours.get(of).presence;
         if self.rumours.confirm(rumour) {
-            self.spread_news(cx);
-            return self.look_at_suspects(cx);
+            self.schedule_gossip(cx);
+            return self.expire_suspects(cx);
         }
         if !self.rumours.learn(rumour) {
             return;
         }
-        self.spread_news(cx);
+        self.schedule_gossip(cx);
         match presence {
-            Presence::Alive if before == Presence::Alive => {}
-            Presence::Alive => {
-                cx.shared.liveness.found(of, false);
+            MemberState::Alive if before == MemberState::Alive => {}
+            MemberState::Alive => {
+                cx.shared.reachability.on_member_state(of, false);
                 cx.notice(MembershipNotice::Alive { node: of });
             }
-            Presence::Suspect => {
+            MemberState::Suspect => {
                 self.rumours.suspects.insert(of, Suspicion::new(cx.instant(), by));
                 cx.notice(MembershipNotice::Suspected { node: of });
-                self.look_at_suspects(cx);
+                self.expire_suspects(cx);
             }
-            Presence::Down => {
-                cx.shared.liveness.found(of, true);
+            MemberState::Down => {
+                cx.shared.reachability.on_member_state(of, true);
                 cx.notice(MembershipNotice::Down { node: of });
             }
         }
@@ -333,69 +338,75 @@ impl Membership {
 
     /// Suspects `node` after both its direct and indirect probes went unanswered.
     fn suspect(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let Known { rank, presence, .. } = self.rumours.of(node);
-        if presence != Presence::Down {
-            let life = cx.shared.cluster.life(node).map_or(ClusterState::FOUNDED, |life| life.admitted);
-            let boot = cx.shared.accepted.get(&node).map_or(Boot(0), |&(_, boot)| boot);
-            let rank = rank.max(Rank { life, boot, denials: 0 });
-            self.learn(cx, Rumour { of: node, rank, presence: Presence::Suspect, by: cx.shared.me });
-            self.rumours.still_suspects(node);
+        let KnownRumour { rank, presence, .. } = self.rumours.get(node);
+        if presence != MemberState::Down {
+            let incarnation = cx
+                .shared
+                .cluster
+                .admitted_incarnation(node)
+                .map_or(ClusterState::BOOTSTRAP_EPOCH, |incarnation| incarnation.admitted);
+            let boot = cx.shared.accepted_peers.get(&node).map_or(Boot(0), |&(_, boot)| boot);
+            let rank = rank.max(Rank { life: incarnation, boot, denials: 0 });
+            self.apply_rumour(cx, Rumour { of: node, rank, presence: MemberState::Suspect, by: cx.shared.me });
+            self.rumours.repeat_suspicion(node);
         }
     }
 
     /// Declares down every suspect whose timeout has expired, and sets the timer for the next.
-    fn look_at_suspects(&mut self, cx: &mut Context<'_>) {
+    fn expire_suspects(&mut self, cx: &mut Context<'_>) {
         let now = cx.instant();
-        while let Some((node, until)) = self.first_suspect(cx) {
+        while let Some((node, until)) = self.earliest_suspicion_deadline(cx) {
             if now < until {
                 return cx.shared.timers.set(MembershipTimer::Suspects, until);
             }
-            let Known { rank, .. } = self.rumours.of(node);
-            self.learn(cx, Rumour { of: node, rank, presence: Presence::Down, by: cx.shared.me });
+            let KnownRumour { rank, .. } = self.rumours.get(node);
+            self.apply_rumour(cx, Rumour { of: node, rank, presence: MemberState::Down, by: cx.shared.me });
         }
     }
 
     /// Returns the suspect whose timeout expires first, with that deadline. Each confirmation shortens the timeout.
-    fn first_suspect(&self, cx: &Context<'_>) -> Option<(NodeId, Instant)> {
-        let thousandths = SUSPICION_PERIODS * gossip::magnitude(cx.shared.cluster.members_len());
+    fn earliest_suspicion_deadline(&self, cx: &Context<'_>) -> Option<(NodeId, Instant)> {
+        let thousandths = SUSPICION_PERIODS * gossip::log10_thousandths(cx.shared.cluster.members_len());
         let shortest = self.period(cx).as_micros() * thousandths.max(SUSPICION_PERIODS_MIN * 1_000) / 1_000;
         // A very small cluster has too few members to confirm a suspicion, so use the shortest timeout.
         let is_small = cx.shared.cluster.members_len() <= 2 + gossip::CONFIRMATIONS;
         let until = |suspicion: &Suspicion| {
-            let share = if is_small { 0 } else { suspicion.share() };
-            suspicion.since + Duration::from_micros(shortest + shortest * (SUSPICION_LONGEST - 1) * share / 1_000)
+            let extra_fraction = if is_small { 0 } else { suspicion.extra_time_fraction() };
+            suspicion.since
+                + Duration::from_micros(shortest + shortest * (SUSPICION_MAX_FACTOR - 1) * extra_fraction / 1_000)
         };
         self.rumours.suspects.iter().map(|(&node, suspicion)| (node, until(suspicion))).min_by_key(|&(_, at)| at)
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
-        let is_on = shared.config.probe_interval > Duration::ZERO;
+        let is_enabled = shared.config.probe_interval > Duration::ZERO;
         assert!(
-            !is_on || shared.timers.is_set(MembershipTimer::Probe),
+            !is_enabled || shared.timers.is_set(MembershipTimer::Probe),
             "the probe timer must be set while failure detection is enabled"
         );
-        let is_watched = || shared.timers.is_set(MembershipTimer::Suspects);
+        let has_suspicion_timer = || shared.timers.is_set(MembershipTimer::Suspects);
         assert!(
-            self.rumours.suspects.is_empty() || is_watched(),
+            self.rumours.suspects.is_empty() || has_suspicion_timer(),
             "the suspicion timer must be set while there are suspects"
         );
     }
 }
 
 /// Returns up to `count` random reachable members, excluding this node and `except`.
-fn some(cx: &mut Context<'_>, count: usize, but: Option<NodeId>) -> Vec<NodeId> {
+fn random_members(cx: &mut Context<'_>, count: usize, except: Option<NodeId>) -> Vec<NodeId> {
     let me = cx.shared.me;
-    let there = |node: &NodeId| *node != me && Some(*node) != but && cx.shared.liveness.reachable(*node);
-    let mut others: Vec<NodeId> = cx.shared.cluster.members().map(|member| member.id).filter(there).collect();
+    let is_candidate =
+        |node: &NodeId| *node != me && Some(*node) != except && cx.shared.reachability.is_reachable(*node);
+    let mut others: Vec<NodeId> = cx.shared.cluster.members().map(|member| member.id).filter(is_candidate).collect();
     let mut chosen = Vec::new();
     while chosen.len() < count && !others.is_empty() {
-        let at = cx.draw() % others.len() as u64;
+        let at = cx.random_u64() % others.len() as u64;
         chosen.push(others.swap_remove(at as usize));
     }
     chosen
 }
 
-marks! {
+coverage_points! {
     "membership: a node refutes a suspicion about itself",
     "membership: a node's local health worsens",
     "membership: a probe is answered late or indirectly",
@@ -403,4 +414,4 @@ marks! {
 }
 
 /// The coverage tables of this module.
-pub(crate) const TABLES: &[&Marks] = &[&MARKS];
+pub(crate) const TABLES: &[&CoverageTable] = &[&COVERAGE_POINTS];

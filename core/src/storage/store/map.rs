@@ -57,7 +57,7 @@ impl MapTree {
     pub fn change(&mut self, batch: TreeBatch) {
         assert!(batch.applied >= self.applied, "batches are applied in log order");
         for (Row { range, key }, value) in batch.rows {
-            let rows = self.ranges.entry(range).or_default().change();
+            let rows = self.ranges.entry(range).or_default().make_mut();
             match value {
                 Some(value) => drop(rows.insert(key, value)),
                 None => drop(rows.remove(&key)),
@@ -68,8 +68,8 @@ impl MapTree {
     }
 
     /// Executes an operation synchronously, without a log.
-    pub fn carry_out(&mut self, op: StoreOp) -> StoreOutcome {
-        super::carry_out(self, op)
+    pub fn execute(&mut self, op: StoreOp) -> StoreOutcome {
+        super::execute(self, op)
     }
 }
 

@@ -25,15 +25,15 @@ mod step;
 mod tree;
 
 pub use map::MapTree;
-pub(crate) use step::ends_of;
+pub(crate) use step::decode_expiry_time;
 pub use tree::{Piece, Tree, TreeBatch};
 
-use crate::io::storage_op::{Done, DurableState, Fact, SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{DurableState, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::storage::wal::{self, Batch, BatchId, Committed, Disk, DiskError, Log, Lost, Prepare, Prepared, SegmentId};
 use crate::types::chain_update::Update;
-use crate::types::coverage::{Reached, marks, sometimes};
+use crate::types::coverage::{Reached, coverage_points, sometimes};
 use crate::types::id::{LogPosition, StoreToken};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::version::Content;
 use alloc::collections::VecDeque;
@@ -58,7 +58,7 @@ pub struct Opened {
     /// state.
     pub lost: Vec<Lost>,
     /// The torn tail that was truncated, if any. It contained nothing acknowledged.
-    pub cut: Option<wal::Cut>,
+    pub cut: Option<wal::TornTail>,
 }
 
 /// An error while opening a store. Data that was readable before is unchanged.
@@ -106,17 +106,17 @@ pub struct Store<T> {
     tree: T,
     /// The last log position applied to the tree.
     applied: LogPosition,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<PendingOperation>,
     /// The disk is full, so writes that need space are rejected.
     is_full: bool,
     reached: Reached,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Waiting {
+struct PendingOperation {
     position: LogPosition,
     token: StoreToken,
-    steps: Several<Step>,
+    steps: NonEmpty<Step>,
 }
 
 impl<T: Tree> Store<T> {
@@ -128,7 +128,7 @@ impl<T: Tree> Store<T> {
         let applied = tree.cut().map_err(OpenError::Tree)?.max(LogPosition(options.counts_from));
         let mut replay = Replay::new(tree, applied);
         let (log, recovered) =
-            Log::open(disk, options, applied, &mut |record| replay.record(record)).map_err(OpenError::Log)?;
+            Log::open(disk, options, applied, &mut |record| replay.apply_record(record)).map_err(OpenError::Log)?;
         let (tree, applied, mut reached) = replay.finish()?;
         let wal::Recovered { last, records, lost, cut } = recovered;
         sometimes!(reached, records > 0 && last.0 > records, "store: replay starts after the tree's flushed position");
@@ -156,9 +156,9 @@ impl<T: Tree> Store<T> {
             StoreOp::Apply { steps } => steps,
         };
         if self.is_full {
-            let grows = steps.iter().any(takes_room);
+            let grows = steps.iter().any(needs_space);
             sometimes!(self.reached, !grows, "store: a full disk accepts a deletion or a node-local row");
-            if let Some(done) = grows.then(|| held_already(&self.tree, &steps)).flatten() {
+            if let Some(done) = grows.then(|| already_stored(&self.tree, &steps)).flatten() {
                 sometimes!(self.reached, "store: a full disk acknowledges a write it already has");
                 return Some(StoreOutcome::Applied { done, at: self.applied });
             }
@@ -168,14 +168,14 @@ impl<T: Tree> Store<T> {
             }
         }
         let position = operand::append(&mut self.log, &steps);
-        self.waiting.push_back(Waiting { position, token, steps });
+        self.waiting.push_back(PendingOperation { position, token, steps });
         None
     }
 
     /// Returns the outcome of `steps` if the tree already holds all of their data durably, so that nothing needs to be
     /// logged. Otherwise returns `None`.
-    pub fn holds(&self, steps: &Several<Step>) -> Option<StoreOutcome> {
-        held_already(&self.tree, steps).map(|done| StoreOutcome::Applied { done, at: self.applied })
+    pub fn holds(&self, steps: &NonEmpty<Step>) -> Option<StoreOutcome> {
+        already_stored(&self.tree, steps).map(|done| StoreOutcome::Applied { done, at: self.applied })
     }
 
     /// Sets whether the disk is full. While it is, writes that need space are rejected and have no effect.
@@ -185,7 +185,7 @@ impl<T: Tree> Store<T> {
     pub fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
         if !is_full {
-            self.log.has_room_again();
+            self.log.on_space_available();
         }
     }
 
@@ -199,14 +199,14 @@ impl<T: Tree> Store<T> {
         self.log.seal()
     }
 
-    /// Seals a commit marker, which proves the last batch durable when the log is idle. See [`Log::seal_mark`].
-    pub fn seal_mark(&mut self) -> Option<Batch> {
-        self.log.seal_mark()
+    /// Seals a commit marker, which proves the last batch durable when the log is idle. See [`Log::seal_commit_marker`].
+    pub fn seal_commit_marker(&mut self) -> Option<Batch> {
+        self.log.seal_commit_marker()
     }
 
-    /// Returns whether a commit marker is due. See [`Self::seal_mark`].
-    pub fn mark_due(&self) -> bool {
-        self.log.mark_due()
+    /// Returns whether a commit marker is due. See [`Self::seal_commit_marker`].
+    pub fn is_commit_marker_due(&self) -> bool {
+        self.log.is_commit_marker_due()
     }
 
     /// Returns a segment to preallocate, if one is needed. See [`Log::prepare`].
@@ -229,10 +229,10 @@ impl<T: Tree> Store<T> {
         &mut self,
         batch: BatchId,
         result: Result<(), DiskError>,
-        ended: &mut Vec<(StoreToken, StoreOutcome)>,
+        completed: &mut Vec<(StoreToken, StoreOutcome)>,
     ) -> Result<(), Stopped> {
         match self.log.committed(batch, result) {
-            Committed::Synced(position) => self.apply(position, ended),
+            Committed::Synced(position) => self.apply(position, completed),
             Committed::Refused(synced) => {
                 assert!(self.waiting.front().is_none_or(|waiting| waiting.position > synced));
                 sometimes!(
@@ -240,7 +240,7 @@ impl<T: Tree> Store<T> {
                     self.waiting.len() > 1,
                     "store: a full disk rejects multiple operations at once"
                 );
-                self.refuse(StoreError::Full, ended);
+                self.fail_waiting(StoreError::Full, completed);
                 Ok(())
             }
             Committed::Stopped(_) => Err(Stopped),
@@ -249,18 +249,18 @@ impl<T: Tree> Store<T> {
 
     /// Fails every waiting operation with an indeterminate outcome, because nothing more will be written. For a host
     /// that keeps serving reads after [`Stopped`].
-    pub fn give_up(&mut self, ended: &mut Vec<(StoreToken, StoreOutcome)>) {
-        self.refuse(StoreError::Io, ended);
+    pub fn abort_pending(&mut self, completed: &mut Vec<(StoreToken, StoreOutcome)>) {
+        self.fail_waiting(StoreError::Io, completed);
     }
 
     /// Fails all waiting operations, except write-backs from reads whose data is already stored.
-    fn refuse(&mut self, error: StoreError, ended: &mut Vec<(StoreToken, StoreOutcome)>) {
-        for Waiting { token, steps, .. } in core::mem::take(&mut self.waiting) {
-            ended.push((token, self.holds(&steps).unwrap_or(StoreOutcome::Failed { error })));
+    fn fail_waiting(&mut self, error: StoreError, completed: &mut Vec<(StoreToken, StoreOutcome)>) {
+        for PendingOperation { token, steps, .. } in core::mem::take(&mut self.waiting) {
+            completed.push((token, self.holds(&steps).unwrap_or(StoreOutcome::Failed { error })));
         }
     }
 
-    fn apply(&mut self, synced: LogPosition, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Stopped> {
+    fn apply(&mut self, synced: LogPosition, completed: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Stopped> {
         let count = self.waiting.iter().take_while(|waiting| waiting.position <= synced).count();
         if count == 0 {
             // The batch is only a commit marker. There is nothing to apply, and the tree's position may lag.
@@ -268,11 +268,11 @@ impl<T: Tree> Store<T> {
             return Ok(());
         }
         let (mut changes, mut before) = (Changes::default(), self.applied);
-        for Waiting { token, steps, position } in self.waiting.drain(..count) {
+        for PendingOperation { token, steps, position } in self.waiting.drain(..count) {
             step::write_off(&mut self.tree, &mut changes, &steps, [before, position]).map_err(|_| Stopped)?;
             before = position;
             let outcome = step::outcome(&self.tree, &mut changes, steps, position);
-            ended.push((token, outcome));
+            completed.push((token, outcome));
         }
         sometimes!(self.reached, !self.waiting.is_empty(), "store: more operations wait behind the committed batch");
         self.reached.join(changes.take_reached());
@@ -355,16 +355,16 @@ pub fn facts<T: Tree + ?Sized>(tree: &T) -> Result<DurableState, StoreError> {
 
 /// Returns the results of `steps` if all of them are merges whose data is already stored. Such merges need no space, so
 /// reads that write back their result keep working on a full disk.
-fn held_already<T: Tree + ?Sized>(tree: &T, steps: &Several<Step>) -> Option<Several<Done>> {
-    let held = |step: &Step| {
+fn already_stored<T: Tree + ?Sized>(tree: &T, steps: &NonEmpty<Step>) -> Option<NonEmpty<StepOutcome>> {
+    let stored = |step: &Step| {
         let Step::Merge { row, record } = step else { return None };
-        let held = tree.get(row).ok()??.into_record()?.summary();
-        held.covers(&record.summary()).then(|| Done::Merged { old: held.clone(), new: held })
+        let stored = tree.get(row).ok()??.into_record()?.summary();
+        stored.covers(&record.summary()).then(|| StepOutcome::Merged { old: stored.clone(), new: stored })
     };
-    Several::of(steps.iter().map(held).collect::<Option<Vec<_>>>()?)
+    NonEmpty::of(steps.iter().map(stored).collect::<Option<Vec<_>>>()?)
 }
 
-fn takes_room(step: &Step) -> bool {
+fn needs_space(step: &Step) -> bool {
     match step {
         Step::Merge { record, .. } => !record.is_deleted(),
         Step::Mint { put, .. } => put.content != Content::Tombstone,
@@ -383,7 +383,7 @@ fn takes_room(step: &Step) -> bool {
 }
 
 /// Executes an operation synchronously on `tree`, without a log.
-pub fn carry_out<T: Tree>(tree: &mut T, op: StoreOp) -> StoreOutcome {
+pub fn execute<T: Tree>(tree: &mut T, op: StoreOp) -> StoreOutcome {
     let applied = match tree.cut() {
         Ok(applied) => applied,
         Err(error) => return StoreOutcome::Failed { error },
@@ -425,8 +425,8 @@ fn scan<T: Tree + ?Sized>(
     }
 }
 
-marks! {
-    behind wal::RECOVERY_MARKS;
+coverage_points! {
+    after wal::RECOVERY_COVERAGE_POINTS;
     "store: a batch has no records",
     "store: a deletion replaces a value",
     "store: a put exceeds the sibling limit",

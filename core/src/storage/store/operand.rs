@@ -25,9 +25,9 @@
 use crate::io::storage_op::{Fact, Step};
 use crate::storage::wal::Log;
 use crate::types::id::LogPosition;
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Label, Row, RowKind, RowRange};
-use crate::types::version::{CausalContext, Expiry, Hlc, Put, Record, Stamped};
+use crate::types::version::{CausalContext, Expiry, Hlc, Put, Record, VersionedValue};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -49,7 +49,7 @@ const HEAD_BYTES: usize = 48;
 ///
 /// # Panics
 /// Panics if the steps span two partitions, or if a step does not match the kind of its row.
-pub(super) fn append(log: &mut Log, steps: &Several<Step>) -> LogPosition {
+pub(super) fn append(log: &mut Log, steps: &NonEmpty<Step>) -> LogPosition {
     let label = label(steps).number();
     if steps.more.is_empty() {
         let (head, tail) = encode(&steps.first);
@@ -67,7 +67,7 @@ pub(super) fn append(log: &mut Log, steps: &Several<Step>) -> LogPosition {
     log.append(label, &chunks)
 }
 
-fn label(steps: &Several<Step>) -> Label {
+fn label(steps: &NonEmpty<Step>) -> Label {
     let mut label = steps.first.range();
     for step in steps.iter() {
         match step {
@@ -102,13 +102,13 @@ fn encode(step: &Step) -> (Bytes, Option<Bytes>) {
     let mut tail = None;
     match step {
         Step::Merge { row, record } => {
-            begin(&mut out, MERGE, row);
+            put_step_header(&mut out, MERGE, row);
             out.put_u32_le(record.encoded_bytes() as u32);
             tail = record.put_head(&mut out).cloned();
         }
         Step::Mint { row, put } => {
             let Put { version, content, ends, seen, values_max, bytes_max, is_alone } = &**put;
-            begin(&mut out, if *is_alone { MINT_ALONE } else { MINT }, row);
+            put_step_header(&mut out, if *is_alone { MINT_ALONE } else { MINT }, row);
             out.put_u16_le(*values_max);
             out.put_u32_le(*bytes_max);
             let context = CausalContext::of(seen.clone()).to_bytes();
@@ -116,16 +116,16 @@ fn encode(step: &Step) -> (Bytes, Option<Bytes>) {
             out.put_slice(&context);
             // Encode the version and content as a plain last-write-wins record.
             let expiry = ends.map(|ends| Expiry { said: version.hlc, ends: Some(ends) });
-            let record = Record::stamped(*version, content.clone()).ending(expiry);
+            let record = Record::versioned(*version, content.clone()).with_expiry(expiry);
             out.put_u32_le(record.encoded_bytes() as u32);
             tail = record.put_head(&mut out).cloned();
         }
         Step::Put { row, value } => {
-            begin(&mut out, PUT, row);
+            put_step_header(&mut out, PUT, row);
             out.put_u32_le(value.len() as u32);
             tail = Some(value.clone());
         }
-        Step::Delete { row } => begin(&mut out, DELETE, row),
+        Step::Delete { row } => put_step_header(&mut out, DELETE, row),
         Step::DeleteRange { range, after, bytes_max } => {
             out.put_u8(DELETE_RANGE);
             out.put_slice(&range.encode());
@@ -153,17 +153,17 @@ fn encode(step: &Step) -> (Bytes, Option<Bytes>) {
             out.put_u32_le(fact.len() as u32);
             tail = Some(fact);
         }
-        Step::WriteOff(off) => {
-            let off = postcard::to_allocvec(off).expect("serializing plain data cannot fail");
+        Step::WriteOff(written_off) => {
+            let written_off = postcard::to_allocvec(written_off).expect("serializing plain data cannot fail");
             out.put_u8(WRITE_OFF);
-            out.put_u32_le(off.len() as u32);
-            tail = Some(off.into());
+            out.put_u32_le(written_off.len() as u32);
+            tail = Some(written_off.into());
         }
     }
     (out.freeze(), tail)
 }
 
-fn begin(out: &mut BytesMut, kind: u8, row: &Row) {
+fn put_step_header(out: &mut BytesMut, kind: u8, row: &Row) {
     out.reserve(HEAD_BYTES + row.key.len());
     out.put_u8(kind);
     out.put_slice(&row.range.encode());
@@ -177,12 +177,12 @@ fn put_key(out: &mut BytesMut, key: &Bytes) {
 }
 
 /// Decodes a log record. Returns `None` if the format is not recognized.
-pub(super) fn decode(mut bytes: Bytes) -> Option<Several<Step>> {
+pub(super) fn decode(mut bytes: Bytes) -> Option<NonEmpty<Step>> {
     let mut steps = Vec::new();
     while !bytes.is_empty() {
         steps.push(decode_step(&mut bytes)?);
     }
-    Several::of(steps)
+    NonEmpty::of(steps)
 }
 
 fn decode_step(bytes: &mut Bytes) -> Option<Step> {
@@ -198,7 +198,7 @@ fn decode_step(bytes: &mut Bytes) -> Option<Step> {
             let (values_max, bytes_max) = (bytes.try_get_u16_le().ok()?, bytes.try_get_u32_le().ok()?);
             let seen = CausalContext::from_bytes(&take_value(bytes)?).ok()?.summary().clone();
             let record = Record::decode(take_value(bytes)?)?.detached(usize::MAX);
-            let Record::Stamped(Stamped { version, content, expiry }) = record else { return None };
+            let Record::Stamped(VersionedValue { version, content, expiry }) = record else { return None };
             let ends = expiry.and_then(|expiry| expiry.ends);
             let put = Put { version, content, ends, seen, values_max, bytes_max, is_alone: kind == MINT_ALONE };
             Step::Mint { row, put: Box::new(put) }
@@ -260,15 +260,15 @@ mod tests {
     use crate::types::version::{Content, Summary, Version};
     use alloc::vec;
 
-    fn place(kind: RowKind) -> RowRange {
+    fn range_of_kind(kind: RowKind) -> RowRange {
         RowRange { kind, group: GroupId(3), partition: PartitionId(7) }
     }
-    fn every_step() -> Vec<Step> {
+    fn all_steps() -> Vec<Step> {
         let key = Bytes::from_static(b"k");
         let version: Version = "17.n2.i9.4".parse().unwrap();
-        let record = |content| Record::stamped(version, content);
+        let record = |content| Record::versioned(version, content);
         let mint = |content: Content, seen| Step::Mint {
-            row: place(RowKind::Data).row(key.clone()),
+            row: range_of_kind(RowKind::Data).row(key.clone()),
             put: Box::new(Put {
                 version,
                 is_alone: content == Content::Tombstone,
@@ -280,16 +280,19 @@ mod tests {
             }),
         };
         vec![
-            Step::Merge { row: place(RowKind::Data).row(key.clone()), record: record(Content::Value(key.clone())) },
-            Step::Merge { row: place(RowKind::Hint).row(key.clone()), record: record(Content::Tombstone) },
-            Step::Put { row: place(RowKind::Expiry).row(Bytes::new()), value: key.clone() },
+            Step::Merge {
+                row: range_of_kind(RowKind::Data).row(key.clone()),
+                record: record(Content::Value(key.clone())),
+            },
+            Step::Merge { row: range_of_kind(RowKind::Hint).row(key.clone()), record: record(Content::Tombstone) },
+            Step::Put { row: range_of_kind(RowKind::Expiry).row(Bytes::new()), value: key.clone() },
             mint(Content::Tombstone, Summary::ABSENT),
             mint(Content::Value(key.clone()), Summary::of_event("12.n3.i9.4".parse().unwrap())),
-            Step::Delete { row: place(RowKind::Data).row(key.clone()) },
-            Step::DeleteRange { range: place(RowKind::Data), after: None, bytes_max: 5 },
-            Step::DeleteRange { range: place(RowKind::Data), after: Some(key), bytes_max: 5 },
-            Step::Expire { range: place(RowKind::Data), by: version.hlc, bytes_max: 5 },
-            Step::Settle { range: place(RowKind::Chain), after: 5, up_to: 7 },
+            Step::Delete { row: range_of_kind(RowKind::Data).row(key.clone()) },
+            Step::DeleteRange { range: range_of_kind(RowKind::Data), after: None, bytes_max: 5 },
+            Step::DeleteRange { range: range_of_kind(RowKind::Data), after: Some(key), bytes_max: 5 },
+            Step::Expire { range: range_of_kind(RowKind::Data), by: version.hlc, bytes_max: 5 },
+            Step::Settle { range: range_of_kind(RowKind::Chain), after: 5, up_to: 7 },
             Step::Fact(Box::new(Fact::Boot(Boot(4)))),
             Step::WriteOff(Box::new(WrittenOff {
                 up_to: 3,
@@ -298,15 +301,15 @@ mod tests {
             })),
         ]
     }
-    fn bytes_of(steps: &Several<Step>) -> Bytes {
+    fn bytes_of(steps: &NonEmpty<Step>) -> Bytes {
         let parts = steps.iter().map(encode).map(|(head, tail)| [head, tail.unwrap_or_default()].concat());
         parts.collect::<Vec<_>>().concat().into()
     }
 
     #[test]
-    fn every_step_comes_back_alone_and_together_and_nothing_shorter_does() {
-        let together = Several::of(every_step()).unwrap();
-        let alone = every_step().into_iter().map(Several::one);
+    fn steps_round_trip_and_truncated_records_do_not() {
+        let together = NonEmpty::of(all_steps()).unwrap();
+        let alone = all_steps().into_iter().map(NonEmpty::one);
         for steps in alone.chain([together]) {
             let bytes = bytes_of(&steps);
             assert_eq!(decode(bytes.clone()), Some(steps.clone()));
@@ -321,19 +324,19 @@ mod tests {
     }
 
     #[test]
-    fn a_label_names_the_partition_or_that_the_nodes_own_rows_are_there() {
-        let steps = |from: usize, to: usize| Several::of(every_step()[from..to].to_vec()).unwrap();
-        assert_eq!(label(&steps(0, 10)), Label(place(RowKind::Data)));
-        assert_eq!(label(&steps(2, 4)), Label(place(RowKind::Expiry)));
+    fn label_names_partition_unless_record_has_node_local_rows() {
+        let steps = |from: usize, to: usize| NonEmpty::of(all_steps()[from..to].to_vec()).unwrap();
+        assert_eq!(label(&steps(0, 10)), Label(range_of_kind(RowKind::Data)));
+        assert_eq!(label(&steps(2, 4)), Label(range_of_kind(RowKind::Expiry)));
         assert_eq!(label(&steps(0, 11)), Label(RowRange::own(RowKind::Fact)));
         assert_eq!(label(&steps(10, 11)), Label(RowRange::own(RowKind::Fact)));
     }
 
     #[test]
     #[should_panic(expected = "in one partition")]
-    fn steps_of_two_partitions_are_no_operation() {
-        let there = RowRange { partition: PartitionId(8), ..place(RowKind::Data) };
-        let more = vec![Step::Delete { row: there.row(Bytes::new()) }];
-        label(&Several { more, ..Several::one(every_step()[0].clone()) });
+    fn operation_spanning_two_partitions_panics() {
+        let other_partition = RowRange { partition: PartitionId(8), ..range_of_kind(RowKind::Data) };
+        let more = vec![Step::Delete { row: other_partition.row(Bytes::new()) }];
+        label(&NonEmpty { more, ..NonEmpty::one(all_steps()[0].clone()) });
     }
 }

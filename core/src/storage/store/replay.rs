@@ -11,64 +11,64 @@ use crate::types::coverage::Reached;
 use crate::types::id::LogPosition;
 
 /// Number of replayed records per tree batch. Bounds memory use during recovery.
-const REPLAY_STEP: usize = 1_024;
+const RECORDS_PER_BATCH: usize = 1_024;
 
 pub(super) struct Replay<T> {
     pub(super) tree: T,
     changes: Changes,
     applied: LogPosition,
-    failed: Option<OpenError>,
+    error: Option<OpenError>,
     /// A record is missing. Later records are not applied: the tree would claim a position whose records it does not
     /// have, and the next recovery would not detect the gap.
-    holed: bool,
-    steps: usize,
+    has_gap: bool,
+    records_replayed: usize,
 }
 
 impl<T: Tree> Replay<T> {
     pub(super) fn new(tree: T, applied: LogPosition) -> Self {
-        Self { tree, changes: Changes::default(), applied, failed: None, holed: false, steps: 0 }
+        Self { tree, changes: Changes::default(), applied, error: None, has_gap: false, records_replayed: 0 }
     }
 
-    pub(super) fn record(&mut self, record: wal::Record) {
+    pub(super) fn apply_record(&mut self, record: wal::Record) {
         let position = record.position;
-        self.holed |= position != self.applied.next();
-        if self.holed {
+        self.has_gap |= position != self.applied.next();
+        if self.has_gap {
             return;
         }
         let Some(steps) = operand::decode(record.bytes) else {
-            self.failed.get_or_insert(OpenError::Record { position });
+            self.error.get_or_insert(OpenError::Record { position });
             return;
         };
         if let Err(error) = step::write_off(&mut self.tree, &mut self.changes, &steps, [self.applied, position]) {
-            self.failed.get_or_insert(OpenError::Tree(error));
+            self.error.get_or_insert(OpenError::Tree(error));
         }
         match step::apply(&self.tree, &mut self.changes, steps) {
             // The affected rows are lost and stay unreadable. The operation has no effect, as it would in normal
             // execution.
             Ok(_) | Err(StoreError::Corrupt) => {}
             Err(error) => {
-                self.failed.get_or_insert(OpenError::Tree(error));
+                self.error.get_or_insert(OpenError::Tree(error));
             }
         }
         self.applied = position;
-        self.steps += 1;
-        if self.steps.is_multiple_of(REPLAY_STEP) {
+        self.records_replayed += 1;
+        if self.records_replayed.is_multiple_of(RECORDS_PER_BATCH) {
             self.flush();
         }
     }
 
     fn flush(&mut self) {
-        if self.failed.is_none()
+        if self.error.is_none()
             && let Err(error) = self.tree.apply(self.changes.take(self.applied))
         {
-            self.failed = Some(OpenError::Tree(error));
+            self.error = Some(OpenError::Tree(error));
         }
     }
 
     /// Finishes the replay. Returns the tree, its applied position and the coverage points reached.
     pub(super) fn finish(mut self) -> Result<(T, LogPosition, Reached), OpenError> {
         self.flush();
-        match self.failed {
+        match self.error {
             Some(error) => Err(error),
             None => Ok((self.tree, self.applied, self.changes.take_reached())),
         }

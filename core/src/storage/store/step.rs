@@ -6,13 +6,13 @@
 //!
 //! Operations are atomic: if a step fails, the earlier steps of that operation are rolled back.
 
-use super::MARKS;
+use super::COVERAGE_POINTS;
 use super::tree::{Piece, Tree, TreeBatch};
-use crate::io::storage_op::{Done, Fact, SCAN_BYTES_MAX, Step, StoreError, StoreOutcome};
+use crate::io::storage_op::{Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOutcome};
 use crate::types::chain_update::{STUB_BYTES_MAX, STUBS, Update, row_at};
 use crate::types::coverage::{Reached, sometimes};
 use crate::types::id::LogPosition;
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::version::{Hlc, Put, Record, Siblings, Summary};
 use alloc::boxed::Box;
@@ -25,27 +25,27 @@ use core::ops::Bound;
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     rows: BTreeMap<Row, Option<RowValue>>,
-    keys_more: i64,
+    key_count_delta: i64,
     /// Undo log of the current operation, oldest entry first. Present only if the operation may fail after a write.
-    undo: Option<Vec<(Row, Before)>>,
+    undo: Option<Vec<(Row, PreviousEntry)>>,
     reached: Reached,
 }
 
 /// A row's previous entry in the write buffer, or `None` if it had no entry.
-type Before = Option<Option<RowValue>>;
+type PreviousEntry = Option<Option<RowValue>>;
 
 /// The properties of a record that the key count and the expiry index depend on.
 #[derive(Clone, Copy, Debug, Default)]
-struct Standing {
+struct IndexedState {
     has_value: bool,
     /// The earliest expiry time of its values.
-    ends: Option<Hlc>,
+    expires_at: Option<Hlc>,
 }
 
-impl Standing {
+impl IndexedState {
     fn of(record: Option<&Record>) -> Self {
         let Some(record) = record else { return Self::default() };
-        Self { has_value: !record.is_deleted(), ends: record.ends() }
+        Self { has_value: !record.is_deleted(), expires_at: record.earliest_expiry() }
     }
 }
 
@@ -53,7 +53,7 @@ impl Changes {
     /// Drains the buffer into a batch for log position `applied`.
     pub(super) fn take(&mut self, applied: LogPosition) -> TreeBatch {
         let rows = core::mem::take(&mut self.rows).into_iter().collect();
-        TreeBatch { rows, applied, keys_more: core::mem::take(&mut self.keys_more) }
+        TreeBatch { rows, applied, keys_more: core::mem::take(&mut self.key_count_delta) }
     }
 
     /// Returns the coverage points reached since the last call.
@@ -72,21 +72,21 @@ impl Changes {
     }
 
     /// Replaces or removes the record in a row. For data rows, also updates the key count and the expiry index.
-    fn replace(&mut self, row: Row, before: Standing, record: Option<Record>) {
+    fn replace(&mut self, row: Row, before: IndexedState, record: Option<Record>) {
         if row.range.kind == RowKind::Data {
-            let after = Standing::of(record.as_ref());
-            self.keys_more += i64::from(after.has_value) - i64::from(before.has_value);
-            if before.ends != after.ends {
-                let listed = |ends| expiry_row(&row, ends);
-                before.ends.map(listed).into_iter().for_each(|row| self.insert(row, None));
+            let after = IndexedState::of(record.as_ref());
+            self.key_count_delta += i64::from(after.has_value) - i64::from(before.has_value);
+            if before.expires_at != after.expires_at {
+                let index_row = |expires_at| expiry_row(&row, expires_at);
+                before.expires_at.map(index_row).into_iter().for_each(|row| self.insert(row, None));
                 let value = || Some(RowValue::Bytes(Bytes::new()));
-                after.ends.map(listed).into_iter().for_each(|row| self.insert(row, value()));
+                after.expires_at.map(index_row).into_iter().for_each(|row| self.insert(row, value()));
             }
         }
         self.insert(row, record.map(RowValue::Record));
     }
 
-    fn take_back(&mut self, undo: Vec<(Row, Before)>) {
+    fn roll_back(&mut self, undo: Vec<(Row, PreviousEntry)>) {
         for (row, before) in undo.into_iter().rev() {
             match before {
                 Some(value) => drop(self.rows.insert(row, value)),
@@ -114,7 +114,7 @@ impl Changes {
         after: Option<&Bytes>,
         bytes_max: u32,
     ) -> Result<Piece, StoreError> {
-        let mut whole = Piece::default();
+        let mut page = Piece::default();
         let mut after = after.cloned();
         loop {
             let part = tree.scan(range, after.as_ref(), bytes_max)?;
@@ -123,17 +123,18 @@ impl Changes {
                 part.rows.into_iter().map(|(key, value)| (key, Some(value))).collect();
             let from = after.map_or(Bound::Included(Bytes::new()), Bound::Excluded);
             let changed = self.rows.range((from.map(|key| range.row(key)), Bound::Unbounded));
-            let of_part = |(row, _): &(&Row, _)| row.range == range && until.as_ref().is_none_or(|end| row.key <= *end);
-            rows.extend(changed.take_while(of_part).map(|(row, value)| (row.key.clone(), value.clone())));
+            let is_in_part =
+                |(row, _): &(&Row, _)| row.range == range && until.as_ref().is_none_or(|end| row.key <= *end);
+            rows.extend(changed.take_while(is_in_part).map(|(row, value)| (row.key.clone(), value.clone())));
             for (key, value) in rows {
                 if let Some(value) = value
-                    && whole.push(key, value, bytes_max)
+                    && page.push(key, value, bytes_max)
                 {
-                    return Ok(whole);
+                    return Ok(page);
                 }
             }
             if until.is_none() {
-                return Ok(whole);
+                return Ok(page);
             }
             after = until;
         }
@@ -147,30 +148,30 @@ impl Changes {
 pub(super) fn apply<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
-    steps: Several<Step>,
-) -> Result<Several<Done>, StoreError> {
-    let Several { first, more } = steps;
+    steps: NonEmpty<Step>,
+) -> Result<NonEmpty<StepOutcome>, StoreError> {
+    let NonEmpty { first, more } = steps;
     if more.is_empty() && !matches!(first, Step::Settle { .. }) {
         // Any other single step writes only after its last possible failure, so it needs no undo log.
-        return Ok(Several::one(one(tree, changes, first)?));
+        return Ok(NonEmpty::one(apply_step(tree, changes, first)?));
     }
     changes.undo = Some(Vec::new());
-    let keys_more = changes.keys_more;
-    let all = core::iter::once(first).chain(more).map(|step| one(tree, changes, step));
-    let done: Result<Vec<Done>, StoreError> = all.collect();
+    let key_count_delta = changes.key_count_delta;
+    let all = core::iter::once(first).chain(more).map(|step| apply_step(tree, changes, step));
+    let done: Result<Vec<StepOutcome>, StoreError> = all.collect();
     let undo = changes.undo.take().expect("the undo log was set above");
     if done.is_err() {
-        changes.take_back(undo);
-        changes.keys_more = keys_more;
+        changes.roll_back(undo);
+        changes.key_count_delta = key_count_delta;
     }
-    Ok(Several::of(done?).expect("every step has a result"))
+    Ok(NonEmpty::of(done?).expect("every step has a result"))
 }
 
 /// Calls [`apply`] and converts the result to a [`StoreOutcome`].
 pub(super) fn outcome<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
-    steps: Several<Step>,
+    steps: NonEmpty<Step>,
     at: LogPosition,
 ) -> StoreOutcome {
     match apply(tree, changes, steps) {
@@ -179,43 +180,44 @@ pub(super) fn outcome<T: Tree + ?Sized>(
     }
 }
 
-fn one<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> Result<Done, StoreError> {
+fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> Result<StepOutcome, StoreError> {
     match step {
         Step::Merge { row, record } => merge(tree, changes, row, record),
-        Step::Mint { row, put } => mint(tree, changes, row, &put),
+        Step::Mint { row, put } => assign_dot(tree, changes, row, &put),
         Step::Put { row, value } => {
             changes.insert(row, Some(RowValue::Bytes(value)));
-            Ok(Done::Written)
+            Ok(StepOutcome::Written)
         }
         Step::Delete { row } => {
             // An unreadable row can still be deleted. It was not included in the key count.
-            let held = if row.range.kind == RowKind::Data { changes.get(tree, &row).unwrap_or_default() } else { None };
-            changes.replace(row, Standing::of(held.as_ref().and_then(RowValue::record)), None);
-            Ok(Done::Written)
+            let stored =
+                if row.range.kind == RowKind::Data { changes.get(tree, &row).unwrap_or_default() } else { None };
+            changes.replace(row, IndexedState::of(stored.as_ref().and_then(RowValue::record)), None);
+            Ok(StepOutcome::Written)
         }
         Step::DeleteRange { range, after, bytes_max } => {
             let piece = changes.scan(tree, range, after.as_ref(), bytes_max.min(SCAN_BYTES_MAX))?;
-            for (key, held) in piece.rows {
-                changes.replace(range.row(key), Standing::of(held.record()), None);
+            for (key, stored) in piece.rows {
+                changes.replace(range.row(key), IndexedState::of(stored.record()), None);
             }
-            Ok(Done::Cleared { resume: piece.resume })
+            Ok(StepOutcome::Cleared { resume: piece.resume })
         }
         Step::Expire { range, by, bytes_max } => expire(tree, changes, range, by, bytes_max),
-        Step::Settle { range, after, up_to } => settle(tree, changes, range, after, up_to),
+        Step::Settle { range, after, up_to } => apply_chain_updates(tree, changes, range, after, up_to),
         Step::Fact(fact) => {
             let row = fact.row();
-            let held = match changes.get(tree, &row)? {
+            let stored = match changes.get(tree, &row)? {
                 Some(RowValue::Bytes(bytes)) => Some(Fact::decode(&bytes).ok_or(StoreError::Corrupt)?),
                 Some(RowValue::Record(_)) => return Err(StoreError::Corrupt),
                 None => None,
             };
-            if held.is_none_or(|held| !held.outlasts(&fact)) {
+            if stored.is_none_or(|stored| !stored.takes_precedence_over(&fact)) {
                 changes.insert(row, Some(RowValue::Bytes(fact.encode())));
             }
-            Ok(Done::Written)
+            Ok(StepOutcome::Written)
         }
         // Handled between two batches: see `write_off`.
-        Step::WriteOff(_) => Ok(Done::Written),
+        Step::WriteOff(_) => Ok(StepOutcome::Written),
     }
 }
 
@@ -226,32 +228,32 @@ fn one<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> Result<
 pub(super) fn write_off<T: Tree + ?Sized>(
     tree: &mut T,
     changes: &mut Changes,
-    steps: &Several<Step>,
+    steps: &NonEmpty<Step>,
     [before, at]: [LogPosition; 2],
 ) -> Result<(), StoreError> {
-    let Step::WriteOff(off) = &steps.first else { return Ok(()) };
+    let Step::WriteOff(written_off) = &steps.first else { return Ok(()) };
     let batch = changes.take(before);
     if !batch.rows.is_empty() {
         tree.apply(batch)?;
     }
     sometimes!(changes.reached, "store: lost rows are written off");
-    tree.write_off(off, at)
+    tree.write_off(written_off, at)
 }
 
 /// Length of the expiry timestamp that precedes the record's key in an expiry index key.
-const ENDS_BYTES: usize = 8;
+const EXPIRY_PREFIX_BYTES: usize = 8;
 
 /// Returns the expiry time encoded in an expiry index key.
-pub(crate) fn ends_of(name: &[u8]) -> Option<Hlc> {
-    name.first_chunk().and_then(|ticks: &[u8; ENDS_BYTES]| Hlc::from_ticks(u64::from_be_bytes(*ticks)))
+pub(crate) fn decode_expiry_time(index_key: &[u8]) -> Option<Hlc> {
+    index_key.first_chunk().and_then(|ticks: &[u8; EXPIRY_PREFIX_BYTES]| Hlc::from_ticks(u64::from_be_bytes(*ticks)))
 }
 
 /// Returns the expiry index row for a data row with a value that expires at `expires_at`.
-fn expiry_row(Row { range, key }: &Row, ends: Hlc) -> Row {
-    let mut name = BytesMut::with_capacity(ENDS_BYTES + key.len());
-    name.put_u64(ends.as_ticks());
-    name.put_slice(key);
-    RowRange { kind: RowKind::Expiry, ..*range }.row(name.freeze())
+fn expiry_row(Row { range, key }: &Row, expires_at: Hlc) -> Row {
+    let mut index_key = BytesMut::with_capacity(EXPIRY_PREFIX_BYTES + key.len());
+    index_key.put_u64(expires_at.as_ticks());
+    index_key.put_slice(key);
+    RowRange { kind: RowKind::Expiry, ..*range }.row(index_key.freeze())
 }
 
 fn expire<T: Tree + ?Sized>(
@@ -260,65 +262,65 @@ fn expire<T: Tree + ?Sized>(
     range: RowRange,
     by: Hlc,
     bytes_max: u32,
-) -> Result<Done, StoreError> {
-    let listed = RowRange { kind: RowKind::Expiry, ..range };
-    let piece = changes.scan(tree, listed, None, bytes_max.min(SCAN_BYTES_MAX))?;
+) -> Result<StepOutcome, StoreError> {
+    let index_range = RowRange { kind: RowKind::Expiry, ..range };
+    let piece = changes.scan(tree, index_range, None, bytes_max.min(SCAN_BYTES_MAX))?;
     // If the page is full, more expired entries may follow.
-    let (mut ended, mut next, mut room) = (Vec::new(), piece.resume.map(|_| by), SCAN_BYTES_MAX as usize);
-    for (name, _) in piece.rows {
-        let ends = ends_of(&name).ok_or(StoreError::Corrupt)?;
-        if ends > by || room == 0 {
-            next = Some(ends);
+    let (mut expired, mut next, mut bytes_left) = (Vec::new(), piece.resume.map(|_| by), SCAN_BYTES_MAX as usize);
+    for (index_key, _) in piece.rows {
+        let expires_at = decode_expiry_time(&index_key).ok_or(StoreError::Corrupt)?;
+        if expires_at > by || bytes_left == 0 {
+            next = Some(expires_at);
             break;
         }
-        let row = range.row(name.slice(ENDS_BYTES..));
-        let held = held_record(tree, changes, &row)?;
-        let before = Standing::of(held.as_ref());
-        let left = held.map(|held| held.without_ended(by));
-        room = room.saturating_sub(left.as_ref().map_or(0, Record::value_bytes));
-        ended.push((listed.row(name), row, before, left));
+        let row = range.row(index_key.slice(EXPIRY_PREFIX_BYTES..));
+        let stored = stored_record(tree, changes, &row)?;
+        let before = IndexedState::of(stored.as_ref());
+        let remaining = stored.map(|stored| stored.without_expired(by));
+        bytes_left = bytes_left.saturating_sub(remaining.as_ref().map_or(0, Record::value_bytes));
+        expired.push((index_range.row(index_key), row, before, remaining));
     }
-    let records = ended.len() as u32;
-    for (name, row, before, left) in ended {
+    let records = expired.len() as u32;
+    for (index_key, row, before, remaining) in expired {
         // Remove the index entry even if the record has changed or is gone.
-        changes.insert(name, None);
-        if left.is_some() {
-            next = next.into_iter().chain(Standing::of(left.as_ref()).ends).min();
-            changes.replace(row, before, left);
+        changes.insert(index_key, None);
+        if remaining.is_some() {
+            next = next.into_iter().chain(IndexedState::of(remaining.as_ref()).expires_at).min();
+            changes.replace(row, before, remaining);
         }
     }
     sometimes!(changes.reached, records > 0, "store: expired values are removed");
-    Ok(Done::Expired { records, next })
+    Ok(StepOutcome::Expired { records, next })
 }
 
 /// Applies chain updates to the data rows in order. If any row is unreadable, none of the updates is applied.
-fn settle<T: Tree + ?Sized>(
+fn apply_chain_updates<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
     range: RowRange,
     after: u64,
     up_to: u64,
-) -> Result<Done, StoreError> {
+) -> Result<StepOutcome, StoreError> {
     let data = RowRange { kind: RowKind::Data, ..range };
-    for place in after + 1..=up_to {
-        let row = row_at(range, place);
+    for position in after + 1..=up_to {
+        let row = row_at(range, position);
         let Some(RowValue::Bytes(bytes)) = changes.get(tree, &row)? else { return Err(StoreError::Corrupt) };
         let update = Update::decode(&bytes).ok_or(StoreError::Corrupt)?;
         if let Some(record) = update.record() {
             merge(tree, changes, data.row(update.key.bytes().clone()), record)?;
         }
-        if let Some(forgotten) = update.place().checked_sub(STUBS).filter(|place| *place > 0) {
-            changes.insert(row_at(range, forgotten), None);
+        if let Some(dropped_stub) = update.sequence().checked_sub(STUBS).filter(|position| *position > 0) {
+            changes.insert(row_at(range, dropped_stub), None);
         }
         if update.bytes() > STUB_BYTES_MAX {
             changes.insert(row, Some(RowValue::Bytes(update.into_stub().encode())));
         }
     }
-    Ok(Done::Written)
+    Ok(StepOutcome::Written)
 }
 
 /// Reads the record in a row of a kind that holds records.
-fn held_record<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: &Row) -> Result<Option<Record>, StoreError> {
+fn stored_record<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: &Row) -> Result<Option<Record>, StoreError> {
     match changes.get(tree, row)? {
         Some(RowValue::Record(record)) => Ok(Some(record)),
         // Quorate never writes anything but a record to a row of this kind.
@@ -327,18 +329,24 @@ fn held_record<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: &Row) -> 
     }
 }
 
-fn mint<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: Row, put: &Put) -> Result<Done, StoreError> {
-    let held = match held_record(tree, changes, &row)? {
+fn assign_dot<T: Tree + ?Sized>(
+    tree: &T,
+    changes: &mut Changes,
+    row: Row,
+    put: &Put,
+) -> Result<StepOutcome, StoreError> {
+    let stored = match stored_record(tree, changes, &row)? {
         Some(Record::Siblings(siblings)) => Some(*siblings),
         // A key never changes its consistency mode.
         Some(Record::Stamped(_)) => return Err(StoreError::Corrupt),
         None => None,
     };
-    let before = held
-        .as_ref()
-        .map_or_else(Standing::default, |held| Standing { has_value: !held.values().is_empty(), ends: held.ends() });
+    let before = stored.as_ref().map_or_else(IndexedState::default, |stored| IndexedState {
+        has_value: !stored.values().is_empty(),
+        expires_at: stored.earliest_expiry(),
+    });
     // Fails if the disk is not the one this node had before: the same dot may already exist on another replica.
-    let minted = Siblings::mint(held, put).ok_or(StoreError::Corrupt)?;
+    let minted = Siblings::apply_put(stored, put).ok_or(StoreError::Corrupt)?;
     if minted.seen.is_some() {
         let record = Record::from(minted.record.clone());
         sometimes!(changes.reached, minted.record.values().len() > 1, "store: a put creates a sibling");
@@ -346,14 +354,19 @@ fn mint<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: Row, put: &Put) 
     } else {
         sometimes!(changes.reached, "store: a put exceeds the sibling limit");
     }
-    Ok(Done::Minted(Box::new(minted)))
+    Ok(StepOutcome::Minted(Box::new(minted)))
 }
 
-fn merge<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: Row, came: Record) -> Result<Done, StoreError> {
-    let held = held_record(tree, changes, &row)?;
-    let old = held.as_ref().map_or(Summary::ABSENT, Record::summary);
-    let before = Standing::of(held.as_ref());
-    let merged = Record::joined(held, came);
+fn merge<T: Tree + ?Sized>(
+    tree: &T,
+    changes: &mut Changes,
+    row: Row,
+    incoming: Record,
+) -> Result<StepOutcome, StoreError> {
+    let stored = stored_record(tree, changes, &row)?;
+    let old = stored.as_ref().map_or(Summary::ABSENT, Record::summary);
+    let before = IndexedState::of(stored.as_ref());
+    let merged = Record::joined(stored, incoming);
     let new = merged.summary();
     if new != old {
         sometimes!(changes.reached, merged.is_deleted() && !old.is_absent(), "store: a deletion replaces a value");
@@ -361,5 +374,5 @@ fn merge<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: Row, came: Reco
     } else {
         sometimes!(changes.reached, "store: a merge changes nothing");
     }
-    Ok(Done::Merged { old, new })
+    Ok(StepOutcome::Merged { old, new })
 }

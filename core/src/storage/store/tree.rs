@@ -44,8 +44,8 @@ pub trait Tree {
     ///
     /// # Errors
     /// As for [`Tree::apply`].
-    fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
-        let _ = (off, at);
+    fn write_off(&mut self, written_off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
+        let _ = (written_off, at);
         Ok(())
     }
 }

@@ -16,16 +16,16 @@ pub struct BatchId(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepare {
     pub(super) segment: SegmentId,
-    pub(super) from: Option<SegmentId>,
+    pub(super) recycled_from: Option<SegmentId>,
 }
 
 impl Prepare {
     /// Allocates the segment. Report the result with [`super::Log::prepared`].
-    pub fn carry_out<D: Disk + ?Sized>(&self, disk: &mut D) -> Result<(), DiskError> {
-        match self.from.map(|from| disk.recycle(from, self.segment)) {
+    pub fn execute<D: Disk + ?Sized>(&self, disk: &mut D) -> Result<(), DiskError> {
+        match self.recycled_from.map(|from| disk.recycle(from, self.segment)) {
             // The segment to recycle was already released, so it does not matter if it has been deleted.
             None | Some(Err(DiskError::Missing)) => disk.create(self.segment),
-            Some(recycled) => recycled.map_err(half_done),
+            Some(recycled) => recycled.map_err(as_partial_failure),
         }
     }
 }
@@ -58,7 +58,7 @@ impl Batch {
     }
 
     /// Returns whether the batch first allocates its segment, which takes as long as writing the whole segment.
-    pub fn makes_segment(&self) -> bool {
+    pub fn allocates_segment(&self) -> bool {
         self.prepare.is_some()
     }
 
@@ -74,26 +74,26 @@ impl Batch {
 
     /// Writes the batch, first allocating its segment if needed. The data is not durable yet.
     ///
-    /// If [`Batch::makes_segment`] is true, `Full` means that the segment could not be allocated and nothing was
+    /// If [`Batch::allocates_segment`] is true, `Full` means that the segment could not be allocated and nothing was
     /// written. Otherwise it means that the file system needs free space even to overwrite. Nothing was synced, so the
     /// write can be repeated: retry when space is available, and report nothing until then.
     pub fn write<D: Disk + ?Sized>(&self, disk: &mut D) -> Result<(), DiskError> {
         let Some(prepare) = &self.prepare else {
             return disk.write(self.segment, u64::from(self.offset), &self.chunks);
         };
-        prepare.carry_out(disk)?;
-        disk.write(self.segment, u64::from(self.offset), &self.chunks).map_err(half_done)
+        prepare.execute(disk)?;
+        disk.write(self.segment, u64::from(self.offset), &self.chunks).map_err(as_partial_failure)
     }
 
     /// Makes the data from [`Batch::write`] durable. Never call it again after an error.
     pub fn sync<D: Disk + ?Sized>(&self, disk: &mut D) -> Result<(), DiskError> {
-        disk.sync(self.segment).map_err(half_done)
+        disk.sync(self.segment).map_err(as_partial_failure)
     }
 }
 
 /// Maps `Full` to `Io`. The space was preallocated, so running out now is a partial failure. Only segment creation
 /// fails cleanly.
-fn half_done(error: DiskError) -> DiskError {
+fn as_partial_failure(error: DiskError) -> DiskError {
     match error {
         DiskError::Full | DiskError::Io => DiskError::Io,
         DiskError::Missing => DiskError::Missing,

@@ -47,18 +47,18 @@ pub const FORMAT: u8 = 2;
 pub(super) const MAGIC: [u8; 4] = *b"QWL2";
 pub(super) const MAGIC_OF_FORMAT_1: [u8; 4] = *b"QWL1";
 /// Header offset at which the checksummed data starts, apart from the magic.
-const CHECKED_FROM: usize = 8;
+const CHECKSUM_START: usize = 8;
 
 /// Computes the checksum of header and index.
 fn checksum_of(magic: [u8; 4], header: &[u8]) -> u32 {
-    let of_magic = if magic == MAGIC_OF_FORMAT_1 { 0 } else { crc32c::crc32c(&magic) };
-    crc32c::crc32c_append(of_magic, &header[CHECKED_FROM..])
+    let magic_checksum = if magic == MAGIC_OF_FORMAT_1 { 0 } else { crc32c::crc32c(&magic) };
+    crc32c::crc32c_append(magic_checksum, &header[CHECKSUM_START..])
 }
 
 /// Returns the size of a batch of `records` records totalling `payload` bytes, padded to `block_bytes`.
 pub(super) fn batch_bytes(records: u32, payload: u64, block_bytes: u32) -> u64 {
-    let bare = u64::from(HEADER_BYTES) + u64::from(INDEX_BYTES) * u64::from(records) + payload;
-    bare.next_multiple_of(u64::from(block_bytes))
+    let unpadded = u64::from(HEADER_BYTES) + u64::from(INDEX_BYTES) * u64::from(records) + payload;
+    unpadded.next_multiple_of(u64::from(block_bytes))
 }
 
 /// The index entry of one record.
@@ -83,17 +83,17 @@ pub(super) struct Header {
 
 impl Header {
     /// Returns the last position that was durable when this batch was sealed.
-    pub(super) fn mark(&self) -> LogPosition {
+    pub(super) fn durable_position(&self) -> LogPosition {
         LogPosition(self.first.0 - 1)
     }
 
     /// Returns the position of the last record. For an empty batch, this is the last durable position.
     pub(super) fn last(&self) -> LogPosition {
-        LogPosition(self.mark().0 + self.index.len() as u64)
+        LogPosition(self.durable_position().0 + self.index.len() as u64)
     }
 
     /// Returns the offset of the first record from the start of the batch.
-    pub(super) fn payload_at(&self) -> u32 {
+    pub(super) fn payload_offset(&self) -> u32 {
         HEADER_BYTES + INDEX_BYTES * self.index.len() as u32
     }
 
@@ -101,7 +101,7 @@ impl Header {
     pub(super) fn encode(&self) -> (Bytes, u32) {
         assert!(self.offset.is_multiple_of(SECTOR_BYTES) && self.bytes.is_multiple_of(SECTOR_BYTES));
         assert!(self.first > LogPosition::ZERO && self.index.len() <= BATCH_RECORDS_LIMIT as usize);
-        let mut out = BytesMut::with_capacity(self.payload_at() as usize);
+        let mut out = BytesMut::with_capacity(self.payload_offset() as usize);
         out.put_slice(&MAGIC);
         out.put_u32_le(0);
         out.put_u64_le(self.segment.salt);
@@ -116,7 +116,7 @@ impl Header {
             out.put_u32_le(entry.label);
             out.put_u32_le(entry.checksum);
         }
-        assert_eq!(out.len(), self.payload_at() as usize);
+        assert_eq!(out.len(), self.payload_offset() as usize);
         let checksum = checksum_of(MAGIC, &out);
         out[4..8].copy_from_slice(&checksum.to_le_bytes());
         (out.freeze(), checksum)
@@ -125,26 +125,32 @@ impl Header {
 
 /// Validates the fixed header of a batch of `segment` at `offset`, and returns the size of header and index. Returns
 /// `None` if it is invalid. Does not verify the checksum.
-pub(super) fn header_bytes(magic: [u8; 4], fixed: &[u8], segment: SegmentId, offset: u32, room: u64) -> Option<u32> {
-    if fixed.starts_with(&magic) { claimed_bytes(fixed, segment, offset, room) } else { None }
+pub(super) fn header_bytes(
+    magic: [u8; 4],
+    fixed: &[u8],
+    segment: SegmentId,
+    offset: u32,
+    available_bytes: u64,
+) -> Option<u32> {
+    if fixed.starts_with(&magic) { claimed_bytes(fixed, segment, offset, available_bytes) } else { None }
 }
 
 /// Like [`header_bytes`], but accepts any format version, since all share the same fixed header.
-pub(super) fn claimed_bytes(fixed: &[u8], segment: SegmentId, offset: u32, room: u64) -> Option<u32> {
+pub(super) fn claimed_bytes(fixed: &[u8], segment: SegmentId, offset: u32, available_bytes: u64) -> Option<u32> {
     let fixed: &[u8; HEADER_BYTES as usize] = fixed.first_chunk()?;
-    let ours = fixed[..3] == MAGIC[..3] && u64_at(fixed, 8) == segment.salt && u32_at(fixed, 16) == offset;
+    let is_expected_batch = fixed[..3] == MAGIC[..3] && u64_at(fixed, 8) == segment.salt && u32_at(fixed, 16) == offset;
     let (bytes, records) = (u32_at(fixed, 20), u32_at(fixed, 44));
     // The checksum is not verified yet, so any field may be garbage.
     let bounded = bytes <= BATCH_BYTES_LIMIT && bytes.is_multiple_of(SECTOR_BYTES) && records <= BATCH_RECORDS_LIMIT;
-    if !ours || !bounded || u64::from(bytes) > room {
+    if !is_expected_batch || !bounded || u64::from(bytes) > available_bytes {
         return None;
     }
     let length = HEADER_BYTES + INDEX_BYTES * records;
     // A first position of 0 would underflow the durable position. The last position and the next batch number must not
     // overflow.
     let first = u64_at(fixed, 32);
-    let counts = first > 0 && first.checked_add(u64::from(records)).is_some() && u64_at(fixed, 24) < u64::MAX;
-    (length <= bytes && counts).then_some(length)
+    let is_in_range = first > 0 && first.checked_add(u64::from(records)).is_some() && u64_at(fixed, 24) < u64::MAX;
+    (length <= bytes && is_in_range).then_some(length)
 }
 
 /// Returns the format version if header and index are valid in a format other than the current one. `bytes` must have
@@ -162,9 +168,9 @@ pub(super) fn decode(
     bytes: &[u8],
     segment: SegmentId,
     offset: u32,
-    room: u64,
+    available_bytes: u64,
 ) -> Option<(Header, u32)> {
-    if header_bytes(magic, bytes, segment, offset, room)? as usize != bytes.len() {
+    if header_bytes(magic, bytes, segment, offset, available_bytes)? as usize != bytes.len() {
         return None;
     }
     let checksum = u32_at(bytes, 4);
@@ -185,7 +191,7 @@ pub(super) fn decode(
         index,
     };
     let payload: u64 = header.index.iter().map(|entry| u64::from(entry.bytes)).sum();
-    (u64::from(header.payload_at()) + payload <= u64::from(header.bytes)).then_some((header, checksum))
+    (u64::from(header.payload_offset()) + payload <= u64::from(header.bytes)).then_some((header, checksum))
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
@@ -224,45 +230,45 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_is_decoded() {
+    fn header_round_trips() {
         let (bytes, checksum) = header().encode();
         assert_eq!(header_bytes(MAGIC, &bytes, SEGMENT, 512, 512), Some(HEADER_BYTES + 2 * INDEX_BYTES));
         assert_eq!(decode(MAGIC, &bytes, SEGMENT, 512, 512), Some((header(), checksum)));
-        assert_eq!((header().mark(), header().last()), (LogPosition(39), LogPosition(41)));
+        assert_eq!((header().durable_position(), header().last()), (LogPosition(39), LogPosition(41)));
     }
 
     #[test]
-    fn no_bit_of_header_or_index_can_turn_unseen() {
+    fn every_bit_flip_in_header_or_index_is_detected() {
         let (bytes, _) = header().encode();
         for bit in 0..bytes.len() * 8 {
-            let mut turned = bytes.to_vec();
-            turned[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode(MAGIC, &turned, SEGMENT, 512, 512), None, "bit {bit}");
+            let mut flipped = bytes.to_vec();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(decode(MAGIC, &flipped, SEGMENT, 512, 512), None, "bit {bit}");
         }
     }
 
     #[test]
-    fn other_formats_are_told_from_damage() {
+    fn other_formats_are_distinguished_from_corruption() {
         let (bytes, _) = header().encode();
-        let of = |digit: u8, sum: fn(&[u8]) -> u32| {
+        let detect_format = |digit: u8, sum: fn(&[u8]) -> u32| {
             let mut bytes = bytes.to_vec();
             bytes[3] = digit;
             let sum = sum(&bytes);
             bytes[4..8].copy_from_slice(&sum.to_le_bytes());
             other_format(&bytes)
         };
-        assert_eq!(of(b'1', |bytes| crc32c::crc32c(&bytes[8..])), Some(1));
-        assert_eq!(of(b'3', |bytes| checksum_of(*b"QWL3", bytes)), Some(3));
-        assert_eq!(of(b'2', |bytes| checksum_of(MAGIC, bytes)), None, "the current format");
+        assert_eq!(detect_format(b'1', |bytes| crc32c::crc32c(&bytes[8..])), Some(1));
+        assert_eq!(detect_format(b'3', |bytes| checksum_of(*b"QWL3", bytes)), Some(3));
+        assert_eq!(detect_format(b'2', |bytes| checksum_of(MAGIC, bytes)), None, "the current format");
         for bit in 0..bytes.len() * 8 {
-            let mut turned = bytes.to_vec();
-            turned[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(other_format(&turned), None, "bit {bit}");
+            let mut flipped = bytes.to_vec();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(other_format(&flipped), None, "bit {bit}");
         }
     }
 
     #[test]
-    fn numbers_that_do_not_fit_are_refused_although_the_checksum_is_right() {
+    fn invalid_fields_are_rejected_despite_valid_checksum() {
         let table = [
             ("wrong offset", 16, 1_024),
             ("size exceeds the available space", 20, 1_024),
@@ -275,8 +281,8 @@ mod tests {
             ("record is longer than the batch", 48, 500),
             ("sum of record lengths overflows a u32", 48, u32::MAX),
         ];
-        for (what, at, word) in table {
-            assert_eq!(decode(MAGIC, &forged(at, word), SEGMENT, 512, 512), None, "{what}");
+        for (case, at, word) in table {
+            assert_eq!(decode(MAGIC, &forged(at, word), SEGMENT, 512, 512), None, "{case}");
         }
         assert!(
             decode(MAGIC, &forged(44, 2), SEGMENT, 512, 512).is_some(),
@@ -292,14 +298,14 @@ mod tests {
     }
 
     #[test]
-    fn the_last_position_and_the_last_batch_must_have_a_successor() {
-        for (at, refused) in [(24, true), (32, true), (40, false)] {
+    fn maximum_position_and_batch_number_are_rejected() {
+        for (at, is_rejected) in [(24, true), (32, true), (40, false)] {
             let mut extreme = header().encode().0.to_vec();
             let width = if at == 40 { 4 } else { 8 };
             extreme[at..at + width].fill(0xff);
             let checksum = checksum_of(MAGIC, &extreme);
             extreme[4..8].copy_from_slice(&checksum.to_le_bytes());
-            assert_eq!(decode(MAGIC, &extreme, SEGMENT, 512, 512).is_none(), refused, "field at offset {at}");
+            assert_eq!(decode(MAGIC, &extreme, SEGMENT, 512, 512).is_none(), is_rejected, "field at offset {at}");
         }
     }
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::format::{Entry, Header, batch_bytes};
-use crate::types::coverage::{Reached, marks, sometimes};
+use crate::types::coverage::{Reached, coverage_points, sometimes};
 
 use super::{Batch, BatchId, DiskError, Options, Prepare, SegmentId};
 
@@ -25,48 +25,48 @@ static ZEROS: [u8; 65_536] = [0; 65_536];
 pub struct Log {
     pub(super) options: Options,
     /// Segments with unreleased records, oldest first.
-    pub(super) held: VecDeque<Held>,
+    pub(super) retained: VecDeque<RetainedSegment>,
     /// Offset of the next batch in the newest segment. `None` if that segment accepts no more batches.
     pub(super) tail: Option<u32>,
     /// Released segments kept for recycling.
     pub(super) spares: VecDeque<SegmentId>,
-    upcoming: Upcoming,
+    next_segment_state: NextSegment,
     pub(super) sequence_next: u64,
     pub(super) batch_next: u64,
     /// Checksum of the newest batch.
-    pub(super) previous: u32,
+    pub(super) previous_checksum: u32,
     pub(super) synced: LogPosition,
     /// Position of the newest appended record.
     pub(super) appended: LogPosition,
     pending: Pending,
     in_flight: Option<InFlight>,
     /// The newest batch has records, and no later batch proves it durable yet.
-    pub(super) unmarked: bool,
+    pub(super) needs_commit_marker: bool,
     stopped: bool,
     pub(super) reached: Reached,
 }
 
 /// A segment with unreleased records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Held {
+pub(super) struct RetainedSegment {
     pub(super) id: SegmentId,
     /// Upper bound on the positions of its records.
     pub(super) last: LogPosition,
     /// The file has its full length and may be recycled.
-    pub(super) whole: bool,
+    pub(super) is_full_length: bool,
 }
 
 /// The allocation state of the next segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Upcoming {
+enum NextSegment {
     /// Not requested yet.
-    None,
+    NotRequested,
     /// Being allocated.
     Preparing(Prepare),
     /// Allocated and ready for use.
     Ready(SegmentId),
     /// Allocation failed because the disk was full. Until space is freed, only a batch with records retries it.
-    Refused,
+    DiskFull,
 }
 
 /// Records waiting for the next batch.
@@ -84,9 +84,9 @@ struct InFlight {
     id: BatchId,
     segment: SegmentId,
     /// Whether this is the first batch of its segment.
-    begins: bool,
+    starts_segment: bool,
     /// Whether the batch allocates that segment itself.
-    makes_segment: bool,
+    allocates_segment: bool,
     end: u32,
     checksum: u32,
     last: LogPosition,
@@ -124,18 +124,18 @@ impl Log {
     pub(super) fn empty(options: Options) -> Self {
         Self {
             options,
-            held: VecDeque::new(),
+            retained: VecDeque::new(),
             tail: None,
             spares: VecDeque::new(),
-            upcoming: Upcoming::None,
+            next_segment_state: NextSegment::NotRequested,
             sequence_next: 1,
             batch_next: 1,
-            previous: 0,
+            previous_checksum: 0,
             synced: LogPosition::ZERO,
             appended: LogPosition::ZERO,
             pending: Pending::default(),
             in_flight: None,
-            unmarked: false,
+            needs_commit_marker: false,
             stopped: false,
             reached: Reached::default(),
         }
@@ -167,30 +167,33 @@ impl Log {
     /// Seals as many pending records as fit into one batch. Returns `None` if no records are pending, a batch is in
     /// flight, the next segment is still being allocated, or the log has stopped.
     pub fn seal(&mut self) -> Option<Batch> {
-        if self.pending.entries.is_empty() { None } else { self.seal_any() }
+        if self.pending.entries.is_empty() { None } else { self.seal_batch() }
     }
 
     /// Returns whether a commit marker is due: the log is idle, and no later batch proves its newest records durable.
     ///
-    /// After 10 ms in this state the host calls [`Log::seal_mark`], so that corruption of those records is reported as
+    /// After 10 ms in this state the host calls [`Log::seal_commit_marker`], so that corruption of those records is reported as
     /// data loss and not as a torn tail.
-    pub fn mark_due(&self) -> bool {
+    pub fn is_commit_marker_due(&self) -> bool {
         let idle = self.pending.entries.is_empty() && self.in_flight.is_none() && !self.stopped;
         // On a full disk, do not retry segment allocation every few milliseconds just for a commit marker.
-        self.unmarked && idle && (self.upcoming != Upcoming::Refused || self.room().is_some_and(|room| room > 0))
+        self.needs_commit_marker
+            && idle
+            && (self.next_segment_state != NextSegment::DiskFull
+                || self.free_bytes().is_some_and(|free_bytes| free_bytes > 0))
     }
 
     /// Seals a commit marker: an empty batch that proves all earlier ones durable. Returns `None` unless
-    /// [`Log::mark_due`] is true.
-    pub fn seal_mark(&mut self) -> Option<Batch> {
-        if !self.mark_due() {
+    /// [`Log::is_commit_marker_due`] is true.
+    pub fn seal_commit_marker(&mut self) -> Option<Batch> {
+        if !self.is_commit_marker_due() {
             return None;
         }
         sometimes!(self.reached, "log: a commit marker follows the newest batch");
-        self.seal_any()
+        self.seal_batch()
     }
 
-    fn seal_any(&mut self) -> Option<Batch> {
+    fn seal_batch(&mut self) -> Option<Batch> {
         if self.stopped || self.in_flight.is_some() {
             return None;
         }
@@ -201,8 +204,8 @@ impl Log {
             "log: pending records exceed one batch"
         );
         let bytes = batch_bytes(records, payload, self.options.block_bytes);
-        let (segment, offset, begins, prepare) = match self.room() {
-            Some(room) if bytes <= room => (self.held.back()?.id, self.tail?, false, None),
+        let (segment, offset, starts_segment, prepare) = match self.free_bytes() {
+            Some(free_bytes) if bytes <= free_bytes => (self.retained.back()?.id, self.tail?, false, None),
             Some(_) | None => {
                 let (segment, prepare) = self.next_segment()?;
                 (segment, 0, true, prepare)
@@ -220,10 +223,17 @@ impl Log {
         let id = BatchId(self.batch_next);
         self.batch_next += 1;
         let first = self.synced.next();
-        let header =
-            Header { segment, offset, bytes: bytes as u32, batch: id.0, first, previous: self.previous, index };
+        let header = Header {
+            segment,
+            offset,
+            bytes: bytes as u32,
+            batch: id.0,
+            first,
+            previous: self.previous_checksum,
+            index,
+        };
         let (encoded, checksum) = header.encode();
-        let padding = bytes - u64::from(header.payload_at()) - payload;
+        let padding = bytes - u64::from(header.payload_offset()) - payload;
         let mut chunks = Vec::with_capacity(chunk_count + 2);
         chunks.push(encoded);
         chunks.extend(self.pending.chunks.drain(..chunk_count));
@@ -231,8 +241,16 @@ impl Log {
 
         let last = header.last();
         let end = offset + bytes as u32;
-        self.in_flight =
-            Some(InFlight { id, segment, begins, makes_segment: prepare.is_some(), end, checksum, last, records });
+        self.in_flight = Some(InFlight {
+            id,
+            segment,
+            starts_segment,
+            allocates_segment: prepare.is_some(),
+            end,
+            checksum,
+            last,
+            records,
+        });
         Some(Batch { id, prepare, segment, offset, last, records, bytes: bytes as u32, chunks })
     }
 
@@ -252,27 +270,27 @@ impl Log {
     }
 
     /// Returns the free bytes in the newest segment, or `None` if it accepts no more batches.
-    fn room(&self) -> Option<u64> {
-        let newest = self.held.back()?;
+    fn free_bytes(&self) -> Option<u64> {
+        let newest = self.retained.back()?;
         self.tail.map(|tail| u64::from(newest.id.bytes) - u64::from(tail))
     }
 
     /// Returns the segment for the next batch to start, with an allocation request if it does not exist yet. Returns
     /// `None` while it is being preallocated.
     fn next_segment(&mut self) -> Option<(SegmentId, Option<Prepare>)> {
-        match &self.upcoming {
-            Upcoming::Ready(segment) => {
+        match &self.next_segment_state {
+            NextSegment::Ready(segment) => {
                 sometimes!(self.reached, "log: a batch starts a preallocated segment");
                 Some((*segment, None))
             }
-            Upcoming::Preparing(_) => {
+            NextSegment::Preparing(_) => {
                 sometimes!(self.reached, "log: a batch waits for segment allocation");
                 None
             }
-            Upcoming::None | Upcoming::Refused => {
-                if self.upcoming == Upcoming::Refused {
+            NextSegment::NotRequested | NextSegment::DiskFull => {
+                if self.next_segment_state == NextSegment::DiskFull {
                     sometimes!(self.reached, "log: segment allocation is retried on a full disk");
-                } else if !self.held.is_empty() {
+                } else if !self.retained.is_empty() {
                     sometimes!(self.reached, "log: a batch allocates its own segment");
                 }
                 let prepare = self.new_segment();
@@ -288,19 +306,20 @@ impl Log {
         let segment = SegmentId { sequence, salt, bytes: self.options.segment_bytes };
         let from = self.spares.pop_front();
         sometimes!(self.reached, from.is_some(), "log: a segment is recycled");
-        Prepare { segment, from }
+        Prepare { segment, recycled_from: from }
     }
 
     /// Returns a request to preallocate the next segment, once per segment, when the newest is more than half full.
     /// Execute it on any thread except the one that syncs.
     pub fn prepare(&mut self) -> Option<Prepare> {
-        let begins = self.in_flight.as_ref().is_some_and(|batch| batch.begins);
-        let half_full = self.room().is_some_and(|room| room < u64::from(self.options.segment_bytes / 2));
-        if self.stopped || begins || !half_full || self.upcoming != Upcoming::None {
+        let starts_segment = self.in_flight.as_ref().is_some_and(|batch| batch.starts_segment);
+        let half_full =
+            self.free_bytes().is_some_and(|free_bytes| free_bytes < u64::from(self.options.segment_bytes / 2));
+        if self.stopped || starts_segment || !half_full || self.next_segment_state != NextSegment::NotRequested {
             return None;
         }
         let prepare = self.new_segment();
-        self.upcoming = Upcoming::Preparing(prepare.clone());
+        self.next_segment_state = NextSegment::Preparing(prepare.clone());
         Some(prepare)
     }
 
@@ -309,17 +328,19 @@ impl Log {
         if self.stopped {
             return Prepared::Stopped;
         }
-        let Upcoming::Preparing(prepare) = core::mem::replace(&mut self.upcoming, Upcoming::None) else {
+        let NextSegment::Preparing(prepare) =
+            core::mem::replace(&mut self.next_segment_state, NextSegment::NotRequested)
+        else {
             panic!("an allocation result was reported without a pending request");
         };
         match result {
             Ok(()) => {
-                self.upcoming = Upcoming::Ready(prepare.segment);
+                self.next_segment_state = NextSegment::Ready(prepare.segment);
                 Prepared::Ready
             }
             Err(DiskError::Full) => {
                 sometimes!(self.reached, "log: preallocation fails on a full disk");
-                self.upcoming = Upcoming::Refused;
+                self.next_segment_state = NextSegment::DiskFull;
                 Prepared::Full
             }
             Err(DiskError::Io | DiskError::Missing) => {
@@ -332,18 +353,18 @@ impl Log {
 
     /// Reports that the disk has free space again. A failed segment allocation is then retried, even for a commit
     /// marker alone.
-    pub fn has_room_again(&mut self) {
-        if self.upcoming == Upcoming::Refused {
-            self.upcoming = Upcoming::None;
+    pub fn on_space_available(&mut self) {
+        if self.next_segment_state == NextSegment::DiskFull {
+            self.next_segment_state = NextSegment::NotRequested;
         }
     }
 
     fn stop(&mut self) {
         self.stopped = true;
-        self.refuse_unsynced();
+        self.discard_unsynced();
     }
 
-    fn refuse_unsynced(&mut self) {
+    fn discard_unsynced(&mut self) {
         self.pending = Pending::default();
         self.in_flight = None;
         self.appended = self.synced;
@@ -356,15 +377,15 @@ impl Log {
         }
         let in_flight = self.in_flight.take().expect("only a sealed batch is reported, and only once");
         assert!(in_flight.id == batch);
-        match (result, in_flight.makes_segment) {
+        match (result, in_flight.allocates_segment) {
             (Ok(()), _) => {
-                self.synced_batch(&in_flight);
+                self.on_batch_synced(&in_flight);
                 Committed::Synced(self.synced)
             }
             (Err(DiskError::Full), true) => {
                 sometimes!(self.reached, "log: a full disk rejects a batch");
-                self.upcoming = Upcoming::Refused;
-                self.refuse_unsynced();
+                self.next_segment_state = NextSegment::DiskFull;
+                self.discard_unsynced();
                 Committed::Refused(self.synced)
             }
             // After a failed sync, lost pages may be marked clean, so a second sync would guarantee nothing.
@@ -376,18 +397,18 @@ impl Log {
         }
     }
 
-    fn synced_batch(&mut self, batch: &InFlight) {
+    fn on_batch_synced(&mut self, batch: &InFlight) {
         assert!(batch.last >= self.synced && batch.last <= self.appended);
-        if batch.begins {
-            self.held.push_back(Held { id: batch.segment, last: batch.last, whole: true });
-            self.upcoming = Upcoming::None;
+        if batch.starts_segment {
+            self.retained.push_back(RetainedSegment { id: batch.segment, last: batch.last, is_full_length: true });
+            self.next_segment_state = NextSegment::NotRequested;
         }
-        let newest = self.held.back_mut().expect("a batch is always in a retained segment");
+        let newest = self.retained.back_mut().expect("a batch is always in a retained segment");
         newest.last = batch.last;
         self.tail = Some(batch.end);
-        self.previous = batch.checksum;
+        self.previous_checksum = batch.checksum;
         self.synced = batch.last;
-        self.unmarked = batch.records > 0;
+        self.needs_commit_marker = batch.records > 0;
     }
 
     /// Returns the position up to which all records are durable.
@@ -415,21 +436,21 @@ impl Log {
     pub fn release(&mut self, up_to: LogPosition) -> Vec<SegmentId> {
         assert!(up_to <= self.synced, "the store cannot have flushed records that are not durable in the log");
         let mut surplus = Vec::new();
-        while let Some(oldest) = self.held.front() {
-            let in_use = self.held.len() == 1 && self.tail.is_some();
+        while let Some(oldest) = self.retained.front() {
+            let in_use = self.retained.len() == 1 && self.tail.is_some();
             if in_use || oldest.last > up_to {
                 break;
             }
-            let fits = oldest.whole && oldest.id.bytes == self.options.segment_bytes;
-            if fits && self.spares.len() < self.options.spare_segments_max as usize {
+            let is_recyclable = oldest.is_full_length && oldest.id.bytes == self.options.segment_bytes;
+            if is_recyclable && self.spares.len() < self.options.spare_segments_max as usize {
                 sometimes!(self.reached, "log: a released segment is kept for recycling");
                 self.spares.push_back(oldest.id);
-                self.has_room_again();
+                self.on_space_available();
             } else {
                 sometimes!(self.reached, "log: a released segment is deleted");
                 surplus.push(oldest.id);
             }
-            self.held.pop_front();
+            self.retained.pop_front();
         }
         surplus
     }
@@ -440,27 +461,31 @@ impl Log {
 
     /// Returns the segments that recovery would read. All of them must exist.
     pub fn segments(&self) -> impl Iterator<Item = SegmentId> {
-        self.held.iter().map(|held| held.id)
+        self.retained.iter().map(|retained| retained.id)
     }
 
     /// Returns the unreleased size of the log in bytes: older segments in full, and the newest up to its tail. When
     /// this exceeds the store's limit, flush and release.
     pub fn bytes_held(&self) -> u64 {
-        let all: u64 = self.held.iter().map(|held| u64::from(held.id.bytes)).sum();
-        all - self.room().unwrap_or(0)
+        let all: u64 = self.retained.iter().map(|retained| u64::from(retained.id.bytes)).sum();
+        all - self.free_bytes().unwrap_or(0)
     }
 
     /// Asserts the invariants that hold between any two calls.
     pub fn check_invariants(&self) {
         assert!(self.synced <= self.appended);
-        assert!(self.tail.is_none() || !self.held.is_empty());
+        assert!(self.tail.is_none() || !self.retained.is_empty());
         let in_flight = self.in_flight.as_ref().map_or(0, |batch| u64::from(batch.records));
         assert_eq!(self.appended.0 - self.synced.0, in_flight + self.pending.entries.len() as u64);
-        assert!(self.held.iter().zip(self.held.iter().skip(1)).all(|(older, newer)| older.last <= newer.last));
-        assert!(self.held.iter().all(|held| held.last <= self.synced && held.id.sequence < self.sequence_next));
+        assert!(self.retained.iter().zip(self.retained.iter().skip(1)).all(|(older, newer)| older.last <= newer.last));
+        assert!(
+            self.retained
+                .iter()
+                .all(|retained| retained.last <= self.synced && retained.id.sequence < self.sequence_next)
+        );
         if let Some(batch) = &self.in_flight {
             assert!(batch.last > self.synced || batch.records == 0);
-            assert!(batch.begins || Some(batch.segment) == self.held.back().map(|held| held.id));
+            assert!(batch.starts_segment || Some(batch.segment) == self.retained.back().map(|retained| retained.id));
         }
     }
 }
@@ -473,7 +498,7 @@ fn mix(word: u64) -> u64 {
     word ^ (word >> 31)
 }
 
-marks! {
+coverage_points! {
     from 0;
     "log: a batch starts a preallocated segment",
     "log: a batch allocates its own segment",

@@ -25,7 +25,7 @@
 //!
 //! **Commit markers.** One batch is in flight at a time, and the next is sealed only when it is durable. A batch whose
 //! first record is `n` therefore proves that all records below `n` were durable, and possibly acknowledged. The newest
-//! batch has no such proof, so an idle log writes an empty batch as a commit marker ([`Log::seal_mark`]).
+//! batch has no such proof, so an idle log writes an empty batch as a commit marker ([`Log::seal_commit_marker`]).
 //!
 //! **Recovery.** [`Log::open`] reads the batches in order. Corruption followed by a later batch is *loss of
 //! acknowledged state*. It is never truncated, and is reported in [`Recovered::lost`], by record and label if the index
@@ -53,7 +53,7 @@ mod log;
 mod reader;
 mod recovery;
 
-use crate::types::coverage::Marks;
+use crate::types::coverage::CoverageTable;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -62,12 +62,12 @@ pub use batch::{Batch, BatchId, Prepare};
 pub use disk::{Disk, DiskError, SegmentId};
 pub use format::FORMAT;
 pub use log::{Committed, Log, Prepared};
-pub use recovery::{Cut, Lost, OpenError, Record, Recovered, foreign_format, read_format_1};
+pub use recovery::{Lost, OpenError, Record, Recovered, TornTail, foreign_format, read_format_1};
 
-pub(crate) use recovery::MARKS as RECOVERY_MARKS;
+pub(crate) use recovery::COVERAGE_POINTS as RECOVERY_COVERAGE_POINTS;
 
 /// The coverage tables of the WAL modules.
-pub(crate) const TABLES: &[&Marks] = &[&log::MARKS, &recovery::MARKS];
+pub(crate) const COVERAGE_TABLES: &[&CoverageTable] = &[&log::COVERAGE_POINTS, &recovery::COVERAGE_POINTS];
 
 /// Size limits of a log. The host supplies them and validates them once, at configuration time, with
 /// [`Options::check`].
@@ -161,8 +161,8 @@ impl Options {
         if self.batch_records_max == 0 || self.batch_records_max > format::BATCH_RECORDS_LIMIT {
             return Err(OptionsError::BatchRecordsMax);
         }
-        let one = format::batch_bytes(1, u64::from(self.record_bytes_max), self.block_bytes);
-        if one > u64::from(self.batch_bytes_max) {
+        let single_record_batch_bytes = format::batch_bytes(1, u64::from(self.record_bytes_max), self.block_bytes);
+        if single_record_batch_bytes > u64::from(self.batch_bytes_max) {
             return Err(OptionsError::RecordBytesMax);
         }
         Ok(())

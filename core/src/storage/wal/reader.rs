@@ -24,7 +24,7 @@ pub(super) struct SegmentFile {
 }
 
 impl SegmentFile {
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_full_length(&self) -> bool {
         self.bytes == u64::from(self.id.bytes)
     }
 }
@@ -37,9 +37,9 @@ pub(super) struct Reader<'disk, D: ?Sized> {
     magic: [u8; 4],
     window: Window,
     /// The current read-ahead size in bytes.
-    ahead: u64,
+    read_ahead_bytes: u64,
     /// The batch that was read to detect the format, cached until it is requested.
-    known: Option<Batch>,
+    cached_batch: Option<Batch>,
 }
 
 #[derive(Default)]
@@ -51,32 +51,40 @@ struct Window {
 
 impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
     pub(super) fn new(disk: &'disk mut D, segments: Vec<SegmentFile>) -> Self {
-        Self { disk, segments, magic: format::MAGIC, window: Window::default(), ahead: WINDOW_BYTES.start, known: None }
+        Self {
+            disk,
+            segments,
+            magic: format::MAGIC,
+            window: Window::default(),
+            read_ahead_bytes: WINDOW_BYTES.start,
+            cached_batch: None,
+        }
     }
 
     /// Switches the reader to batches of format 1.
     pub(super) fn for_format_1(self) -> Self {
-        Self { magic: format::MAGIC_OF_FORMAT_1, known: None, ..self }
+        Self { magic: format::MAGIC_OF_FORMAT_1, cached_batch: None, ..self }
     }
 
     /// Returns exactly `count` bytes, or `None` if the segment is too short.
     pub(super) fn bytes(&mut self, segment: usize, offset: u64, count: u64) -> Result<Option<Bytes>, DiskError> {
-        Ok(self.reach(segment, offset, count)?.map(|part| self.window.bytes.slice(part)))
+        Ok(self.fill_window(segment, offset, count)?.map(|part| self.window.bytes.slice(part)))
     }
 
     /// Moves the window to cover the requested bytes, and returns their range within it.
-    fn reach(&mut self, segment: usize, offset: u64, count: u64) -> Result<Option<Range<usize>>, DiskError> {
-        let found = self.segments[segment];
-        if offset.checked_add(count).is_none_or(|end| end > found.bytes) {
+    fn fill_window(&mut self, segment: usize, offset: u64, count: u64) -> Result<Option<Range<usize>>, DiskError> {
+        let file = self.segments[segment];
+        if offset.checked_add(count).is_none_or(|end| end > file.bytes) {
             return Ok(None);
         }
         let window_end = self.window.from + self.window.bytes.len() as u64;
         let inside = self.window.segment == segment && offset >= self.window.from && offset + count <= window_end;
         if !inside {
-            let goes_on = self.window.segment == segment && (self.window.from..=window_end).contains(&offset);
-            self.ahead = if goes_on { (2 * self.ahead).min(WINDOW_BYTES.end) } else { WINDOW_BYTES.start };
-            let ask = count.max(self.ahead).min(found.bytes - offset);
-            let bytes = self.disk.read(found.id, offset, ask as usize)?;
+            let is_sequential = self.window.segment == segment && (self.window.from..=window_end).contains(&offset);
+            self.read_ahead_bytes =
+                if is_sequential { (2 * self.read_ahead_bytes).min(WINDOW_BYTES.end) } else { WINDOW_BYTES.start };
+            let read_bytes = count.max(self.read_ahead_bytes).min(file.bytes - offset);
+            let bytes = self.disk.read(file.id, offset, read_bytes as usize)?;
             self.window = Window { segment, from: offset, bytes };
         }
         let from = (offset - self.window.from) as usize;
@@ -87,34 +95,35 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
 
     /// Returns the batch at this offset, if there is a valid one.
     pub(super) fn batch(&mut self, segment: usize, offset: u64) -> Result<Option<Batch>, DiskError> {
-        let known = self.known.take_if(|batch| (batch.segment, batch.offset()) == (segment, offset));
-        if known.is_some() {
-            return Ok(known);
+        let cached_batch = self.cached_batch.take_if(|batch| (batch.segment, batch.offset()) == (segment, offset));
+        if cached_batch.is_some() {
+            return Ok(cached_batch);
         }
-        let found = self.segments[segment];
-        let Some(fixed) = self.reach(segment, offset, u64::from(HEADER_BYTES))? else { return Ok(None) };
-        let (at, room) = (offset as u32, found.bytes - offset);
+        let file = self.segments[segment];
+        let Some(fixed) = self.fill_window(segment, offset, u64::from(HEADER_BYTES))? else { return Ok(None) };
+        let (at, available_bytes) = (offset as u32, file.bytes - offset);
         // A search checks every sector, so borrow from the window instead of slicing it.
-        let Some(length) = format::header_bytes(self.magic, &self.window.bytes[fixed], found.id, at, room) else {
+        let Some(length) = format::header_bytes(self.magic, &self.window.bytes[fixed], file.id, at, available_bytes)
+        else {
             return Ok(None);
         };
-        let Some(whole) = self.bytes(segment, offset, u64::from(length))? else { return Ok(None) };
-        let decoded = format::decode(self.magic, &whole, found.id, at, room);
+        let Some(header_and_index) = self.bytes(segment, offset, u64::from(length))? else { return Ok(None) };
+        let decoded = format::decode(self.magic, &header_and_index, file.id, at, available_bytes);
         Ok(decoded.map(|(header, checksum)| Batch { segment, header, checksum }))
     }
 
     /// Returns the log's format version if it is not the current one. The first batch of any segment determines it.
     pub(super) fn other_format(&mut self) -> Result<Option<u8>, DiskError> {
         for segment in 0..self.segments.len() {
-            self.known = self.batch(segment, 0)?;
-            if self.known.is_some() {
+            self.cached_batch = self.batch(segment, 0)?;
+            if self.cached_batch.is_some() {
                 return Ok(None);
             }
-            let found = self.segments[segment];
+            let file = self.segments[segment];
             let Some(fixed) = self.bytes(segment, 0, u64::from(HEADER_BYTES))? else { continue };
-            let Some(length) = format::claimed_bytes(&fixed, found.id, 0, found.bytes) else { continue };
-            let Some(whole) = self.bytes(segment, 0, u64::from(length))? else { continue };
-            if let Some(number) = format::other_format(&whole) {
+            let Some(length) = format::claimed_bytes(&fixed, file.id, 0, file.bytes) else { continue };
+            let Some(header_and_index) = self.bytes(segment, 0, u64::from(length))? else { continue };
+            if let Some(number) = format::other_format(&header_and_index) {
                 return Ok(Some(number));
             }
         }
@@ -123,20 +132,24 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
 
     /// Returns the batch that continues the log after `newest`. Tries the adjacent offset, then the start of each later
     /// segment, and finally searches past any corruption.
-    pub(super) fn next_after(&mut self, newest: Option<&Batch>, start: usize) -> Result<Option<Batch>, DiskError> {
+    pub(super) fn next_batch_after(
+        &mut self,
+        newest: Option<&Batch>,
+        start: usize,
+    ) -> Result<Option<Batch>, DiskError> {
         let (segment, offset) = newest.map_or((start, 0), |batch| (batch.segment, batch.end()));
         if segment >= self.segments.len() {
             return Ok(None);
         }
         if let Some(batch) = self.batch(segment, offset)?
-            && follows(newest, &batch)
+            && follows_directly(newest, &batch)
         {
             return Ok(Some(batch));
         }
         if newest.is_some() {
             for later in segment + 1..self.segments.len() {
                 if let Some(batch) = self.batch(later, 0)?
-                    && follows(newest, &batch)
+                    && follows_directly(newest, &batch)
                 {
                     return Ok(Some(batch));
                 }
@@ -151,11 +164,11 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         for segment in segment..self.segments.len() {
             while offset < self.segments[segment].bytes {
                 if let Some(batch) = self.batch(segment, offset)?
-                    && continues(newest, &batch)
+                    && can_follow(newest, &batch)
                 {
                     return Ok(Some(batch));
                 }
-                offset = self.past_blanks(segment, offset + u64::from(SECTOR_BYTES));
+                offset = self.skip_zero_sectors(segment, offset + u64::from(SECTOR_BYTES));
             }
             offset = 0;
         }
@@ -164,7 +177,7 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
 
     /// Skips the sectors in the window that start with a zero byte, since no magic does. This matters because every
     /// startup searches all preallocated, unwritten space.
-    fn past_blanks(&self, segment: usize, offset: u64) -> u64 {
+    fn skip_zero_sectors(&self, segment: usize, offset: u64) -> u64 {
         let within = offset.checked_sub(self.window.from).filter(|_| self.window.segment == segment);
         let rest = within.and_then(|within| self.window.bytes.get(within as usize..)).unwrap_or_default();
         let blanks = rest.chunks_exact(SECTOR_BYTES as usize).take_while(|sector| sector[0] == 0).count();
@@ -172,11 +185,13 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
     }
 
     /// Returns whether a batch header of this segment starts here, even if its checksum is invalid.
-    pub(super) fn is_claimed(&mut self, segment: usize, offset: u64) -> Result<bool, DiskError> {
-        let found = self.segments[segment];
+    pub(super) fn has_batch_header(&mut self, segment: usize, offset: u64) -> Result<bool, DiskError> {
+        let file = self.segments[segment];
         let fixed = self.bytes(segment, offset, u64::from(HEADER_BYTES))?;
-        let room = found.bytes.saturating_sub(offset);
-        Ok(fixed.is_some_and(|fixed| format::header_bytes(self.magic, &fixed, found.id, offset as u32, room).is_some()))
+        let available_bytes = file.bytes.saturating_sub(offset);
+        Ok(fixed.is_some_and(|fixed| {
+            format::header_bytes(self.magic, &fixed, file.id, offset as u32, available_bytes).is_some()
+        }))
     }
 }
 
@@ -202,16 +217,16 @@ impl Batch {
 ///
 /// A batch that an earlier recovery dropped as unreadable, but that is readable now, fails one of the three checks: its
 /// batch number or its positions have been reused, or its `previous` checksum does not match.
-fn continues(newest: Option<&Batch>, batch: &Batch) -> bool {
+fn can_follow(newest: Option<&Batch>, batch: &Batch) -> bool {
     newest.is_none_or(|newest| {
         let is_next = batch.header.batch == newest.header.batch + 1;
         batch.header.batch > newest.header.batch
-            && batch.header.mark() >= newest.header.last()
+            && batch.header.durable_position() >= newest.header.last()
             && (!is_next || batch.header.previous == newest.checksum)
     })
 }
 
 /// Returns whether `batch` can come after `newest` with no record missing in between.
-fn follows(newest: Option<&Batch>, batch: &Batch) -> bool {
-    continues(newest, batch) && newest.is_none_or(|newest| batch.header.mark() == newest.header.last())
+fn follows_directly(newest: Option<&Batch>, batch: &Batch) -> bool {
+    can_follow(newest, batch) && newest.is_none_or(|newest| batch.header.durable_position() == newest.header.last())
 }

@@ -14,10 +14,10 @@ use core::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::coverage::{Reached, marks, sometimes};
+use crate::types::coverage::{Reached, coverage_points, sometimes};
 
 use super::format::{self, Header, SECTOR_BYTES};
-use super::log::Held;
+use super::log::RetainedSegment;
 use super::reader::{Batch, Reader, SegmentFile};
 use super::{Disk, DiskError, Log, Options, OptionsError, SegmentId};
 
@@ -49,7 +49,7 @@ pub struct Lost {
 
 /// A partially written batch that recovery truncated. Nothing in it had been acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cut {
+pub struct TornTail {
     /// The segment that contained it.
     pub segment: SegmentId,
     /// Its offset in the segment.
@@ -72,7 +72,7 @@ pub struct Recovered {
     /// whether the node can continue before it appends anything.
     pub lost: Vec<Lost>,
     /// The torn tail, if there was one.
-    pub cut: Option<Cut>,
+    pub cut: Option<TornTail>,
 }
 
 /// An error while opening a log. Data that was readable before is unchanged.
@@ -136,19 +136,19 @@ impl Log {
         on_record: &mut dyn FnMut(Record),
     ) -> Result<(Self, Recovered), OpenError> {
         options.check().map_err(OpenError::Options)?;
-        let segments = list(disk)?;
+        let segments = list_segments(disk)?;
         let mut reader = Reader::new(disk, segments);
-        if let Some(theirs) = reader.other_format()? {
-            return Err(OpenError::Format { theirs });
+        if let Some(version) = reader.other_format()? {
+            return Err(OpenError::Format { theirs: version });
         }
-        let mut walk = Walk::new(reader, applied);
-        walk.recovered.last = LogPosition(options.counts_from);
-        walk.run(on_record)?;
-        walk.report_behind();
-        walk.settle_tail(options.block_bytes)?;
-        let log = walk.log(options);
+        let mut scan = RecoveryScan::new(reader, applied);
+        scan.recovered.last = LogPosition(options.counts_from);
+        scan.run(on_record)?;
+        scan.check_for_missing_tail();
+        scan.finalize_tail(options.block_bytes)?;
+        let log = scan.build_log(options);
         log.check_invariants();
-        Ok((log, walk.recovered))
+        Ok((log, scan.recovered))
     }
 }
 
@@ -158,10 +158,10 @@ impl Log {
 /// # Errors
 /// [`OpenError::Disk`] or [`OpenError::Mixed`].
 pub fn foreign_format<D: Disk + ?Sized>(disk: &mut D) -> Result<Option<u8>, OpenError> {
-    let segments = list(disk)?;
+    let segments = list_segments(disk)?;
     let mut reader = Reader::new(disk, segments);
-    if let Some(theirs) = reader.other_format()? {
-        return Ok(Some(theirs));
+    if let Some(version) = reader.other_format()? {
+        return Ok(Some(version));
     }
     for segment in 0..reader.segments.len() {
         if reader.batch(segment, 0)?.is_some() {
@@ -169,7 +169,7 @@ pub fn foreign_format<D: Disk + ?Sized>(disk: &mut D) -> Result<Option<u8>, Open
         }
     }
     // No segment starts with a readable batch. A corrupt format 1 log must not be mistaken for an empty one.
-    Ok(reader.for_format_1().next_after(None, 0)?.map(|_| 1))
+    Ok(reader.for_format_1().next_batch_after(None, 0)?.map(|_| 1))
 }
 
 /// Passes every readable record above `applied` of a format 1 log to `on_record`, in order. Distinguishes torn tails
@@ -182,14 +182,14 @@ pub fn read_format_1<D: Disk + ?Sized>(
     applied: LogPosition,
     on_record: &mut dyn FnMut(Record),
 ) -> Result<Recovered, OpenError> {
-    let segments = list(disk)?;
-    let mut walk = Walk::new(Reader::new(disk, segments).for_format_1(), applied);
-    walk.run(on_record)?;
-    walk.report_behind();
-    Ok(walk.recovered)
+    let segments = list_segments(disk)?;
+    let mut scan = RecoveryScan::new(Reader::new(disk, segments).for_format_1(), applied);
+    scan.run(on_record)?;
+    scan.check_for_missing_tail();
+    Ok(scan.recovered)
 }
 
-fn list<D: Disk + ?Sized>(disk: &mut D) -> Result<Vec<SegmentFile>, OpenError> {
+fn list_segments<D: Disk + ?Sized>(disk: &mut D) -> Result<Vec<SegmentFile>, OpenError> {
     let mut ids = disk.list()?;
     ids.sort_unstable();
     let mut segments: Vec<SegmentFile> = Vec::with_capacity(ids.len());
@@ -205,7 +205,7 @@ fn list<D: Disk + ?Sized>(disk: &mut D) -> Result<Vec<SegmentFile>, OpenError> {
 }
 
 /// The state of a recovery scan.
-struct Walk<'disk, D: ?Sized> {
+struct RecoveryScan<'disk, D: ?Sized> {
     reader: Reader<'disk, D>,
     applied: LogPosition,
     /// Index of the first segment to read. Earlier ones contain nothing above `applied`.
@@ -215,36 +215,36 @@ struct Walk<'disk, D: ?Sized> {
     /// The incompletely written batch that ended the scan. Its header still proves the earlier records durable.
     torn: Option<Batch>,
     /// The newest known position in each segment.
-    last_in: Vec<LogPosition>,
+    last_position_by_segment: Vec<LogPosition>,
     recovered: Recovered,
     reached: Reached,
 }
 
-impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
+impl<'disk, D: Disk + ?Sized> RecoveryScan<'disk, D> {
     fn new(reader: Reader<'disk, D>, applied: LogPosition) -> Self {
-        let last_in = reader.segments.iter().map(|_| LogPosition::ZERO).collect();
+        let last_position_by_segment = reader.segments.iter().map(|_| LogPosition::ZERO).collect();
         let recovered = Recovered { last: LogPosition::ZERO, records: 0, lost: Vec::new(), cut: None };
         let reached = Reached::default();
-        Self { reader, applied, start: 0, newest: None, torn: None, last_in, recovered, reached }
+        Self { reader, applied, start: 0, newest: None, torn: None, last_position_by_segment, recovered, reached }
     }
 
     fn run(&mut self, on_record: &mut dyn FnMut(Record)) -> Result<(), DiskError> {
         self.start = self.find_start()?;
         sometimes!(self.reached, self.start > 0, "recovery: old segments are skipped without being read");
-        while let Some(batch) = self.reader.next_after(self.newest.as_ref(), self.start)? {
+        while let Some(batch) = self.reader.next_batch_after(self.newest.as_ref(), self.start)? {
             sometimes!(
                 self.reached,
                 self.newest.as_ref().is_some_and(|newest| newest.segment < batch.segment),
                 "recovery: the log continues in the next segment"
             );
             sometimes!(self.reached, batch.header.index.is_empty(), "recovery: a commit marker is read");
-            if !self.take(&batch, on_record)? {
+            if !self.process_batch(&batch, on_record)? {
                 sometimes!(self.reached, "recovery: the newest batch is incomplete");
-                self.recovered.last = batch.header.mark();
+                self.recovered.last = batch.header.durable_position();
                 self.torn = Some(batch);
                 break;
             }
-            self.last_in[batch.segment] = batch.header.last();
+            self.last_position_by_segment[batch.segment] = batch.header.last();
             self.recovered.last = batch.header.last();
             self.newest = Some(batch);
         }
@@ -264,55 +264,55 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
     }
 
     /// Passes the records of a batch to `on_record`. Returns `false` if the batch is a torn tail.
-    fn take(&mut self, batch: &Batch, on_record: &mut dyn FnMut(Record)) -> Result<bool, DiskError> {
-        let wanted = batch.header.last() > self.applied;
-        let damaged = if wanted { self.damaged_records(batch)? } else { Vec::new() };
+    fn process_batch(&mut self, batch: &Batch, on_record: &mut dyn FnMut(Record)) -> Result<bool, DiskError> {
+        let has_unapplied_records = batch.header.last() > self.applied;
+        let corrupt = if has_unapplied_records { self.corrupt_records(batch)? } else { Vec::new() };
         let expected = self.newest.as_ref().map_or(self.applied, |newest| newest.header.last()).next();
         if batch.header.first > expected {
             sometimes!(self.reached, "recovery: batches are missing before a valid one");
-            self.lose(Lost { first: expected, last: Some(batch.header.mark()), label: None });
+            self.record_loss(Lost { first: expected, last: Some(batch.header.durable_position()), label: None });
         }
         // A batch was durable if another one follows it, or if the store has flushed part of it.
-        let proven = damaged.is_empty()
+        let was_durable = corrupt.is_empty()
             || batch.header.first <= self.applied
-            || self.reader.next_after(Some(batch), self.start)?.is_some();
-        if !proven {
+            || self.reader.next_batch_after(Some(batch), self.start)?.is_some();
+        if !was_durable {
             return Ok(false);
         }
         sometimes!(
             self.reached,
-            !wanted && !batch.header.index.is_empty(),
+            !has_unapplied_records && !batch.header.index.is_empty(),
             "recovery: a batch is already applied to the tree"
         );
-        if wanted {
-            self.hand_over(batch, &damaged, on_record)?;
+        if has_unapplied_records {
+            self.emit_records(batch, &corrupt, on_record)?;
         }
         Ok(true)
     }
 
     /// Returns the indexes of the records above `applied` that fail their checksums.
-    fn damaged_records(&mut self, batch: &Batch) -> Result<Vec<usize>, DiskError> {
+    fn corrupt_records(&mut self, batch: &Batch) -> Result<Vec<usize>, DiskError> {
         let Some(bytes) = self.reader.bytes(batch.segment, batch.offset(), u64::from(batch.header.bytes))? else {
             return Ok((0..batch.header.index.len()).collect());
         };
-        let damaged = placed(&batch.header).enumerate().filter(|(_, (position, from, entry))| {
+        let corrupt = record_locations(&batch.header).enumerate().filter(|(_, (position, from, entry))| {
             *position > self.applied && crc32c::crc32c(&bytes[*from..*from + entry.bytes as usize]) != entry.checksum
         });
-        Ok(damaged.map(|(at, _)| at).collect())
+        Ok(corrupt.map(|(at, _)| at).collect())
     }
 
-    fn hand_over(
+    fn emit_records(
         &mut self,
         batch: &Batch,
-        damaged: &[usize],
+        corrupt: &[usize],
         on_record: &mut dyn FnMut(Record),
     ) -> Result<(), DiskError> {
         let bytes = self.reader.bytes(batch.segment, batch.offset(), u64::from(batch.header.bytes))?;
-        let mut damaged = damaged.iter().copied().peekable();
-        for (at, (position, from, entry)) in placed(&batch.header).enumerate() {
-            if damaged.next_if_eq(&at).is_some() {
+        let mut corrupt = corrupt.iter().copied().peekable();
+        for (at, (position, from, entry)) in record_locations(&batch.header).enumerate() {
+            if corrupt.next_if_eq(&at).is_some() {
                 sometimes!(self.reached, "recovery: a corrupt record is reported");
-                self.lose(Lost { first: position, last: Some(position), label: Some(entry.label) });
+                self.record_loss(Lost { first: position, last: Some(position), label: Some(entry.label) });
             } else if position > self.applied {
                 // The window may have moved during the search for a later batch, so these bytes may come from a second
                 // read. Verify them again in case the disk returned different data.
@@ -322,33 +322,34 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
                         self.recovered.records += 1;
                         on_record(Record { position, label: entry.label, bytes });
                     }
-                    None => self.lose(Lost { first: position, last: Some(position), label: Some(entry.label) }),
+                    None => self.record_loss(Lost { first: position, last: Some(position), label: Some(entry.label) }),
                 }
             }
         }
         Ok(())
     }
 
-    fn lose(&mut self, lost: Lost) {
+    fn record_loss(&mut self, lost: Lost) {
         let lost = Lost { first: lost.first.max(self.applied.next()), ..lost };
         if lost.last.is_some_and(|last| last < lost.first) {
             return;
         }
         if self.recovered.lost.len() < LOST_MAX {
             self.recovered.lost.push(lost);
-        } else if let Some(widest) = self.recovered.lost.last_mut() {
-            *widest = Lost { first: widest.first, last: lost.last, label: None };
+        } else if let Some(last_loss) = self.recovered.lost.last_mut() {
+            *last_loss = Lost { first: last_loss.first, last: lost.last, label: None };
         }
     }
 
     /// Reports an unbounded loss if the log ends before the store's flushed position, or if a segment at its end is
     /// truncated.
-    fn report_behind(&mut self) {
+    fn check_for_missing_tail(&mut self) {
         let tail = self.newest.as_ref().map_or(0, |newest| newest.segment);
-        let shortened = self.reader.segments[tail.min(self.reader.segments.len())..].iter().any(|s| !s.is_whole());
+        let shortened =
+            self.reader.segments[tail.min(self.reader.segments.len())..].iter().any(|s| !s.is_full_length());
         if shortened || self.recovered.last < self.applied {
             sometimes!(self.reached, "recovery: the log ends before the tree's flushed position");
-            self.lose(Lost { first: self.recovered.last.next(), last: None, label: None });
+            self.record_loss(Lost { first: self.recovered.last.next(), last: None, label: None });
         }
     }
 
@@ -357,10 +358,10 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
     ///
     /// The order matters. The marker must not be durable before the batch it covers, and until the marker is durable, a
     /// torn batch may be the only evidence of a loss.
-    fn settle_tail(&mut self, block_bytes: u32) -> Result<(), DiskError> {
-        let ends = self.ends();
-        ends.iter().try_for_each(|(segment, offset)| self.note_cut(*segment, *offset))?;
-        let mut is_marked = false;
+    fn finalize_tail(&mut self, block_bytes: u32) -> Result<(), DiskError> {
+        let stale_batch_locations = self.stale_batch_locations();
+        stale_batch_locations.iter().try_for_each(|(segment, offset)| self.record_torn_tail(*segment, *offset))?;
+        let mut has_commit_marker = false;
         if let Some(newest) = self.newest.clone() {
             // The batch just read may exist only in the page cache, in pages that a failed sync left marked clean. A
             // sync alone would not write them.
@@ -371,31 +372,31 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
             // A commit marker asserts that the log ends there. Do not write one if the extent of a loss is unknown, or
             // the next recovery would not detect the loss.
             let is_end_known = self.recovered.lost.iter().all(|lost| lost.last.is_some());
-            is_marked = is_end_known && self.write_mark(&newest, block_bytes)?;
+            has_commit_marker = is_end_known && self.write_commit_marker(&newest, block_bytes)?;
         }
         sometimes!(
             self.reached,
-            is_marked && self.recovered.lost.is_empty() && self.recovered.cut.is_some(),
+            has_commit_marker && self.recovered.lost.is_empty() && self.recovered.cut.is_some(),
             "recovery: a commit marker overwrites the torn tail"
         );
         sometimes!(
             self.reached,
-            self.newest.is_some() && !is_marked,
+            self.newest.is_some() && !has_commit_marker,
             "recovery: no commit marker is written after the newest batch"
         );
-        if !is_marked && !self.recovered.lost.is_empty() {
+        if !has_commit_marker && !self.recovered.lost.is_empty() {
             sometimes!(self.reached, "recovery: a loss without a commit marker is left untouched");
             return Ok(());
         }
-        for (segment, offset) in ends {
-            let found = self.reader.segments[segment];
+        for (segment, offset) in stale_batch_locations {
+            let file = self.reader.segments[segment];
             let is_overwritten = self.newest.as_ref().is_some_and(|n| n.segment == segment && n.offset() == offset);
-            if !is_overwritten && offset + u64::from(SECTOR_BYTES) <= found.bytes {
+            if !is_overwritten && offset + u64::from(SECTOR_BYTES) <= file.bytes {
                 sometimes!(self.reached, "recovery: the start of a later segment is cleared");
                 // Write even if the sector reads as zeros: they may come from an earlier attempt whose sync failed.
                 let zeros = Bytes::from_static(&[0; SECTOR_BYTES as usize]);
-                self.reader.disk.write(found.id, offset, &[zeros])?;
-                self.reader.disk.sync(found.id)?;
+                self.reader.disk.write(file.id, offset, &[zeros])?;
+                self.reader.disk.sync(file.id)?;
             }
         }
         Ok(())
@@ -403,15 +404,15 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
 
     /// Writes a commit marker after `newest`, overwriting any torn batch. The write is one sector and therefore atomic.
     /// Returns `false` if the segment has no space left.
-    fn write_mark(&mut self, newest: &Batch, block_bytes: u32) -> Result<bool, DiskError> {
-        let found = self.reader.segments[newest.segment];
+    fn write_commit_marker(&mut self, newest: &Batch, block_bytes: u32) -> Result<bool, DiskError> {
+        let file = self.reader.segments[newest.segment];
         // Align the next batch to a block, even if the log was written with a smaller block size before.
         let end = (newest.end() + u64::from(SECTOR_BYTES)).next_multiple_of(u64::from(block_bytes));
-        if end > found.bytes {
+        if end > file.bytes {
             return Ok(false);
         }
         let header = Header {
-            segment: found.id,
+            segment: file.id,
             offset: newest.end() as u32,
             bytes: (end - newest.end()) as u32,
             batch: newest.header.batch + 1,
@@ -421,36 +422,36 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         };
         let (encoded, checksum) = header.encode();
         let padding = Bytes::from_static(&[0; SECTOR_BYTES as usize]).slice(encoded.len()..);
-        self.reader.disk.write(found.id, newest.end(), &[encoded, padding])?;
-        self.reader.disk.sync(found.id)?;
+        self.reader.disk.write(file.id, newest.end(), &[encoded, padding])?;
+        self.reader.disk.sync(file.id)?;
         self.newest = Some(Batch { segment: newest.segment, header, checksum });
         Ok(true)
     }
 
     /// Returns the locations where a stale batch could reappear, in segment order: after the newest batch, at the start
     /// of each later segment, and where the torn batch was found.
-    fn ends(&self) -> Vec<(usize, u64)> {
+    fn stale_batch_locations(&self) -> Vec<(usize, u64)> {
         let tail = self.newest.as_ref().map(|newest| (newest.segment, newest.end()));
         let later = tail.map_or(0, |(segment, _)| segment + 1)..self.reader.segments.len();
         let torn = self.torn.as_ref().map(|torn| (torn.segment, torn.offset()));
-        let ends = tail.into_iter().chain(later.map(|segment| (segment, 0))).chain(torn);
-        let mut ends: Vec<(usize, u64)> = ends.collect();
-        ends.sort_unstable();
-        ends.dedup();
-        ends
+        let stale_batch_locations = tail.into_iter().chain(later.map(|segment| (segment, 0))).chain(torn);
+        let mut stale_batch_locations: Vec<(usize, u64)> = stale_batch_locations.collect();
+        stale_batch_locations.sort_unstable();
+        stale_batch_locations.dedup();
+        stale_batch_locations
     }
 
-    fn note_cut(&mut self, segment: usize, offset: u64) -> Result<(), DiskError> {
-        if self.recovered.cut.is_none() && self.reader.is_claimed(segment, offset)? {
+    fn record_torn_tail(&mut self, segment: usize, offset: u64) -> Result<(), DiskError> {
+        if self.recovered.cut.is_none() && self.reader.has_batch_header(segment, offset)? {
             let records = self.reader.batch(segment, offset)?.map(|batch| batch.header.index.len() as u32);
             sometimes!(self.reached, "recovery: a torn batch is truncated");
             let segment = self.reader.segments[segment].id;
-            self.recovered.cut = Some(Cut { segment, offset: offset as u32, records });
+            self.recovered.cut = Some(TornTail { segment, offset: offset as u32, records });
         }
         Ok(())
     }
 
-    fn log(&self, options: Options) -> Log {
+    fn build_log(&self, options: Options) -> Log {
         let mut log = Log::empty(options);
         log.reached = self.reached;
         let segments = &self.reader.segments;
@@ -461,30 +462,34 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         // Segments after the tail were preallocated and never used, or start with a truncated batch. Recycling renames
         // them, which durably invalidates their content. Those that cannot become spares go to the front and are freed
         // by the first release.
-        for found in &segments[in_use..] {
-            let fits = found.is_whole() && found.id.bytes == log.options.segment_bytes;
-            if fits && log.spares.len() < log.options.spare_segments_max as usize {
+        for file in &segments[in_use..] {
+            let is_recyclable = file.is_full_length() && file.id.bytes == log.options.segment_bytes;
+            if is_recyclable && log.spares.len() < log.options.spare_segments_max as usize {
                 sometimes!(log.reached, "recovery: an unused segment is kept as a spare");
-                log.spares.push_back(found.id);
+                log.spares.push_back(file.id);
             } else {
                 sometimes!(log.reached, "recovery: unused segments wait for the first release");
-                log.held.push_back(Held { id: found.id, last: LogPosition::ZERO, whole: found.is_whole() });
+                log.retained.push_back(RetainedSegment {
+                    id: file.id,
+                    last: LogPosition::ZERO,
+                    is_full_length: file.is_full_length(),
+                });
             }
         }
         let mut last = LogPosition::ZERO;
-        for (at, found) in segments[..in_use].iter().enumerate() {
+        for (at, file) in segments[..in_use].iter().enumerate() {
             // Skipped segments contain nothing above `applied`.
-            last = last.max(if at < self.start { self.applied } else { self.last_in[at] });
-            log.held.push_back(Held { id: found.id, last, whole: found.is_whole() });
+            last = last.max(if at < self.start { self.applied } else { self.last_position_by_segment[at] });
+            log.retained.push_back(RetainedSegment { id: file.id, last, is_full_length: file.is_full_length() });
         }
         log.batch_next = self.newest.as_ref().map_or(1, |batch| batch.header.batch + 1);
         if let Some(newest) = &self.newest {
-            log.previous = newest.checksum;
-            log.unmarked = !newest.header.index.is_empty();
+            log.previous_checksum = newest.checksum;
+            log.needs_commit_marker = !newest.header.index.is_empty();
             let tail = newest.end().next_multiple_of(u64::from(log.options.block_bytes));
-            let found = segments[newest.segment];
-            log.tail = (found.is_whole() && tail <= found.bytes).then_some(tail as u32);
-            sometimes!(log.reached, log.unmarked, "recovery: the newest batch still needs a commit marker");
+            let file = segments[newest.segment];
+            log.tail = (file.is_full_length() && tail <= file.bytes).then_some(tail as u32);
+            sometimes!(log.reached, log.needs_commit_marker, "recovery: the newest batch still needs a commit marker");
         }
         log
     }
@@ -492,8 +497,8 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
 
 /// Returns the position, offset in the batch and index entry of each record. [`format::decode`] has checked that the
 /// records fit.
-fn placed(header: &Header) -> impl Iterator<Item = (LogPosition, usize, format::Entry)> {
-    let start = (header.first, header.payload_at() as usize);
+fn record_locations(header: &Header) -> impl Iterator<Item = (LogPosition, usize, format::Entry)> {
+    let start = (header.first, header.payload_offset() as usize);
     header.index.iter().scan(start, |(position, from), entry| {
         let item = (*position, *from, *entry);
         *position = position.next();
@@ -502,8 +507,8 @@ fn placed(header: &Header) -> impl Iterator<Item = (LogPosition, usize, format::
     })
 }
 
-marks! {
-    behind super::log::MARKS;
+coverage_points! {
+    after super::log::COVERAGE_POINTS;
     "recovery: a batch is already applied to the tree",
     "recovery: a corrupt record is reported",
     "recovery: a loss without a commit marker is left untouched",

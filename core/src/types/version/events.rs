@@ -5,7 +5,7 @@
 //! each replica that has coordinated a write of the key.
 //!
 //! A run may span a gap only if the gap is known to contain no event of this key, and only the actor itself knows that:
-//! see [`EventSet::follow`]. Other nodes list a new event separately until they merge a record that has the longer run.
+//! see [`EventSet::add_successor`]. Other nodes list a new event separately until they merge a record that has the longer run.
 //!
 //! See Preguica et al., *Dotted Version Vectors* (2010). The runs are from Malkhi and Terry, *Concise Version Vectors
 //! in WinFS* (DISC 2005).
@@ -51,7 +51,7 @@ const RUN_BYTES: usize = 28;
 
 impl EventSet {
     /// Returns a set with a single event.
-    pub(crate) fn one(Dot { actor, sequence }: Dot) -> Self {
+    pub(crate) fn single(Dot { actor, sequence }: Dot) -> Self {
         Self(alloc::vec![Run { actor, first: sequence, last: sequence }])
     }
 
@@ -61,24 +61,24 @@ impl EventSet {
     }
 
     /// Returns the number of runs.
-    pub(crate) fn runs(&self) -> usize {
+    pub(crate) fn run_count(&self) -> usize {
         self.0.len()
     }
 
     /// Returns whether the set contains `dot`.
-    pub(crate) fn has(&self, dot: Dot) -> bool {
-        self.run_of(dot.actor, dot.sequence, dot.sequence)
+    pub(crate) fn contains(&self, dot: Dot) -> bool {
+        self.contains_range(dot.actor, dot.sequence, dot.sequence)
     }
 
     /// Returns whether this set is a superset of `other`.
     pub(crate) fn covers(&self, other: &Self) -> bool {
-        other.0.iter().all(|run| self.run_of(run.actor, run.first, run.last))
+        other.0.iter().all(|run| self.contains_range(run.actor, run.first, run.last))
     }
 
-    fn run_of(&self, actor: Actor, first: u64, last: u64) -> bool {
+    fn contains_range(&self, actor: Actor, first: u64, last: u64) -> bool {
         // Find the last run that starts at or before `first`.
-        let behind = self.0.partition_point(|run| (run.actor, run.first) <= (actor, first));
-        behind.checked_sub(1).is_some_and(|at| self.0[at].actor == actor && last <= self.0[at].last)
+        let end = self.0.partition_point(|run| (run.actor, run.first) <= (actor, first));
+        end.checked_sub(1).is_some_and(|at| self.0[at].actor == actor && last <= self.0[at].last)
     }
 
     /// Adds all events of `other`.
@@ -88,11 +88,11 @@ impl EventSet {
         }
         self.0.extend_from_slice(&other.0);
         self.0.sort_unstable();
-        self.close_up();
+        self.coalesce();
     }
 
     /// Merges overlapping and adjacent runs.
-    fn close_up(&mut self) {
+    fn coalesce(&mut self) {
         self.0.dedup_by(|next, run| {
             let touches = next.actor == run.actor && next.first <= run.last.saturating_add(1);
             if touches {
@@ -109,11 +109,11 @@ impl EventSet {
 
     /// Adds a new event, given the actor's `previous` event on this key (0 if none). If a run contains `previous`, it
     /// is extended to the new event.
-    pub(crate) fn follow(&mut self, Dot { actor, sequence }: Dot, previous: u64) {
+    pub(crate) fn add_successor(&mut self, Dot { actor, sequence }: Dot, previous: u64) {
         assert!(previous < sequence, "an actor's sequence numbers increase");
         let first = match previous {
             0 => 1,
-            _ if self.run_of(actor, previous, previous) => previous,
+            _ if self.contains_range(actor, previous, previous) => previous,
             _ => sequence,
         };
         self.join(&Self(alloc::vec![Run { actor, first, last: sequence }]));
@@ -123,8 +123,8 @@ impl EventSet {
     pub(crate) fn without(&self, events: impl IntoIterator<Item = Dot>) -> Self {
         let mut runs = self.0.clone();
         for Dot { actor, sequence } in events {
-            let holds = |run: &Run| run.actor == actor && run.first <= sequence && sequence <= run.last;
-            let Some(at) = runs.iter().position(holds) else { continue };
+            let contains_event = |run: &Run| run.actor == actor && run.first <= sequence && sequence <= run.last;
+            let Some(at) = runs.iter().position(contains_event) else { continue };
             let run = runs[at];
             let parts = [Run { last: sequence - 1, ..run }, Run { first: sequence + 1, ..run }];
             runs.splice(at..=at, parts.into_iter().filter(|part| part.first <= part.last));
@@ -133,7 +133,7 @@ impl EventSet {
     }
 
     /// Removes this event and all later ones of its actor, because no client can have seen them yet.
-    pub(crate) fn forget_from(&mut self, Dot { actor, sequence }: Dot) {
+    pub(crate) fn truncate_from(&mut self, Dot { actor, sequence }: Dot) {
         self.0.retain_mut(|run| {
             if run.actor == actor {
                 run.last = run.last.min(sequence - 1);
@@ -148,7 +148,7 @@ impl EventSet {
     }
 
     /// Appends the encoding: the number of runs as `u16`, then the runs.
-    pub(crate) fn put(&self, out: &mut impl BufMut) {
+    pub(crate) fn encode_into(&self, out: &mut impl BufMut) {
         out.put_u16_le(
             u16::try_from(self.0.len())
                 .expect("a key has few actors and few siblings, so the number of runs fits in a u16"),
@@ -161,8 +161,8 @@ impl EventSet {
         }
     }
 
-    /// Decodes a set from the front of `bytes`. Returns `None` for input that [`Self::put`] could not have written.
-    pub(crate) fn take(bytes: &mut Bytes) -> Option<Self> {
+    /// Decodes a set from the front of `bytes`. Returns `None` for input that [`Self::encode_into`] could not have written.
+    pub(crate) fn decode_from(bytes: &mut Bytes) -> Option<Self> {
         let count = bytes.try_get_u16_le().ok()?;
         let mut runs = Vec::with_capacity(usize::from(count).min(bytes.len() / RUN_BYTES));
         for _ in 0..count {
@@ -171,8 +171,9 @@ impl EventSet {
             let (first, last) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
             runs.push(Run { actor: Actor { node, incarnation }, first, last });
         }
-        let is_apart = |pair: &[Run]| pair[0].actor != pair[1].actor || pair[1].first > pair[0].last.saturating_add(1);
-        let in_order = runs.is_sorted() && runs.windows(2).all(is_apart);
+        let is_separated =
+            |pair: &[Run]| pair[0].actor != pair[1].actor || pair[1].first > pair[0].last.saturating_add(1);
+        let in_order = runs.is_sorted() && runs.windows(2).all(is_separated);
         (in_order && runs.iter().all(|run| 0 < run.first && run.first <= run.last)).then_some(Self(runs))
     }
 }
@@ -192,19 +193,19 @@ mod tests {
     }
     fn set_of(events: &BTreeSet<(u32, u64)>) -> EventSet {
         let mut set = EventSet::default();
-        events.iter().rev().for_each(|&(node, sequence)| set.join(&EventSet::one(dot(node, sequence))));
+        events.iter().rev().for_each(|&(node, sequence)| set.join(&EventSet::single(dot(node, sequence))));
         set
     }
-    fn every() -> impl Iterator<Item = (u32, u64)> {
+    fn all_dots() -> impl Iterator<Item = (u32, u64)> {
         (1..4).flat_map(|node| (1..14).map(move |sequence| (node, sequence)))
     }
 
     proptest! {
         #[test]
-        fn it_is_the_set_that_it_stands_for(a in events(), b in events()) {
+        fn event_set_matches_reference_set(a in events(), b in events()) {
             let (set, other) = (set_of(&a), set_of(&b));
-            for (node, sequence) in every() {
-                prop_assert_eq!(set.has(dot(node, sequence)), a.contains(&(node, sequence)));
+            for (node, sequence) in all_dots() {
+                prop_assert_eq!(set.contains(dot(node, sequence)), a.contains(&(node, sequence)));
             }
             let rest = a.difference(&b).copied().collect();
             prop_assert_eq!(set.without(b.iter().map(|&(node, sequence)| dot(node, sequence))), set_of(&rest));
@@ -214,38 +215,41 @@ mod tests {
             let union = a.union(&b).copied().collect();
             prop_assert_eq!(&joined, &set_of(&union), "equal sets have the same representation");
             let mut bytes = Vec::new();
-            joined.put(&mut bytes);
+            joined.encode_into(&mut bytes);
             prop_assert_eq!(bytes.len(), joined.encoded_bytes());
-            prop_assert_eq!(EventSet::take(&mut bytes.into()), Some(joined));
+            prop_assert_eq!(EventSet::decode_from(&mut bytes.into()), Some(joined));
         }
     }
 
     #[test]
-    fn a_run_goes_on_only_from_where_its_actor_was() {
+    fn run_is_extended_only_from_previous_event() {
         let mut set = EventSet::default();
-        set.follow(dot(1, 4), 0);
+        set.add_successor(dot(1, 4), 0);
         assert!(
-            set.has(dot(1, 1)) && set.has(dot(1, 4)),
+            set.contains(dot(1, 1)) && set.contains(dot(1, 4)),
             "the first event on a key covers all earlier sequence numbers"
         );
-        set.follow(dot(1, 9), 4);
-        assert!(set.has(dot(1, 7)) && set.0.len() == 1);
-        set.follow(dot(1, 20), 15);
-        assert!(!set.has(dot(1, 15)) && set.has(dot(1, 20)), "event 15 may be a value that this replica has not seen");
+        set.add_successor(dot(1, 9), 4);
+        assert!(set.contains(dot(1, 7)) && set.0.len() == 1);
+        set.add_successor(dot(1, 20), 15);
+        assert!(
+            !set.contains(dot(1, 15)) && set.contains(dot(1, 20)),
+            "event 15 may be a value that this replica has not seen"
+        );
         assert_eq!((set.latest(dot(1, 1).actor), set.latest(dot(2, 1).actor)), (20, 0));
-        set.forget_from(dot(1, 9));
+        set.truncate_from(dot(1, 9));
         assert_eq!(set.latest(dot(1, 1).actor), 8);
     }
 
     #[test]
-    fn bytes_that_no_set_has_are_refused() {
+    fn malformed_encoding_is_rejected() {
         let run = |first: u64, last: u64| (dot(1, 1).actor, first, last);
         for runs in [vec![run(0, 3)], vec![run(5, 3)], vec![run(5, 6), run(1, 2)], vec![run(1, 2), run(3, 4)]] {
             let runs = runs.into_iter().map(|(actor, first, last)| Run { actor, first, last }).collect();
             let mut bytes = Vec::new();
-            EventSet(runs).put(&mut bytes);
-            assert_eq!(EventSet::take(&mut bytes.into()), None);
+            EventSet(runs).encode_into(&mut bytes);
+            assert_eq!(EventSet::decode_from(&mut bytes.into()), None);
         }
-        assert_eq!(EventSet::take(&mut Bytes::from_static(&[1, 0, 3])), None);
+        assert_eq!(EventSet::decode_from(&mut Bytes::from_static(&[1, 0, 3])), None);
     }
 }

@@ -27,18 +27,18 @@ impl Expiry {
     pub(super) const BYTES: usize = 16;
 
     /// Appends the encoding: the time it was set, then the expiry time (all ones for never).
-    pub(super) fn put(self, out: &mut impl BufMut) {
+    pub(super) fn encode_into(self, out: &mut impl BufMut) {
         out.put_u64_le(self.said.as_ticks());
         out.put_u64_le(self.ends.map_or(NEVER, Hlc::as_ticks));
     }
 
-    /// Decodes an expiry written by [`Self::put`] from the front of `bytes`.
-    pub(super) fn take(bytes: &mut Bytes) -> Option<Self> {
-        let said = Hlc::from_ticks(bytes.try_get_u64_le().ok()?)?;
-        let ends = match bytes.try_get_u64_le().ok()? {
+    /// Decodes an expiry written by [`Self::encode_into`] from the front of `bytes`.
+    pub(super) fn decode_from(bytes: &mut Bytes) -> Option<Self> {
+        let set_at = Hlc::from_ticks(bytes.try_get_u64_le().ok()?)?;
+        let expires_at = match bytes.try_get_u64_le().ok()? {
             NEVER => None,
             ticks => Some(Hlc::from_ticks(ticks)?),
         };
-        Some(Self { said, ends })
+        Some(Self { said: set_at, ends: expires_at })
     }
 }

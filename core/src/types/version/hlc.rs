@@ -36,13 +36,13 @@ impl Hlc {
         self.0
     }
     /// Converts a wall-clock time to a timestamp, saturating at [`Self::MAX`].
-    pub const fn of_wall(wall: WallTime) -> Self {
-        let ticks = wall.as_micros().saturating_mul(TICKS_PER_MICRO);
+    pub const fn of_wall_clock(wall_clock: WallTime) -> Self {
+        let ticks = wall_clock.as_micros().saturating_mul(TICKS_PER_MICRO);
         if ticks <= Self::MAX.0 { Self(ticks) } else { Self::MAX }
     }
-    /// Returns how far this timestamp is ahead of `wall`, rounded up, or zero if it is not ahead.
-    pub const fn ahead_of(self, wall: WallTime) -> Duration {
-        Duration::from_micros(self.0.saturating_sub(Self::of_wall(wall).0).div_ceil(TICKS_PER_MICRO))
+    /// Returns how far this timestamp is ahead of `wall_clock`, rounded up, or zero if it is not ahead.
+    pub const fn ahead_of(self, wall_clock: WallTime) -> Duration {
+        Duration::from_micros(self.0.saturating_sub(Self::of_wall_clock(wall_clock).0).div_ceil(TICKS_PER_MICRO))
     }
     /// Returns the time since `earlier`, rounded down, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
@@ -93,13 +93,13 @@ impl HybridClock {
     }
 
     /// Returns the largest timestamp observed from a peer since recovery, capped at the durable bound.
-    pub fn heard(&self) -> Hlc {
+    pub fn observed(&self) -> Hlc {
         self.seen.min(self.bound)
     }
 
     /// Returns the timestamp exposed to other nodes: the largest one issued or adopted, capped at the durable bound.
     pub fn shown(&self) -> Hlc {
-        self.last.max(self.heard())
+        self.last.max(self.observed())
     }
 
     /// Returns the inclusive upper bound on the timestamps that may be issued.
@@ -122,8 +122,8 @@ impl HybridClock {
 
     /// Returns the next timestamp without issuing it: above every timestamp issued or adopted, and not behind the wall
     /// clock.
-    pub fn preview(&self, wall: WallTime) -> Hlc {
-        self.last.max(self.seen).successor().max(Hlc::of_wall(wall))
+    pub fn preview(&self, wall_clock: WallTime) -> Hlc {
+        self.last.max(self.seen).successor().max(Hlc::of_wall_clock(wall_clock))
     }
 
     /// Issues a timestamp above `floor` and above every timestamp issued or adopted. Returns `None` while the durable
@@ -131,8 +131,8 @@ impl HybridClock {
     ///
     /// A `floor` ahead of this clock, such as a register's tag from another node, raises the result but does not
     /// advance the clock. Otherwise one node's fast clock would drag along every node that reads its versions.
-    pub fn stamp(&mut self, wall: WallTime, floor: Hlc) -> Option<Hlc> {
-        let own = self.preview(wall);
+    pub fn timestamp(&mut self, wall_clock: WallTime, floor: Hlc) -> Option<Hlc> {
+        let own = self.preview(wall_clock);
         if own > self.bound {
             return None;
         }
@@ -143,9 +143,9 @@ impl HybridClock {
     /// Adopts a peer's timestamp, unless it is too far ahead of the local wall clock.
     ///
     /// # Errors
-    /// Returns [`ClockAhead`] if the timestamp is more than `drift_max` ahead of `wall`. The clock is unchanged.
-    pub fn observe(&mut self, wall: WallTime, seen: Hlc, drift_max: Duration) -> Result<(), ClockAhead> {
-        judge(wall, seen, drift_max)?;
+    /// Returns [`ClockAhead`] if the timestamp is more than `drift_max` ahead of `wall_clock`. The clock is unchanged.
+    pub fn observe(&mut self, wall_clock: WallTime, seen: Hlc, drift_max: Duration) -> Result<(), ClockAhead> {
+        check_drift(wall_clock, seen, drift_max)?;
         self.seen = self.seen.max(seen);
         Ok(())
     }
@@ -154,13 +154,13 @@ impl HybridClock {
 /// Checks that a timestamp is within the allowed drift of the local wall clock.
 ///
 /// # Errors
-/// Returns [`ClockAhead`] if `stamp` is more than `drift_max` ahead of `wall`.
-pub(crate) fn judge(wall: WallTime, stamp: Hlc, drift_max: Duration) -> Result<(), ClockAhead> {
-    let limit = Hlc::of_wall(wall).later_by(drift_max);
-    if stamp <= limit {
+/// Returns [`ClockAhead`] if `stamp` is more than `drift_max` ahead of `wall_clock`.
+pub(crate) fn check_drift(wall_clock: WallTime, timestamp: Hlc, drift_max: Duration) -> Result<(), ClockAhead> {
+    let limit = Hlc::of_wall_clock(wall_clock).later_by(drift_max);
+    if timestamp <= limit {
         return Ok(());
     }
-    Err(ClockAhead { by_micros: (stamp.0 - Hlc::of_wall(wall).0) / TICKS_PER_MICRO })
+    Err(ClockAhead { by_micros: (timestamp.0 - Hlc::of_wall_clock(wall_clock).0) / TICKS_PER_MICRO })
 }
 
 #[cfg(test)]
@@ -169,74 +169,78 @@ mod tests {
 
     const DRIFT: Duration = Duration::from_millis(500);
 
-    fn wall(millis: u64) -> WallTime {
+    fn wall_clock(millis: u64) -> WallTime {
         WallTime::from_micros(millis * 1_000)
     }
-    fn open_clock() -> HybridClock {
+    fn unbounded_clock() -> HybridClock {
         let mut clock = HybridClock::recover(Hlc::ZERO);
         clock.allow(Hlc::MAX);
         clock
     }
 
     #[test]
-    fn stamps_rise_while_the_wall_stands_still_or_jumps_back() {
-        let mut clock = open_clock();
-        let first = clock.stamp(wall(10), Hlc::ZERO).unwrap();
-        let second = clock.stamp(wall(10), Hlc::ZERO).unwrap();
-        let third = clock.stamp(wall(3), Hlc::ZERO).unwrap();
-        assert_eq!(first, Hlc::of_wall(wall(10)));
+    fn timestamps_increase_when_wall_clock_stalls_or_jumps_back() {
+        let mut clock = unbounded_clock();
+        let first = clock.timestamp(wall_clock(10), Hlc::ZERO).unwrap();
+        let second = clock.timestamp(wall_clock(10), Hlc::ZERO).unwrap();
+        let third = clock.timestamp(wall_clock(3), Hlc::ZERO).unwrap();
+        assert_eq!(first, Hlc::of_wall_clock(wall_clock(10)));
         assert!(first < second);
         assert!(second < third);
     }
 
     #[test]
-    fn nothing_is_stamped_above_the_durable_bound() {
+    fn no_timestamp_is_issued_above_durable_bound() {
         let mut clock = HybridClock::recover(Hlc::ZERO);
-        assert_eq!(clock.stamp(wall(10), Hlc::ZERO), None);
-        clock.allow(Hlc::of_wall(wall(11)));
-        assert!(clock.stamp(wall(10), Hlc::ZERO).is_some());
-        assert_eq!(clock.stamp(wall(12), Hlc::ZERO), None);
+        assert_eq!(clock.timestamp(wall_clock(10), Hlc::ZERO), None);
+        clock.allow(Hlc::of_wall_clock(wall_clock(11)));
+        assert!(clock.timestamp(wall_clock(10), Hlc::ZERO).is_some());
+        assert_eq!(clock.timestamp(wall_clock(12), Hlc::ZERO), None);
     }
 
     #[test]
-    fn a_recovered_clock_starts_above_all_it_showed() {
-        let mut clock = open_clock();
+    fn recovered_clock_starts_above_all_issued_timestamps() {
+        let mut clock = unbounded_clock();
         clock.allow(Hlc::MAX);
-        let shown = clock.stamp(wall(10), Hlc::ZERO).unwrap();
-        let mut recovered = HybridClock::recover(Hlc::of_wall(wall(11)));
-        recovered.allow(Hlc::of_wall(wall(2_000)));
-        assert!(recovered.stamp(wall(1), Hlc::ZERO).unwrap() > shown);
+        let shown = clock.timestamp(wall_clock(10), Hlc::ZERO).unwrap();
+        let mut recovered = HybridClock::recover(Hlc::of_wall_clock(wall_clock(11)));
+        recovered.allow(Hlc::of_wall_clock(wall_clock(2_000)));
+        assert!(recovered.timestamp(wall_clock(1), Hlc::ZERO).unwrap() > shown);
     }
 
     #[test]
-    fn a_far_future_peer_is_refused_and_not_adopted() {
-        let mut clock = open_clock();
-        let far = Hlc::of_wall(wall(10_000));
-        assert_eq!(clock.observe(wall(1), far, DRIFT), Err(ClockAhead { by_micros: 9_999_000 }));
-        assert!(clock.stamp(wall(2), Hlc::ZERO).unwrap() < far);
+    fn far_future_peer_timestamp_is_rejected() {
+        let mut clock = unbounded_clock();
+        let far = Hlc::of_wall_clock(wall_clock(10_000));
+        assert_eq!(clock.observe(wall_clock(1), far, DRIFT), Err(ClockAhead { by_micros: 9_999_000 }));
+        assert!(clock.timestamp(wall_clock(2), Hlc::ZERO).unwrap() < far);
     }
 
     #[test]
-    fn a_reading_above_the_bound_is_not_forgotten() {
-        let mut clock = HybridClock::recover(Hlc::of_wall(wall(10)));
-        let reading = Hlc::of_wall(wall(300));
-        clock.observe(wall(10), reading, DRIFT).unwrap();
+    fn observed_timestamp_above_bound_is_remembered() {
+        let mut clock = HybridClock::recover(Hlc::of_wall_clock(wall_clock(10)));
+        let reading = Hlc::of_wall_clock(wall_clock(300));
+        clock.observe(wall_clock(10), reading, DRIFT).unwrap();
         assert_eq!(
-            clock.stamp(wall(11), Hlc::ZERO),
+            clock.timestamp(wall_clock(11), Hlc::ZERO),
             None,
             "a timestamp below an observed one would violate causal order"
         );
-        assert_eq!(clock.shown(), Hlc::of_wall(wall(10)), "a timestamp above the durable bound must not be exposed");
-        clock.allow(Hlc::of_wall(wall(400)));
+        assert_eq!(
+            clock.shown(),
+            Hlc::of_wall_clock(wall_clock(10)),
+            "a timestamp above the durable bound must not be exposed"
+        );
+        clock.allow(Hlc::of_wall_clock(wall_clock(400)));
         assert_eq!(clock.shown(), reading);
-        assert_eq!(clock.stamp(wall(12), Hlc::ZERO), Some(reading.successor()));
+        assert_eq!(clock.timestamp(wall_clock(12), Hlc::ZERO), Some(reading.successor()));
     }
 
     #[test]
-    fn a_floor_shapes_the_stamp_but_does_not_move_the_clock() {
-        let mut clock = open_clock();
-        let far = Hlc::of_wall(wall(10_000));
-        assert_eq!(clock.stamp(wall(1), far), Some(far.successor()));
-        assert!(clock.stamp(wall(2), Hlc::ZERO).unwrap() < far);
+    fn floor_raises_timestamp_without_advancing_clock() {
+        let mut clock = unbounded_clock();
+        let far = Hlc::of_wall_clock(wall_clock(10_000));
+        assert_eq!(clock.timestamp(wall_clock(1), far), Some(far.successor()));
+        assert!(clock.timestamp(wall_clock(2), Hlc::ZERO).unwrap() < far);
     }
 }

@@ -18,10 +18,10 @@ mod siblings;
 mod summary;
 
 pub use expiry::Expiry;
-pub(crate) use hlc::judge as judge_stamp;
+pub(crate) use hlc::check_drift as judge_stamp;
 pub use hlc::{ClockAhead, Hlc, HybridClock};
-pub use record::{Content, Record, Stamped, Values};
-pub use siblings::{Minted, Put, Sibling, Siblings};
+pub use record::{Content, Record, Values, VersionedValue};
+pub use siblings::{Put, PutResult, Sibling, Siblings};
 pub use summary::{CausalContext, NotAContext, Summary};
 
 use crate::types::id::{Epoch, Incarnation, NodeId};
@@ -44,10 +44,10 @@ impl Actor {
     /// A node that lost a replica and was given a new one no longer knows all the writes it made in the old one. It
     /// uses a different actor, so that its new records do not claim to cover those writes.
     #[must_use]
-    pub fn of_copy(self, life: Epoch) -> Self {
+    pub fn for_generation(self, generation: Epoch) -> Self {
         // The bootstrap generation keeps the incarnation. Any odd multiplier spreads later generations over the space
         // of random incarnations.
-        let spread = (life.0 - 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let spread = (generation.0 - 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Self { incarnation: Incarnation(self.incarnation.0 ^ spread), ..self }
     }
 }

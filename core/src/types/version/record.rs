@@ -9,7 +9,7 @@
 
 use super::siblings::{Siblings, VERSION_BYTES, put_version, take_version};
 use super::{Expiry, Hlc, Summary, Version};
-use crate::types::non_empty::Several;
+use crate::types::non_empty::NonEmpty;
 use alloc::boxed::Box;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ pub enum Content {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Record {
     /// The newest write (last-write-wins).
-    Stamped(Stamped),
+    Stamped(VersionedValue),
     /// All writes that have not been superseded. Boxed to keep the enum small.
     Siblings(Box<Siblings>),
 }
@@ -40,7 +40,7 @@ impl From<Siblings> for Record {
 
 /// A single write: its version, content and expiry.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamped {
+pub struct VersionedValue {
     /// The write's position in the key's order.
     pub version: Version,
     /// The written content. Becomes a tombstone when an expired value is removed.
@@ -50,7 +50,7 @@ pub struct Stamped {
 }
 
 /// The current values of a key: one value, or concurrent siblings in the same order on every node.
-pub type Values = Several<Bytes>;
+pub type Values = NonEmpty<Bytes>;
 
 impl Content {
     /// Returns the length of the value in bytes, or 0 for a tombstone.
@@ -76,29 +76,29 @@ impl core::fmt::Debug for Content {
     }
 }
 
-impl core::fmt::Debug for Stamped {
+impl core::fmt::Debug for VersionedValue {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        let mut told = f.debug_struct("Stamped");
-        told.field("version", &self.version).field("content", &self.content);
+        let mut debug = f.debug_struct("Stamped");
+        debug.field("version", &self.version).field("content", &self.content);
         // Most records never have an expiry.
         if let Some(expiry) = &self.expiry {
-            told.field("expiry", expiry);
+            debug.field("expiry", expiry);
         }
-        told.finish()
+        debug.finish()
     }
 }
 
 impl Record {
     /// Creates a record of a single write, without an expiry.
-    pub const fn stamped(version: Version, content: Content) -> Self {
-        Self::Stamped(Stamped { version, content, expiry: None })
+    pub const fn versioned(version: Version, content: Content) -> Self {
+        Self::Stamped(VersionedValue { version, content, expiry: None })
     }
 
     /// Returns this record with its expiry replaced. Has no effect on a `siblings` record.
     #[must_use]
-    pub fn ending(self, expiry: Option<Expiry>) -> Self {
+    pub fn with_expiry(self, expiry: Option<Expiry>) -> Self {
         match self {
-            Self::Stamped(stamped) => Self::Stamped(Stamped { expiry: expiry.map(Box::new), ..stamped }),
+            Self::Stamped(versioned) => Self::Stamped(VersionedValue { expiry: expiry.map(Box::new), ..versioned }),
             // Each sibling has its own expiry.
             Self::Siblings(_) => self,
         }
@@ -107,7 +107,7 @@ impl Record {
     /// Returns the summary of the writes this record has seen.
     pub fn summary(&self) -> Summary {
         match self {
-            Self::Stamped(Stamped { version, expiry, .. }) => Summary::ending(*version, expiry.as_deref()),
+            Self::Stamped(VersionedValue { version, expiry, .. }) => Summary::with_expiry(*version, expiry.as_deref()),
             Self::Siblings(siblings) => siblings.summary(),
         }
     }
@@ -116,13 +116,13 @@ impl Record {
     #[must_use]
     pub fn join(self, other: Self) -> Self {
         match (self, other) {
-            (Self::Stamped(held), Self::Stamped(came)) => {
-                let order = (came.version, &came.expiry).cmp(&(held.version, &held.expiry));
+            (Self::Stamped(stored), Self::Stamped(incoming)) => {
+                let order = (incoming.version, &incoming.expiry).cmp(&(stored.version, &stored.expiry));
                 // At equal version and expiry, a tombstone means that the value expired. It must not be resurrected.
-                let has_ended = order.is_eq() && came.content == Content::Tombstone;
-                Self::Stamped(if order.is_gt() || has_ended { came } else { held })
+                let has_expired = order.is_eq() && incoming.content == Content::Tombstone;
+                Self::Stamped(if order.is_gt() || has_expired { incoming } else { stored })
             }
-            (Self::Siblings(held), Self::Siblings(came)) => (*held).join(*came).into(),
+            (Self::Siblings(stored), Self::Siblings(incoming)) => (*stored).join(*incoming).into(),
             // A key never changes its mode, and replicas reject records of another mode, so a correct peer cannot cause
             // this.
             (siblings @ Self::Siblings(_), Self::Stamped(_)) | (Self::Stamped(_), siblings @ Self::Siblings(_)) => {
@@ -133,66 +133,66 @@ impl Record {
 
     /// Merges `incoming` into the `stored` record, if there is one.
     #[must_use]
-    pub fn joined(held: Option<Self>, came: Self) -> Self {
-        match held {
-            Some(held) => held.join(came),
-            None => came,
+    pub fn joined(stored: Option<Self>, incoming: Self) -> Self {
+        match stored {
+            Some(stored) => stored.join(incoming),
+            None => incoming,
         }
     }
 
     /// Returns the values that are live at time `at`, newest first. Returns `None` if the key is deleted or all values
     /// have expired.
     pub fn values(&self, at: Hlc) -> Option<Values> {
-        let stands = |ends: Option<Hlc>| ends.is_none_or(|ends| ends > at);
+        let is_live = |expires_at: Option<Hlc>| expires_at.is_none_or(|expires_at| expires_at > at);
         match self {
             Self::Siblings(siblings) => {
-                let standing = siblings.values().iter().rev().filter(|sibling| stands(sibling.ends));
-                Several::of(standing.map(|sibling| sibling.value.clone()).collect())
+                let live = siblings.values().iter().rev().filter(|sibling| is_live(sibling.ends));
+                NonEmpty::of(live.map(|sibling| sibling.value.clone()).collect())
             }
-            Self::Stamped(Stamped { content: Content::Value(value), expiry, .. }) => {
-                let ends = expiry.as_ref().and_then(|expiry| expiry.ends);
-                stands(ends).then(|| Values::one(value.clone()))
+            Self::Stamped(VersionedValue { content: Content::Value(value), expiry, .. }) => {
+                let expires_at = expiry.as_ref().and_then(|expiry| expiry.ends);
+                is_live(expires_at).then(|| Values::one(value.clone()))
             }
-            Self::Stamped(Stamped { content: Content::Tombstone, .. }) => None,
+            Self::Stamped(VersionedValue { content: Content::Tombstone, .. }) => None,
         }
     }
 
     /// Returns the causal context for a client that is shown only the newest value live at `at`. Returns `None` unless
     /// the record has multiple siblings.
-    pub fn seen_with_newest(&self, at: Hlc) -> Option<Summary> {
+    pub fn context_of_newest_value(&self, at: Hlc) -> Option<Summary> {
         match self {
-            Self::Siblings(siblings) if siblings.values().len() > 1 => Some(siblings.seen_with_newest(at)),
+            Self::Siblings(siblings) if siblings.values().len() > 1 => Some(siblings.context_of_newest_value(at)),
             Self::Siblings(_) | Self::Stamped(_) => None,
         }
     }
 
     /// Returns the expiry time of the newest value that is live at `at`, if it has one.
-    pub fn newest_ends(&self, at: Hlc) -> Option<Hlc> {
-        let stands = |ends: &Option<Hlc>| ends.is_none_or(|ends| ends > at);
+    pub fn newest_value_expiry(&self, at: Hlc) -> Option<Hlc> {
+        let is_live = |expires_at: &Option<Hlc>| expires_at.is_none_or(|expires_at| expires_at > at);
         match self {
-            Self::Siblings(siblings) => siblings.values().iter().rev().map(|sibling| sibling.ends).find(stands)?,
-            Self::Stamped(_) => self.ends().filter(|ends| *ends > at),
+            Self::Siblings(siblings) => siblings.values().iter().rev().map(|sibling| sibling.ends).find(is_live)?,
+            Self::Stamped(_) => self.earliest_expiry().filter(|expires_at| *expires_at > at),
         }
     }
 
     /// Returns the earliest expiry time of any value.
-    pub fn ends(&self) -> Option<Hlc> {
+    pub fn earliest_expiry(&self) -> Option<Hlc> {
         match self {
-            Self::Siblings(siblings) => siblings.ends(),
-            Self::Stamped(Stamped { content: Content::Value(_), expiry: Some(expiry), .. }) => expiry.ends,
+            Self::Siblings(siblings) => siblings.earliest_expiry(),
+            Self::Stamped(VersionedValue { content: Content::Value(_), expiry: Some(expiry), .. }) => expiry.ends,
             Self::Stamped(_) => None,
         }
     }
 
     /// Removes the values that have expired by time `by`. The summary is unchanged.
     #[must_use]
-    pub fn without_ended(self, by: Hlc) -> Self {
+    pub fn without_expired(self, by: Hlc) -> Self {
         match self {
-            Self::Siblings(siblings) => siblings.without_ended(by).into(),
-            Self::Stamped(stamped)
-                if stamped.expiry.as_ref().and_then(|expiry| expiry.ends).is_some_and(|at| at <= by) =>
+            Self::Siblings(siblings) => siblings.without_expired(by).into(),
+            Self::Stamped(versioned)
+                if versioned.expiry.as_ref().and_then(|expiry| expiry.ends).is_some_and(|at| at <= by) =>
             {
-                Self::Stamped(Stamped { content: Content::Tombstone, ..stamped })
+                Self::Stamped(VersionedValue { content: Content::Tombstone, ..versioned })
             }
             Self::Stamped(_) => self,
         }
@@ -201,7 +201,7 @@ impl Record {
     /// Returns whether the record has no value, which means that the key is deleted.
     pub fn is_deleted(&self) -> bool {
         match self {
-            Self::Stamped(Stamped { content, .. }) => *content == Content::Tombstone,
+            Self::Stamped(VersionedValue { content, .. }) => *content == Content::Tombstone,
             Self::Siblings(siblings) => siblings.values().is_empty(),
         }
     }
@@ -209,20 +209,20 @@ impl Record {
     /// Returns the total size of the values in bytes.
     pub fn value_bytes(&self) -> usize {
         match self {
-            Self::Stamped(Stamped { content, .. }) => content.len(),
+            Self::Stamped(VersionedValue { content, .. }) => content.len(),
             Self::Siblings(siblings) => siblings.value_bytes(),
         }
     }
 }
 
 /// Tag values for the first byte of an encoded record.
-const DELETED: u8 = 1;
+const TOMBSTONE: u8 = 1;
 const VALUE: u8 = 2;
 const SIBLINGS: u8 = 3;
-const ENDING: u8 = 4;
-const SIBLINGS_ENDING: u8 = 5;
+const WITH_EXPIRY: u8 = 4;
+const SIBLINGS_WITH_EXPIRY: u8 = 5;
 /// Size of the tag and the version.
-const STAMPED_HEAD_BYTES: usize = 1 + VERSION_BYTES;
+const VERSIONED_HEADER_BYTES: usize = 1 + VERSION_BYTES;
 
 /// The encoding of a record, shared by the log and the tree. The first byte is a tag:
 ///
@@ -235,8 +235,8 @@ impl Record {
     /// Returns the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         match self {
-            Self::Stamped(Stamped { content, expiry, .. }) => {
-                STAMPED_HEAD_BYTES + content.len() + expiry.as_ref().map_or(0, |_| 1 + Expiry::BYTES)
+            Self::Stamped(VersionedValue { content, expiry, .. }) => {
+                VERSIONED_HEADER_BYTES + content.len() + expiry.as_ref().map_or(0, |_| 1 + Expiry::BYTES)
             }
             Self::Siblings(siblings) => 1 + siblings.encoded_bytes(),
         }
@@ -245,19 +245,19 @@ impl Record {
     /// Appends the encoding except for the trailing value, and returns that value so that the log can share its buffer
     /// with the incoming message. Tombstones and siblings have no trailing value.
     pub fn put_head(&self, out: &mut BytesMut) -> Option<&Bytes> {
-        let Stamped { version, content, expiry } = match self {
-            Self::Stamped(stamped) => stamped,
+        let VersionedValue { version, content, expiry } = match self {
+            Self::Stamped(versioned) => versioned,
             Self::Siblings(siblings) => {
-                out.put_u8(if siblings.some_end() { SIBLINGS_ENDING } else { SIBLINGS });
-                siblings.put(out);
+                out.put_u8(if siblings.has_expiry() { SIBLINGS_WITH_EXPIRY } else { SIBLINGS });
+                siblings.encode_into(out);
                 return None;
             }
         };
         if let Some(expiry) = expiry {
-            out.put_u8(ENDING);
-            expiry.put(out);
+            out.put_u8(WITH_EXPIRY);
+            expiry.encode_into(out);
         }
-        out.put_u8(if *content == Content::Tombstone { DELETED } else { VALUE });
+        out.put_u8(if *content == Content::Tombstone { TOMBSTONE } else { VALUE });
         put_version(out, *version);
         match content {
             Content::Value(value) => Some(value),
@@ -278,21 +278,21 @@ impl Record {
     /// anything.
     pub fn decode(mut bytes: Bytes) -> Option<Self> {
         let mut kind = bytes.try_get_u8().ok()?;
-        if let SIBLINGS | SIBLINGS_ENDING = kind {
-            return Siblings::take(bytes, kind == SIBLINGS_ENDING).map(Self::from);
+        if let SIBLINGS | SIBLINGS_WITH_EXPIRY = kind {
+            return Siblings::decode(bytes, kind == SIBLINGS_WITH_EXPIRY).map(Self::from);
         }
         let mut expiry = None;
-        if kind == ENDING {
-            expiry = Some(Expiry::take(&mut bytes)?);
+        if kind == WITH_EXPIRY {
+            expiry = Some(Expiry::decode_from(&mut bytes)?);
             kind = bytes.try_get_u8().ok()?;
         }
         let version = take_version(&mut bytes)?;
         let content = match kind {
-            DELETED if bytes.is_empty() => Content::Tombstone,
+            TOMBSTONE if bytes.is_empty() => Content::Tombstone,
             VALUE => Content::Value(bytes),
             _ => return None,
         };
-        Some(Self::stamped(version, content).ending(expiry))
+        Some(Self::versioned(version, content).with_expiry(expiry))
     }
 
     /// Copies values shorter than `below` bytes into their own buffers, so that a long-lived record does not keep a
@@ -300,11 +300,13 @@ impl Record {
     #[must_use]
     pub fn detached(self, below: usize) -> Self {
         match self {
-            Self::Stamped(Stamped { version, content: Content::Value(value), expiry }) if value.len() < below => {
+            Self::Stamped(VersionedValue { version, content: Content::Value(value), expiry })
+                if value.len() < below =>
+            {
                 let content = Content::Value(Bytes::copy_from_slice(&value));
-                Self::Stamped(Stamped { version, content, expiry })
+                Self::Stamped(VersionedValue { version, content, expiry })
             }
-            Self::Stamped(stamped) => Self::Stamped(stamped),
+            Self::Stamped(versioned) => Self::Stamped(versioned),
             // Siblings share one buffer, so always copy them: one value must not keep the others alive.
             Self::Siblings(siblings) => siblings.detached().into(),
         }
@@ -320,7 +322,7 @@ mod tests {
 
     fn record() -> impl Strategy<Value = Record> {
         let expiry = proptest::option::of((0u64..3, proptest::option::of(0u64..3)));
-        (0u64..4, 0u32..3, 0u64..3, expiry, any::<bool>()).prop_map(|(ticks, node, sequence, expiry, has_ended)| {
+        (0u64..4, 0u32..3, 0u64..3, expiry, any::<bool>()).prop_map(|(ticks, node, sequence, expiry, has_expired)| {
             let actor = Actor { node: NodeId(node), incarnation: Incarnation(1) };
             let version = Version { hlc: Hlc::from_ticks(ticks).unwrap(), dot: Dot { actor, sequence } };
             // A version identifies one write, so derive the content from the version.
@@ -330,9 +332,9 @@ mod tests {
                 Content::Value(alloc::format!("{version}").into_bytes().into())
             };
             let at = |ticks| Hlc::from_ticks(ticks).unwrap();
-            let expiry = expiry.map(|(said, ends)| Expiry { said: at(said), ends: ends.map(at) });
-            let record = Record::stamped(version, content).ending(expiry);
-            if has_ended { record.without_ended(Hlc::MAX) } else { record }
+            let expiry = expiry.map(|(set_at, expires_at)| Expiry { said: at(set_at), ends: expires_at.map(at) });
+            let record = Record::versioned(version, content).with_expiry(expiry);
+            if has_expired { record.without_expired(Hlc::MAX) } else { record }
         })
     }
     fn merged(a: &Record, b: &Record) -> Record {
@@ -354,7 +356,7 @@ mod tests {
             prop_assert_eq!(merged(&a, &a), a);
         }
         #[test]
-        fn a_join_covers_both_and_is_summed_up_by_the_join_of_their_summaries(a in record(), b in record()) {
+        fn summary_of_join_is_join_of_summaries(a in record(), b in record()) {
             let (both, mut summary) = (merged(&a, &b).summary(), a.summary());
             summary.join(&b.summary());
             prop_assert!(both.covers(&a.summary()) && both.covers(&b.summary()));
@@ -363,13 +365,13 @@ mod tests {
     }
 
     #[test]
-    fn a_record_comes_back_from_its_bytes_and_others_are_refused() {
-        let value = Record::stamped("17.n2.i9.4".parse().unwrap(), Content::Value(Bytes::from_static(b"v")));
-        let deleted = Record::stamped("18.n2.i9.5".parse().unwrap(), Content::Tombstone);
+    fn record_round_trips_and_malformed_bytes_are_rejected() {
+        let value = Record::versioned("17.n2.i9.4".parse().unwrap(), Content::Value(Bytes::from_static(b"v")));
+        let deleted = Record::versioned("18.n2.i9.5".parse().unwrap(), Content::Tombstone);
         for record in [&value, &deleted] {
             let bytes = record.encode();
             assert_eq!((bytes.len(), Record::decode(bytes.clone())), (record.encoded_bytes(), Some(record.clone())));
-            for length in 0..STAMPED_HEAD_BYTES {
+            for length in 0..VERSIONED_HEADER_BYTES {
                 assert_eq!(Record::decode(bytes.slice(..length)), None, "{length} bytes");
             }
         }
@@ -378,7 +380,7 @@ mod tests {
             bytes[at] = byte;
             Record::decode(bytes.into())
         };
-        assert_eq!(changed(0, DELETED), None, "a tombstone has no value");
+        assert_eq!(changed(0, TOMBSTONE), None, "a tombstone has no value");
         assert_eq!(changed(0, 4), None, "wrong tag");
         assert_eq!(changed(8, 0xff), None, "timestamp out of range");
     }

@@ -8,7 +8,7 @@
 //! otherwise. A deletion thus leaves nothing but its event, and records can be joined in any order and any number of
 //! times.
 //!
-//! Exactly one replica assigns a put its dot, in a single storage step: see [`Siblings::mint`].
+//! Exactly one replica assigns a put its dot, in a single storage step: see [`Siblings::apply_put`].
 //!
 //! See Preguica, Baquero, Almeida, Fonte and Goncalves, *Dotted Version Vectors: Logical Clocks for Optimistic
 //! Replication* (2010), section 5. riak_kv#679, #1046 and #1188 show what goes wrong when two replicas assign a dot to
@@ -22,7 +22,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 /// Approximate overhead per value, in bytes.
-const VALUE_HEAD_BYTES: usize = 64;
+const VALUE_OVERHEAD_BYTES: usize = 64;
 
 /// A client's context may not grow a record beyond this many runs of events, plus one per allowed sibling. Genuine
 /// contexts stay far below this. Forged ones could grow a record until its summary no longer fits in a frame.
@@ -79,7 +79,7 @@ pub struct Put {
 
 /// The result of recording a put on the replica that assigns its dot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Minted {
+pub struct PutResult {
     /// The summary of the replica's previous record.
     pub old: Summary,
     /// The replica's new record.
@@ -96,10 +96,10 @@ impl Siblings {
     /// events of that actor. Returns `None` if the record has already seen this or a later event of the actor. The
     /// replica is then reusing sequence numbers, for example after a restore from an old backup, and other nodes would
     /// mistake the new write for the original one.
-    pub fn mint(held: Option<Self>, put: &Put) -> Option<Minted> {
+    pub fn apply_put(stored: Option<Self>, put: &Put) -> Option<PutResult> {
         let Put { version, ref content, ends, ref seen, values_max, bytes_max, is_alone } = *put;
         let mut record =
-            held.unwrap_or(Self { newest: Version::ABSENT, values: Vec::new(), seen: EventSet::default() });
+            stored.unwrap_or(Self { newest: Version::ABSENT, values: Vec::new(), seen: EventSet::default() });
         let old = record.summary();
         let (dot, previous) = (version.dot, record.seen.latest(version.dot.actor));
         if previous >= dot.sequence {
@@ -107,29 +107,30 @@ impl Siblings {
         }
         let mut context = seen.events().cloned().unwrap_or_default();
         // Ignore future events claimed by the context. Otherwise they would count as seen once they happen.
-        context.forget_from(dot);
-        let kept = |value: &&Sibling| !context.has(value.version.dot);
-        let size = |bytes: usize| bytes + VALUE_HEAD_BYTES;
-        let beside = record.values.iter().filter(kept).map(|one| size(one.value.len()));
-        let (count, bytes) = beside.fold((0, size(content.len())), |(count, bytes), one| (count + 1, bytes + one));
-        let is_crowded = count >= usize::from(values_max) || (count > 0 && bytes > bytes_max as usize);
+        context.truncate_from(dot);
+        let is_concurrent = |value: &&Sibling| !context.contains(value.version.dot);
+        let size = |bytes: usize| bytes + VALUE_OVERHEAD_BYTES;
+        let concurrent = record.values.iter().filter(is_concurrent).map(|sibling| size(sibling.value.len()));
+        let (count, bytes) =
+            concurrent.fold((0, size(content.len())), |(count, bytes), sibling| (count + 1, bytes + sibling));
+        let exceeds_sibling_limit = count >= usize::from(values_max) || (count > 0 && bytes > bytes_max as usize);
         let mut joined = record.seen.clone();
         joined.join(&context);
-        let grows = joined.runs() > record.seen.runs().max(RUNS_MAX + usize::from(values_max));
-        if is_crowded && matches!(content, Content::Value(_)) || grows {
-            return Some(Minted { old, record, seen: None });
+        let exceeds_run_limit = joined.run_count() > record.seen.run_count().max(RUNS_MAX + usize::from(values_max));
+        if exceeds_sibling_limit && matches!(content, Content::Value(_)) || exceeds_run_limit {
+            return Some(PutResult { old, record, seen: None });
         }
-        record.values.retain(|value| kept(&value));
-        record.values.extend(value_of(version, content, ends));
+        record.values.retain(|value| is_concurrent(&value));
+        record.values.extend(sibling_of(version, content, ends));
         record.values.sort_unstable_by_key(|value| value.version);
         record.newest = record.newest.max(version);
         record.seen = joined;
         match is_alone {
-            true => record.seen.join(&EventSet::one(dot)),
-            false => record.seen.follow(dot, previous),
+            true => record.seen.join(&EventSet::single(dot)),
+            false => record.seen.add_successor(dot, previous),
         }
-        let seen = record.seen_by(version, seen);
-        Some(Minted { old, record, seen: Some(seen) })
+        let seen = record.context_after_write(version, seen);
+        Some(PutResult { old, record, seen: Some(seen) })
     }
 
     /// Returns the causal context for the client that wrote `writer`: every event seen here except the remaining
@@ -141,28 +142,32 @@ impl Siblings {
     ///
     /// Returning only the client's own write would be wrong. A replica that missed that write would later mark it as
     /// seen, and keep the values it superseded forever.
-    pub fn seen_by(&self, writer: Version, before: &Summary) -> Summary {
-        let beside = self.values.iter().map(|value| value.version.dot).filter(|&other| other != writer.dot);
-        Summary::of_events(writer.max(before.newest()), self.seen.without(beside))
+    pub fn context_after_write(&self, writer: Version, before: &Summary) -> Summary {
+        let concurrent = self.values.iter().map(|value| value.version.dot).filter(|&other| other != writer.dot);
+        Summary::of_events(writer.max(before.newest()), self.seen.without(concurrent))
     }
 
-    /// See [`super::Record::seen_with_newest`].
-    pub(super) fn seen_with_newest(&self, at: Hlc) -> Summary {
-        let shown = self.values.iter().rfind(|one| one.ends.is_none_or(|ends| ends > at)).map(|one| one.version.dot);
-        let others = self.values.iter().map(|one| one.version.dot).filter(|dot| Some(*dot) != shown);
+    /// See [`super::Record::context_of_newest_value`].
+    pub(super) fn context_of_newest_value(&self, at: Hlc) -> Summary {
+        let shown = self
+            .values
+            .iter()
+            .rfind(|sibling| sibling.ends.is_none_or(|ends| ends > at))
+            .map(|sibling| sibling.version.dot);
+        let others = self.values.iter().map(|sibling| sibling.version.dot).filter(|dot| Some(*dot) != shown);
         Summary::of_events(self.newest, self.seen.without(others))
     }
 
     /// Merges two records into one that has seen the events of both.
     pub(super) fn join(self, other: Self) -> Self {
-        let Self { newest, values: ours, mut seen } = self;
-        let is_ours = |value: &Sibling| ours.iter().any(|our| our.version == value.version);
-        let new = other.values.iter().filter(|value| !seen.has(value.version.dot) && !is_ours(value)).cloned();
+        let Self { newest, values: local_values, mut seen } = self;
+        let is_local = |value: &Sibling| local_values.iter().any(|local| local.version == value.version);
+        let new = other.values.iter().filter(|value| !seen.contains(value.version.dot) && !is_local(value)).cloned();
         let new: Vec<Sibling> = new.collect();
-        let stands = |value: &Sibling| {
-            !other.seen.has(value.version.dot) || other.values.iter().any(|their| their.version == value.version)
+        let survives = |value: &Sibling| {
+            !other.seen.contains(value.version.dot) || other.values.iter().any(|remote| remote.version == value.version)
         };
-        let mut values: Vec<Sibling> = ours.into_iter().filter(stands).chain(new).collect();
+        let mut values: Vec<Sibling> = local_values.into_iter().filter(survives).chain(new).collect();
         values.sort_unstable_by_key(|value| value.version);
         seen.join(&other.seen);
         Self { newest: newest.max(other.newest), values, seen }
@@ -180,41 +185,41 @@ impl Siblings {
 
     /// Removes the values that have expired by time `by`. A replica that still has such a value treats it as superseded
     /// when it merges this record, which is harmless.
-    pub(super) fn without_ended(mut self, by: Hlc) -> Self {
+    pub(super) fn without_expired(mut self, by: Hlc) -> Self {
         self.values.retain(|value| value.ends.is_none_or(|ends| ends > by));
         self
     }
 
     /// Returns the earliest expiry time of any value.
-    pub fn ends(&self) -> Option<Hlc> {
+    pub fn earliest_expiry(&self) -> Option<Hlc> {
         self.values.iter().filter_map(|value| value.ends).min()
     }
 
     /// Returns whether any value has an expiry.
-    pub(super) fn some_end(&self) -> bool {
+    pub(super) fn has_expiry(&self) -> bool {
         self.values.iter().any(|value| value.ends.is_some())
     }
 
     pub(super) fn value_bytes(&self) -> usize {
-        self.values.iter().map(|one| one.value.len()).sum()
+        self.values.iter().map(|sibling| sibling.value.len()).sum()
     }
 
     pub(super) fn encoded_bytes(&self) -> usize {
-        let each = VERSION_BYTES + 4 + if self.some_end() { 8 } else { 0 };
+        let each = VERSION_BYTES + 4 + if self.has_expiry() { 8 } else { 0 };
         VERSION_BYTES + self.seen.encoded_bytes() + 2 + self.values.len() * each + self.value_bytes()
     }
 
     /// Appends the encoding: the newest version, the events seen and the number of values as `u16`. Each value follows
     /// as its version, its expiry time (`u64`, 0 for never; only if any value has one), its length as `u32` and its
     /// bytes.
-    pub(super) fn put(&self, out: &mut BytesMut) {
+    pub(super) fn encode_into(&self, out: &mut BytesMut) {
         put_version(out, self.newest);
-        self.seen.put(out);
+        self.seen.encode_into(out);
         out.put_u16_le(u16::try_from(self.values.len()).expect("each replica creates at most a few dozen siblings"));
-        let some_end = self.some_end();
+        let has_expiry = self.has_expiry();
         for Sibling { version, value, ends } in &self.values {
             put_version(out, *version);
-            if some_end {
+            if has_expiry {
                 out.put_u64_le(ends.map_or(0, Hlc::as_ticks));
             }
             out.put_u32_le(value.len() as u32);
@@ -224,33 +229,33 @@ impl Siblings {
 
     /// Decodes the output of [`Self::put`], with expiry times if `has_expiry` is set. Values are slices of `bytes`.
     /// Returns `None` for malformed input.
-    pub(super) fn take(mut bytes: Bytes, some_end: bool) -> Option<Self> {
+    pub(super) fn decode(mut bytes: Bytes, has_expiry: bool) -> Option<Self> {
         let newest = take_version(&mut bytes)?;
-        let seen = EventSet::take(&mut bytes)?;
+        let seen = EventSet::decode_from(&mut bytes)?;
         let count = usize::from(bytes.try_get_u16_le().ok()?);
         let mut values = Vec::with_capacity(count.min(bytes.len() / VERSION_BYTES));
         for _ in 0..count {
             let version = take_version(&mut bytes)?;
-            let ends = if some_end { Hlc::from_ticks(bytes.try_get_u64_le().ok()?)? } else { Hlc::ZERO };
+            let ends = if has_expiry { Hlc::from_ticks(bytes.try_get_u64_le().ok()?)? } else { Hlc::ZERO };
             let ends = (ends != Hlc::ZERO).then_some(ends);
             let length = bytes.try_get_u32_le().ok()? as usize;
             let value = (length <= bytes.len()).then(|| bytes.split_to(length))?;
             values.push(Sibling { version, value, ends });
         }
         let in_order = values.windows(2).all(|pair| pair[0].version < pair[1].version);
-        let are_seen = values.iter().all(|one| seen.has(one.version.dot) && one.version <= newest);
+        let are_covered = values.iter().all(|sibling| seen.contains(sibling.version.dot) && sibling.version <= newest);
         let record = Self { newest, values, seen };
-        (bytes.is_empty() && in_order && are_seen && record.some_end() == some_end).then_some(record)
+        (bytes.is_empty() && in_order && are_covered && record.has_expiry() == has_expiry).then_some(record)
     }
 
     /// Copies each value into its own buffer.
     pub(super) fn detached(mut self) -> Self {
-        self.values.iter_mut().for_each(|one| one.value = Bytes::copy_from_slice(&one.value));
+        self.values.iter_mut().for_each(|sibling| sibling.value = Bytes::copy_from_slice(&sibling.value));
         self
     }
 }
 
-fn value_of(version: Version, content: &Content, ends: Option<Hlc>) -> Option<Sibling> {
+fn sibling_of(version: Version, content: &Content, ends: Option<Hlc>) -> Option<Sibling> {
     match content {
         Content::Value(value) => Some(Sibling { version, value: value.clone(), ends }),
         Content::Tombstone => None,

@@ -28,12 +28,12 @@ use serde::{Deserialize, Serialize};
 pub struct Summary {
     newest: Version,
     /// Boxed to keep the common, version-only summary small.
-    more: Option<Box<More>>,
+    more: Option<Box<SummaryDetail>>,
 }
 
 /// The part of a summary beyond its newest version.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-enum More {
+enum SummaryDetail {
     /// All events seen. Used in `siblings` keyspaces, where a write supersedes only its context.
     Events(EventSet),
     /// The expiry of the newest write. A summary with an expiry is newer than one of the same version without.
@@ -50,32 +50,32 @@ impl Summary {
     }
 
     /// Like [`Self::of`], with the write's expiry.
-    pub(super) fn ending(newest: Version, expiry: Option<&Expiry>) -> Self {
-        Self { newest, more: expiry.map(|expiry| Box::new(More::Expiry(*expiry))) }
+    pub(super) fn with_expiry(newest: Version, expiry: Option<&Expiry>) -> Self {
+        Self { newest, more: expiry.map(|expiry| Box::new(SummaryDetail::Expiry(*expiry))) }
     }
 
     /// Returns the summary of a single event that supersedes nothing, as for a write to a `siblings` keyspace.
     pub fn of_event(version: Version) -> Self {
-        Self::of_events(version, EventSet::one(version.dot))
+        Self::of_events(version, EventSet::single(version.dot))
     }
 
     pub(super) fn of_events(newest: Version, events: EventSet) -> Self {
-        let more = (!events.is_empty()).then(|| Box::new(More::Events(events)));
-        Self { newest, more }
+        let detail = (!events.is_empty()).then(|| Box::new(SummaryDetail::Events(events)));
+        Self { newest, more: detail }
     }
 
     pub(super) fn events(&self) -> Option<&EventSet> {
         match self.more.as_deref() {
-            Some(More::Events(events)) => Some(events),
-            Some(More::Expiry(_)) | None => None,
+            Some(SummaryDetail::Events(events)) => Some(events),
+            Some(SummaryDetail::Expiry(_)) | None => None,
         }
     }
 
     /// Returns the expiry of the newest write, if one was ever set.
     pub fn expiry(&self) -> Option<&Expiry> {
         match self.more.as_deref() {
-            Some(More::Expiry(expiry)) => Some(expiry),
-            Some(More::Events(_)) | None => None,
+            Some(SummaryDetail::Expiry(expiry)) => Some(expiry),
+            Some(SummaryDetail::Events(_)) | None => None,
         }
     }
 
@@ -88,7 +88,7 @@ impl Summary {
     pub fn covers(&self, other: &Self) -> bool {
         match (self.events(), other.events()) {
             (None, None) => (self.newest, self.expiry()) >= (other.newest, other.expiry()),
-            (Some(ours), Some(theirs)) => ours.covers(theirs),
+            (Some(own_events), Some(other_events)) => own_events.covers(other_events),
             (Some(_), None) => other.is_absent(),
             (None, Some(_)) => false,
         }
@@ -96,10 +96,10 @@ impl Summary {
 
     /// Merges `other` into this summary.
     pub fn join(&mut self, other: &Self) {
-        if let (Some(More::Events(ours)), Some(More::Events(theirs))) =
+        if let (Some(SummaryDetail::Events(own_events)), Some(SummaryDetail::Events(other_events))) =
             (self.more.as_deref_mut(), other.more.as_deref())
         {
-            ours.join(theirs);
+            own_events.join(other_events);
         } else if self.events().is_none() && !self.covers(other) {
             self.more.clone_from(&other.more);
         }
@@ -118,41 +118,41 @@ impl Summary {
         let newest = xxhash_rust::xxh3::xxh3_64_with_seed(&newest, seed);
         match &self.more {
             None => newest,
-            Some(_) => xxhash_rust::xxh3::xxh3_64_with_seed(&self.more_to_bytes(), newest),
+            Some(_) => xxhash_rust::xxh3::xxh3_64_with_seed(&self.encode_detail(), newest),
         }
     }
 
     /// Encodes everything except [`Self::newest`]; usually the result is empty. An event set starts with its number of
     /// runs, and an expiry has 0 in that position.
-    pub(crate) fn more_to_bytes(&self) -> Bytes {
+    pub(crate) fn encode_detail(&self) -> Bytes {
         let mut bytes = Vec::new();
         match self.more.as_deref() {
             None => return Bytes::new(),
-            Some(More::Events(events)) => {
+            Some(SummaryDetail::Events(events)) => {
                 bytes.reserve_exact(events.encoded_bytes());
-                events.put(&mut bytes);
+                events.encode_into(&mut bytes);
             }
-            Some(More::Expiry(expiry)) => {
+            Some(SummaryDetail::Expiry(expiry)) => {
                 bytes.reserve_exact(2 + Expiry::BYTES);
                 bytes.put_u16_le(0);
-                expiry.put(&mut bytes);
+                expiry.encode_into(&mut bytes);
             }
         }
         bytes.into()
     }
 
-    /// Rebuilds a summary from its newest version and the output of [`Self::more_to_bytes`]. Returns `None` for
+    /// Rebuilds a summary from its newest version and the output of [`Self::encode_detail`]. Returns `None` for
     /// malformed input.
-    pub(crate) fn from_parts(newest: Version, mut more: Bytes) -> Option<Self> {
-        let summary = match more.first_chunk() {
-            _ if more.is_empty() => Self::of(newest),
+    pub(crate) fn from_parts(newest: Version, mut detail: Bytes) -> Option<Self> {
+        let summary = match detail.first_chunk() {
+            _ if detail.is_empty() => Self::of(newest),
             Some([0, 0]) => {
-                more.advance(2);
-                Self::ending(newest, Some(&Expiry::take(&mut more)?))
+                detail.advance(2);
+                Self::with_expiry(newest, Some(&Expiry::decode_from(&mut detail)?))
             }
-            _ => Self::of_events(newest, EventSet::take(&mut more)?),
+            _ => Self::of_events(newest, EventSet::decode_from(&mut detail)?),
         };
-        more.is_empty().then_some(summary)
+        detail.is_empty().then_some(summary)
     }
 }
 
@@ -176,9 +176,11 @@ impl fmt::Display for Summary {
         self.newest.fmt(f)?;
         match self.more.as_deref() {
             None => Ok(()),
-            Some(More::Events(events)) => write!(f, " having seen {events}"),
-            Some(More::Expiry(Expiry { ends: Some(ends), .. })) => write!(f, " until {}", ends.as_ticks()),
-            Some(More::Expiry(Expiry { ends: None, .. })) => f.write_str(" for ever"),
+            Some(SummaryDetail::Events(events)) => write!(f, " having seen {events}"),
+            Some(SummaryDetail::Expiry(Expiry { ends: Some(expires_at), .. })) => {
+                write!(f, " until {}", expires_at.as_ticks())
+            }
+            Some(SummaryDetail::Expiry(Expiry { ends: None, .. })) => f.write_str(" for ever"),
         }
     }
 }
@@ -202,7 +204,7 @@ impl fmt::Display for NotAContext {
 impl core::error::Error for NotAContext {}
 
 /// Tag values for the first byte of a context: a version alone, or a version and an event set.
-const ONE_WRITE: u8 = 1;
+const VERSION_ONLY: u8 = 1;
 const EVENTS: u8 = 2;
 
 /// Maximum size of an encoded context, which must fit in a frame. A genuine context lists at most each of a key's 1,024
@@ -225,7 +227,7 @@ impl CausalContext {
 
     /// Interprets the context for a key with the given versioning scheme. If replicas assign the dots, a context from
     /// another kind of key covers nothing.
-    pub(crate) fn seen_by(self, versions: Versions) -> Summary {
+    pub(crate) fn into_summary(self, versions: Versions) -> Summary {
         match (versions, self.0.events()) {
             (Versions::Home, None) => Summary::ABSENT,
             (Versions::Home, Some(_)) => self.0,
@@ -237,10 +239,10 @@ impl CausalContext {
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(1 + VERSION_BYTES);
         let events = self.0.events();
-        bytes.put_u8(if events.is_some() { EVENTS } else { ONE_WRITE });
+        bytes.put_u8(if events.is_some() { EVENTS } else { VERSION_ONLY });
         put_version(&mut bytes, self.0.newest);
         if let Some(events) = events {
-            events.put(&mut bytes);
+            events.encode_into(&mut bytes);
         }
         bytes
     }
@@ -250,21 +252,21 @@ impl CausalContext {
     /// # Errors
     /// Returns [`NotAContext`] for any other input.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, NotAContext> {
-        Self::read(Bytes::copy_from_slice(bytes)).ok_or(NotAContext)
+        Self::decode(Bytes::copy_from_slice(bytes)).ok_or(NotAContext)
     }
 
-    fn read(mut bytes: Bytes) -> Option<Self> {
+    fn decode(mut bytes: Bytes) -> Option<Self> {
         if bytes.len() > CONTEXT_BYTES_MAX {
             return None;
         }
         let kind = bytes.try_get_u8().ok()?;
         let newest = take_version(&mut bytes)?;
-        let fits = match kind {
-            ONE_WRITE => bytes.is_empty(),
+        let matches_tag = match kind {
+            VERSION_ONLY => bytes.is_empty(),
             EVENTS => !bytes.is_empty(),
             _ => false,
         };
-        let summary = fits.then(|| Summary::from_parts(newest, bytes))??;
+        let summary = matches_tag.then(|| Summary::from_parts(newest, bytes))??;
         (summary.events().is_some() == (kind == EVENTS)).then_some(Self(summary))
     }
 }
@@ -274,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_context_comes_back_from_its_own_bytes_and_from_no_others() {
+    fn context_round_trips_and_malformed_bytes_are_rejected() {
         for text in ["17.n2.i9.4", "0.n0.i0.1", "9223372036854775807.n4294967295.i18446744073709551615.1"] {
             let version: Version = text.parse().unwrap();
             for summary in [Summary::of(version), Summary::of_event(version)] {

@@ -8,50 +8,50 @@
 //! name is made to resolve to this machine (DNS rebinding). A request without the token must therefore have an IP
 //! address or `localhost` in its `Host` header.
 
-use super::connections::Caller;
+use super::connections::RequestOrigin;
 use crate::secret::Secret;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
 
 /// Returns `None` if the request is authorized. Otherwise returns an error response that explains how to get access.
-pub(super) fn refusal(token: Option<&Secret>, caller: Caller, headers: &HeaderMap) -> Option<Response> {
-    let offered = offered(headers);
-    if let (Some(token), Some(offered)) = (token, &offered)
-        && token.matches(offered)
+pub(super) fn check_access(token: Option<&Secret>, origin: RequestOrigin, headers: &HeaderMap) -> Option<Response> {
+    let presented = presented_token(headers);
+    if let (Some(token), Some(presented)) = (token, &presented)
+        && token.matches(presented)
     {
         return None;
     }
-    let asked_for = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    match (caller.is_local, token) {
-        (true, _) if is_address(asked_for) => None,
+    let host_header = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    match (origin.is_local, token) {
+        (true, _) if is_ip_or_localhost(host_header) => None,
         (_, Some(_)) => {
             let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate admin token\", charset=\"UTF-8\"")];
-            let words = if offered.is_some() { "invalid admin token\n" } else { "admin token required\n" };
-            Some((StatusCode::UNAUTHORIZED, challenge, words).into_response())
+            let message = if presented.is_some() { "invalid admin token\n" } else { "admin token required\n" };
+            Some((StatusCode::UNAUTHORIZED, challenge, message).into_response())
         }
         (true, None) => {
-            let words = "use an IP address of this machine, such as 127.0.0.1, instead of a host name, or set \
+            let message = "use an IP address of this machine, such as 127.0.0.1, instead of a host name, or set \
                  auth.admin_token_file\n";
-            Some((StatusCode::FORBIDDEN, words).into_response())
+            Some((StatusCode::FORBIDDEN, message).into_response())
         }
         (false, None) => {
-            let words = "this path is available only from the node's own machine; set auth.admin_token_file to allow remote \
+            let message = "this path is available only from the node's own machine; set auth.admin_token_file to allow remote \
                  access\n";
-            Some((StatusCode::FORBIDDEN, words).into_response())
+            Some((StatusCode::FORBIDDEN, message).into_response())
         }
     }
 }
 
 /// Returns whether a `Host` header is an IP address or `localhost`, with or without a port.
-fn is_address(host: &str) -> bool {
+fn is_ip_or_localhost(host: &str) -> bool {
     let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
     let name = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
     name == "localhost" || name.parse::<IpAddr>().is_ok()
 }
 
 /// Extracts the bearer token or basic authentication password from a request.
-pub(super) fn offered(headers: &HeaderMap) -> Option<Vec<u8>> {
+pub(super) fn presented_token(headers: &HeaderMap) -> Option<Vec<u8>> {
     let (scheme, rest) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
         return Some(rest.trim().as_bytes().to_vec());
@@ -65,15 +65,15 @@ pub(super) fn offered(headers: &HeaderMap) -> Option<Vec<u8>> {
 }
 
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let (mut bytes, mut bits, mut held) = (Vec::new(), 0_u32, 0);
-    for letter in text.trim_end_matches('=').bytes() {
-        let value = LETTERS.iter().position(|&known| known == letter)?;
+    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let (mut bytes, mut bits, mut bit_count) = (Vec::new(), 0_u32, 0);
+    for symbol in text.trim_end_matches('=').bytes() {
+        let value = ALPHABET.iter().position(|&known| known == symbol)?;
         bits = (bits << 6 | value as u32) & 0xffff;
-        held += 6;
-        if held >= 8 {
-            held -= 8;
-            bytes.push((bits >> held) as u8);
+        bit_count += 6;
+        if bit_count >= 8 {
+            bit_count -= 8;
+            bytes.push((bits >> bit_count) as u8);
         }
     }
     Some(bytes)
@@ -85,11 +85,11 @@ mod tests {
     use axum::http::HeaderValue;
 
     #[test]
-    fn only_this_machine_and_the_token_open_the_gate() {
+    fn only_local_requests_or_valid_token_are_authorized() {
         let token = Secret::new("hunter2");
         // Base64 for `any:hunter2` and `any:hunter3`.
         let (right, wrong) = ("Basic YW55Omh1bnRlcjI=", "Basic YW55Omh1bnRlcjM=");
-        for (is_local, host, authorization, with_token, without) in [
+        for (is_local, host, authorization, with_token, without_token) in [
             (true, "127.0.0.1:7401", None, 200, 200),
             (true, "[::1]:7401", None, 200, 200),
             (true, "localhost", None, 200, 200),
@@ -108,9 +108,9 @@ mod tests {
             if let Some(value) = authorization {
                 headers.insert(header::AUTHORIZATION, HeaderValue::from_static(value));
             }
-            for (token, expected) in [(Some(&token), with_token), (None, without)] {
-                let refused = refusal(token, Caller { is_local }, &headers);
-                let code = refused.map_or(200, |response| response.status().as_u16());
+            for (token, expected) in [(Some(&token), with_token), (None, without_token)] {
+                let rejection = check_access(token, RequestOrigin { is_local }, &headers);
+                let code = rejection.map_or(200, |response| response.status().as_u16());
                 assert_eq!(code, expected, "{is_local} {host} {authorization:?} {token:?}");
             }
         }

@@ -34,12 +34,12 @@ impl BoundedListener {
 
 /// The origin of a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Caller {
+pub(super) struct RequestOrigin {
     /// Whether the connection comes from this machine. A local proxy counts as local, whichever client it forwards for.
     pub(super) is_local: bool,
 }
 
-impl Connected<IncomingStream<'_, BoundedListener>> for Caller {
+impl Connected<IncomingStream<'_, BoundedListener>> for RequestOrigin {
     fn connect_info(stream: IncomingStream<'_, BoundedListener>) -> Self {
         *stream.remote_addr()
     }
@@ -47,23 +47,23 @@ impl Connected<IncomingStream<'_, BoundedListener>> for Caller {
 
 impl Listener for BoundedListener {
     type Io = Connection;
-    type Addr = Caller;
+    type Addr = RequestOrigin;
 
-    async fn accept(&mut self) -> (Connection, Caller) {
+    async fn accept(&mut self) -> (Connection, RequestOrigin) {
         let (stream, address) = Listener::accept(&mut self.listener).await;
         self.open.retain(|connection| !connection.is_closed());
         if self.open.len() >= CONNECTIONS_MAX {
             self.open.pop_front();
         }
-        let (keeps, closed) = oneshot::channel();
-        self.open.push_back(keeps);
-        let is_own = stream.local_addr().is_ok_and(|own| own.ip() == address.ip());
-        let caller = Caller { is_local: is_own || address.ip().to_canonical().is_loopback() };
-        (Connection { stream, closed: Some(closed) }, caller)
+        let (keep_open, closed) = oneshot::channel();
+        self.open.push_back(keep_open);
+        let is_same_host = stream.local_addr().is_ok_and(|own| own.ip() == address.ip());
+        let origin = RequestOrigin { is_local: is_same_host || address.ip().to_canonical().is_loopback() };
+        (Connection { stream, closed: Some(closed) }, origin)
     }
 
-    fn local_addr(&self) -> io::Result<Caller> {
-        Ok(Caller { is_local: true })
+    fn local_addr(&self) -> io::Result<RequestOrigin> {
+        Ok(RequestOrigin { is_local: true })
     }
 }
 

@@ -2,20 +2,21 @@
 //! restart.
 
 use super::Status;
-use crate::observe::epoch_history::{EpochChange, Steps};
+use crate::observe::epoch_history::{EpochChange, PartitionSteps};
 use crate::observe::log_tail::{LogLine, log_tail};
 use serde_json::{Value, json};
 
 /// Returns the log lines whose event name starts with `prefix`, in the format that `quorate cluster events` uses for
 /// all nodes.
-pub(super) fn events(status: &Status, of: &str) -> Value {
+pub(super) fn events(status: &Status, prefix: &str) -> Value {
     let cluster = status.cluster();
     let event = |line: &LogLine| {
         let mut event = log_line(line);
         event["node"] = cluster.own_name().into();
         event
     };
-    let events: Vec<Value> = log_tail().lines().iter().filter(|line| line.event.starts_with(of)).map(event).collect();
+    let events: Vec<Value> =
+        log_tail().lines().iter().filter(|line| line.event.starts_with(prefix)).map(event).collect();
     json!({ "schema": "quorate.events/1", "events": events })
 }
 
@@ -31,8 +32,8 @@ pub(super) fn epochs(status: &Status) -> Value {
 
 fn change(change: &EpochChange) -> Value {
     let EpochChange { time, after, epoch, term, members, voters, steps } = change;
-    let Steps { moves_begun, moves_done, moves_aborted, copies_out, copies_joining, copies_counted } = steps;
-    let members = members.iter().map(|(name, became)| json!({ "name": name, "change": became.label() }));
+    let PartitionSteps { moves_begun, moves_done, moves_aborted, copies_out, copies_joining, copies_counted } = steps;
+    let members = members.iter().map(|(name, member_change)| json!({ "name": name, "change": member_change.label() }));
     json!({
         "epoch": epoch, "after": after, "time": time, "summary": change.to_string(), "term": term,
         "members": members.collect::<Vec<_>>(), "voters": voters,

@@ -18,9 +18,9 @@
 //! levels, the password and error messages are therefore the same as on the client port. If a client password is set,
 //! it is taken from the `Authorization` header.
 
-use super::connections::Caller;
+use super::connections::RequestOrigin;
 use super::{Status, auth, json};
-use crate::client::{Answer, Answered, Asked, Connection, Verb, ask, text_or_base64};
+use crate::client::{Answer, Connection, KeyRequest, KeyResponse, Verb, send_request, text_or_base64};
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, Path, Query, State};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
@@ -33,13 +33,13 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
 /// Timeout for one command. It is longer than any timeout that a request may ask for.
-const PATIENCE: Duration = Duration::from_secs(65);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(65);
 const CONTEXT: HeaderName = HeaderName::from_static("x-quorate-context");
 const SLOPPY: HeaderName = HeaderName::from_static("x-quorate-sloppy");
 
 /// The admin endpoint's access to the node's keys.
 #[derive(Debug)]
-pub struct Data {
+pub struct KeyAccess {
     /// Hands one end of each in-process connection to the node.
     pub door: UnboundedSender<UnixStream>,
     /// Whether clients must authenticate with a password.
@@ -57,26 +57,26 @@ enum Condition<'h> {
 
 pub(super) async fn serve(
     State(status): State<Arc<Status>>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
+    ConnectInfo(origin): ConnectInfo<RequestOrigin>,
     Path(key): Path<String>,
     Query(query): Query<BTreeMap<String, String>>,
     method: Method,
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let Some(data) = status.data.get() else { return later("this node is not serving yet\n") };
-    let password = if data.has_password { auth::offered(&headers) } else { None };
+    let Some(data) = status.data.get() else { return retry_later("this node is not serving yet\n") };
+    let password = if data.has_password { auth::presented_token(&headers) } else { None };
     if data.has_password && password.is_none() {
         return challenge("client password required\n");
     }
     if !data.has_password
-        && let Some(refusal) = auth::refusal(status.token.as_ref(), caller, &headers)
+        && let Some(refusal) = auth::check_access(status.token.as_ref(), origin, &headers)
     {
         return refusal;
     }
     let condition = match condition(matches!(method, Method::GET | Method::HEAD), &headers) {
         Ok(condition) => condition,
-        Err(words) => return (StatusCode::BAD_REQUEST, words).into_response(),
+        Err(message) => return (StatusCode::BAD_REQUEST, message).into_response(),
     };
     if let Some(unknown) = query.keys().find(|name| *name != "level") {
         return (StatusCode::BAD_REQUEST, format!("unknown parameter '{unknown}'; the only parameter is 'level'\n"))
@@ -84,53 +84,55 @@ pub(super) async fn serve(
     }
     let context = headers.get(CONTEXT).and_then(|value| value.to_str().ok());
     let level = query.get("level").map(String::as_str);
-    let asked = Asked { key: key.as_bytes(), value: &body, level, context, ..Asked::default() };
-    match answer(data, password.as_deref(), &method, condition, &asked).await {
-        Ok(answered) => respond(&method, &headers, answered),
+    let request = KeyRequest { key: key.as_bytes(), value: &body, level, context, ..KeyRequest::default() };
+    match answer(data, password.as_deref(), &method, condition, &request).await {
+        Ok(result) => respond(&method, &headers, result),
         // A read is safe to retry. A write that was sent may have been applied.
-        Err(error) if method == Method::GET => later(format!("no response from the node: {error}\n")),
+        Err(error) if method == Method::GET => retry_later(format!("no response from the node: {error}\n")),
         Err(error) => unknown(&format!("no response from the node: {error}")),
     }
 }
 
 /// Executes the request on the node over a new in-process connection.
 async fn answer(
-    data: &Data,
+    data: &KeyAccess,
     password: Option<&[u8]>,
     method: &Method,
     condition: Condition<'_>,
-    asked: &Asked<'_>,
-) -> std::io::Result<Answered> {
-    let (ours, theirs) = UnixStream::pair()?;
-    ours.set_nonblocking(true)?;
-    data.door.send(theirs).map_err(|_| std::io::Error::other("this node is stopping"))?;
-    let mut connection = Connection::over(tokio::net::UnixStream::from_std(ours)?);
+    request: &KeyRequest<'_>,
+) -> std::io::Result<KeyResponse> {
+    let (client_end, node_end) = UnixStream::pair()?;
+    client_end.set_nonblocking(true)?;
+    data.door.send(node_end).map_err(|_| std::io::Error::other("this node is stopping"))?;
+    let mut connection = Connection::over(tokio::net::UnixStream::from_std(client_end)?);
     if let Some(password) = password
-        && let Some(words) = connection.authenticate(password, PATIENCE).await?
+        && let Some(arguments) = connection.authenticate(password, COMMAND_TIMEOUT).await?
     {
-        return Ok(Answered::plain(Answer::Failed(words)));
+        return Ok(KeyResponse::without_metadata(Answer::Failed(arguments)));
     }
-    let (key, value) = (asked.key, asked.value);
-    let words: Vec<&[u8]> = match (method == Method::DELETE, condition) {
+    let (key, value) = (request.key, request.value);
+    let arguments: Vec<&[u8]> = match (method == Method::DELETE, condition) {
         (_, Condition::None) => {
             let verb = match *method {
                 Method::GET | Method::HEAD => Verb::Get,
                 Method::DELETE => Verb::Delete,
                 _ => Verb::Put,
             };
-            return ask(&mut connection, verb, asked, PATIENCE).await;
+            return send_request(&mut connection, verb, request, COMMAND_TIMEOUT).await;
         }
         (true, Condition::Version(version)) => vec![b"DELEX", key, b"VERSION", version.as_bytes()],
         (true, Condition::Present) => vec![b"DELEX", key],
         // A delete on the condition that the key is absent could never delete anything.
         (true, Condition::Absent) => {
-            return Ok(Answered::plain(Answer::Failed("ERR DELETE supports If-Match, not If-None-Match".to_owned())));
+            return Ok(KeyResponse::without_metadata(Answer::Failed(
+                "ERR DELETE supports If-Match, not If-None-Match".to_owned(),
+            )));
         }
         (false, Condition::Version(version)) => vec![b"Q.CAS", key, b"VERSION", version.as_bytes(), value],
         (false, Condition::Absent) => vec![b"SET", key, value, b"NX"],
         (false, Condition::Present) => vec![b"SET", key, value, b"XX"],
     };
-    Ok(Answered::of_attempt(connection.call(&words, PATIENCE).await?))
+    Ok(KeyResponse::from_conditional_reply(connection.call(&arguments, COMMAND_TIMEOUT).await?))
 }
 
 /// Parses the precondition of a write from the headers. Reads have none here: [`respond`] handles their
@@ -154,16 +156,16 @@ fn condition(is_read: bool, headers: &HeaderMap) -> Result<Condition<'_>, &'stat
     }
 }
 
-fn respond(method: &Method, headers: &HeaderMap, answered: Answered) -> Response {
-    let sloppy = answered.is_sloppy().then(|| format!("hints={}", answered.hints));
-    let Answered { answer, version, context, siblings, .. } = answered;
+fn respond(method: &Method, headers: &HeaderMap, result: KeyResponse) -> Response {
+    let sloppy = result.is_sloppy().then(|| format!("hints={}", result.hints));
+    let KeyResponse { answer, version, context, siblings, .. } = result;
     let tag = version.map(|version| format!("\"{version}\""));
-    let is_known = || {
+    let is_unmodified = || {
         tag.is_some()
             && headers.get(header::IF_NONE_MATCH).map(|known| known.as_bytes()) == tag.as_deref().map(str::as_bytes)
     };
     let mut response = match answer {
-        Answer::Value(_) if is_known() => StatusCode::NOT_MODIFIED.into_response(),
+        Answer::Value(_) if is_unmodified() => StatusCode::NOT_MODIFIED.into_response(),
         Answer::Value(value) if siblings.is_empty() => value.into_response(),
         Answer::Value(first) => {
             let values: Vec<_> = std::iter::once(&first).chain(&siblings).map(|value| text_or_base64(value)).collect();
@@ -176,11 +178,12 @@ fn respond(method: &Method, headers: &HeaderMap, answered: Answered) -> Response
             "the key's current value does not satisfy the condition; nothing was changed\n",
         )
             .into_response(),
-        Answer::Unknown(words) => unknown(&words),
-        Answer::Failed(words) => refused(&words),
+        Answer::Unknown(message) => unknown(&message),
+        Answer::Failed(message) => rejection_response(&message),
     };
-    let told = [(header::ETAG, tag.filter(|_| method != Method::DELETE)), (CONTEXT, context), (SLOPPY, sloppy)];
-    for (name, value) in told {
+    let extra_headers =
+        [(header::ETAG, tag.filter(|_| method != Method::DELETE)), (CONTEXT, context), (SLOPPY, sloppy)];
+    for (name, value) in extra_headers {
         if let Some(value) = value.and_then(|value| value.parse().ok()) {
             response.headers_mut().insert(name, value);
         }
@@ -189,27 +192,27 @@ fn respond(method: &Method, headers: &HeaderMap, answered: Answered) -> Response
 }
 
 /// Builds the response for a request that had no effect. The error prefix determines whether a retry can succeed.
-fn refused(words: &str) -> Response {
-    match words.split(' ').next() {
-        Some("NOAUTH" | "WRONGPASS") => challenge(format!("{words}\n")),
-        _ if words.starts_with("ERR max number") => later(format!("{words}\n")),
-        Some("ERR" | "LEVEL" | "SIBLINGS") => (StatusCode::BAD_REQUEST, format!("{words}\n")).into_response(),
-        Some(_) | None => later(format!("{words}\n")),
+fn rejection_response(message: &str) -> Response {
+    match message.split(' ').next() {
+        Some("NOAUTH" | "WRONGPASS") => challenge(format!("{message}\n")),
+        _ if message.starts_with("ERR max number") => retry_later(format!("{message}\n")),
+        Some("ERR" | "LEVEL" | "SIBLINGS") => (StatusCode::BAD_REQUEST, format!("{message}\n")).into_response(),
+        Some(_) | None => retry_later(format!("{message}\n")),
     }
 }
 
-fn unknown(words: &str) -> Response {
-    (StatusCode::GATEWAY_TIMEOUT, format!("outcome unknown, the write may or may not have been applied: {words}\n"))
+fn unknown(message: &str) -> Response {
+    (StatusCode::GATEWAY_TIMEOUT, format!("outcome unknown, the write may or may not have been applied: {message}\n"))
         .into_response()
 }
 
-fn later(words: impl Into<String>) -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], words.into()).into_response()
+fn retry_later(message: impl Into<String>) -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], message.into()).into_response()
 }
 
-fn challenge(words: impl Into<String>) -> Response {
+fn challenge(message: impl Into<String>) -> Response {
     let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate clients\", charset=\"UTF-8\"")];
-    (StatusCode::UNAUTHORIZED, challenge, words.into()).into_response()
+    (StatusCode::UNAUTHORIZED, challenge, message.into()).into_response()
 }
 
 #[cfg(test)]
@@ -217,8 +220,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conditions_are_read_from_two_headers() {
-        for (matches, none_matches, expected) in [
+    fn condition_is_parsed_from_if_match_and_if_none_match() {
+        for (if_match, if_none_match, expected) in [
             (None, None, Ok(Condition::None)),
             (Some("*"), None, Ok(Condition::Present)),
             (None, Some("*"), Ok(Condition::Absent)),
@@ -229,19 +232,19 @@ mod tests {
             (Some("*"), Some("*"), Err(())),
         ] {
             let mut headers = HeaderMap::new();
-            for (name, value) in [(header::IF_MATCH, matches), (header::IF_NONE_MATCH, none_matches)] {
+            for (name, value) in [(header::IF_MATCH, if_match), (header::IF_NONE_MATCH, if_none_match)] {
                 value.map(|value| headers.insert(name, value.parse().unwrap()));
             }
-            assert_eq!(condition(false, &headers).map_err(drop), expected, "{matches:?} {none_matches:?}");
+            assert_eq!(condition(false, &headers).map_err(drop), expected, "{if_match:?} {if_none_match:?}");
             // A header on a read is never treated as a write precondition.
-            let of_read = if matches.is_none() { Ok(Condition::None) } else { Err(()) };
-            assert_eq!(condition(true, &headers).map_err(drop), of_read, "{matches:?} {none_matches:?}");
+            let expected_for_read = if if_match.is_none() { Ok(Condition::None) } else { Err(()) };
+            assert_eq!(condition(true, &headers).map_err(drop), expected_for_read, "{if_match:?} {if_none_match:?}");
         }
     }
 
     #[test]
-    fn what_may_pass_by_itself_is_told_from_what_will_not() {
-        for (words, code) in [
+    fn transient_errors_map_to_503_and_permanent_ones_to_4xx() {
+        for (message, code) in [
             ("ERR unknown option", 400),
             ("LEVEL 4 copies", 400),
             ("ERR max number of clients reached", 503),
@@ -249,7 +252,7 @@ mod tests {
             ("CLUSTERDOWN", 503),
             ("WRONGPASS", 401),
         ] {
-            assert_eq!(refused(words).status().as_u16(), code, "{words}");
+            assert_eq!(rejection_response(message).status().as_u16(), code, "{message}");
         }
     }
 }

@@ -53,8 +53,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-use connections::Caller;
-pub use keys::Data;
+use connections::RequestOrigin;
+pub use keys::KeyAccess;
 
 /// Time without an event loop iteration after which the loop is considered hung. A healthy loop iterates at least once
 /// per second.
@@ -64,15 +64,15 @@ pub const STANDSTILL_MAX: Duration = Duration::from_secs(5);
 pub struct Status {
     metrics: Arc<Metrics>,
     /// Returns the number of event loop iterations so far.
-    turns: Box<dyn Fn() -> u64 + Send + Sync>,
+    iterations: Box<dyn Fn() -> u64 + Send + Sync>,
     /// The last observed iteration count, and the time at which it was first seen.
-    last_turn: Mutex<(u64, Instant)>,
+    last_progress: Mutex<(u64, Instant)>,
     started: Instant,
     /// The cluster view: from the configuration at first, then from the running node.
     cluster: Mutex<watch::Receiver<Arc<ClusterView>>>,
     /// The admin token, which grants access from other machines.
     token: Option<Secret>,
-    data: OnceLock<Data>,
+    data: OnceLock<KeyAccess>,
     storage_open: AtomicBool,
     log_replayed: AtomicBool,
     draining: AtomicBool,
@@ -91,13 +91,13 @@ impl Status {
         metrics: Arc<Metrics>,
         cluster: ClusterView,
         token: Option<Secret>,
-        turns: impl Fn() -> u64 + Send + Sync + 'static,
+        iterations: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Self {
-        let last_turn = Mutex::new((turns(), Instant::now()));
+        let last_progress = Mutex::new((iterations(), Instant::now()));
         Self {
             metrics,
-            turns: Box::new(turns),
-            last_turn,
+            iterations: Box::new(iterations),
+            last_progress,
             started: Instant::now(),
             cluster: Mutex::new(watch::Sender::new(Arc::new(cluster)).subscribe()),
             token,
@@ -114,7 +114,7 @@ impl Status {
     }
 
     /// Enables key access through `/v1/kv/`.
-    pub fn open_data(&self, data: Data) {
+    pub fn open_data(&self, data: KeyAccess) {
         // This is called once per node, so the cell is still empty.
         let _ = self.data.set(data);
     }
@@ -124,24 +124,24 @@ impl Status {
     }
 
     /// Records that the storage is open and its log has been replayed.
-    pub fn storage_is_open(&self) {
+    pub fn set_storage_open(&self) {
         self.storage_open.store(true, Ordering::Relaxed);
         self.log_replayed.store(true, Ordering::Relaxed);
     }
 
     /// Records that the node is shutting down and accepts no new requests.
-    pub fn is_draining(&self) {
+    pub fn set_draining(&self) {
         self.draining.store(true, Ordering::Relaxed);
         self.metrics.set_node_state(NodeState::Draining);
     }
 
     /// Returns whether the event loop is making progress.
     fn is_alive(&self, now: Instant) -> bool {
-        let turns = (self.turns)();
+        let iterations = (self.iterations)();
         // Poisoning is harmless: both fields are written in one assignment.
-        let mut last = self.last_turn.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.0 != turns {
-            *last = (turns, now);
+        let mut last = self.last_progress.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.0 != iterations {
+            *last = (iterations, now);
         }
         now.duration_since(last.1) < STANDSTILL_MAX
     }
@@ -176,7 +176,7 @@ pub fn bind(address: &str) -> std::io::Result<std::net::TcpListener> {
 pub fn spawn(listener: std::net::TcpListener, status: Arc<Status>) -> std::io::Result<SocketAddr> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let address = listener.local_addr()?;
-    let router = router(status).into_make_service_with_connect_info::<Caller>();
+    let router = router(status).into_make_service_with_connect_info::<RequestOrigin>();
     tokio::spawn(async move {
         // The server runs until the runtime shuts down; axum retries a failed accept.
         let _ = axum::serve(connections::BoundedListener::new(listener), router).await;
@@ -197,7 +197,7 @@ fn router(status: Arc<Status>) -> Router {
         .route("/v1/ring", get(|State(status): State<Arc<Status>>| async move { json(&status::ring(&status)) }))
         .route("/ui/", get(|State(status): State<Arc<Status>>| async move { page::page(&status::report(&status)) }))
         .route("/ui", get(|| async { Redirect::permanent("/ui/") }))
-        .route_layer(from_fn_with_state(Arc::clone(&status), guard));
+        .route_layer(from_fn_with_state(Arc::clone(&status), require_authorization));
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -225,41 +225,44 @@ async fn readyz(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
     let checks = status.checks();
     let is_ready = checks.iter().all(|(_, passed)| *passed);
     let health = status.metrics.health();
-    let is_well = is_ready && (health.has_quorum() || !query.contains_key("quorum"));
-    let code = if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let is_ok = is_ready && (health.has_quorum() || !query.contains_key("quorum"));
+    let code = if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let is_verbose = query.contains_key("verbose");
     let mut text = String::new();
     for (name, passed) in checks.iter().filter(|(_, passed)| is_verbose || !passed) {
-        let mark = if *passed { "[+]" } else { "[-]" };
-        writeln!(text, "{mark}{name} {}", if *passed { "ok" } else { "failed" }).expect(STRING);
+        let prefix = if *passed { "[+]" } else { "[-]" };
+        writeln!(text, "{prefix}{name} {}", if *passed { "ok" } else { "failed" }).expect(STRING_WRITE_IS_INFALLIBLE);
     }
     if is_verbose {
-        health.members.iter().for_each(|member| writeln!(text, "member {member}").expect(STRING));
+        health.members.iter().for_each(|member| writeln!(text, "member {member}").expect(STRING_WRITE_IS_INFALLIBLE));
     }
-    health.disk.iter().for_each(|trouble| writeln!(text, "{} {trouble}", trouble.kind.label()).expect(STRING));
+    health
+        .disk
+        .iter()
+        .for_each(|problem| writeln!(text, "{} {problem}", problem.kind.label()).expect(STRING_WRITE_IS_INFALLIBLE));
     if !is_ready && !health.awaited.is_empty() {
         writeln!(text, "bootstrap needs every member to connect once; waiting for {}", health.awaited.join(", "))
-            .expect(STRING);
+            .expect(STRING_WRITE_IS_INFALLIBLE);
     }
-    let summary = match (is_ready, health.trouble()) {
+    let summary = match (is_ready, health.describe_problems()) {
         (false, _) => "not ready".to_owned(),
         (true, None) => "ok".to_owned(),
-        (true, Some(trouble)) if is_well => format!("degraded: {trouble}"),
-        (true, Some(trouble)) => format!("no quorum: {trouble}"),
+        (true, Some(problem)) if is_ok => format!("degraded: {problem}"),
+        (true, Some(problem)) => format!("no quorum: {problem}"),
     };
-    if let Some(why) = status.metrics.why_blank() {
-        writeln!(text, "this node is fenced: {why}").expect(STRING);
+    if let Some(reason) = status.metrics.fence_reason() {
+        writeln!(text, "this node is fenced: {reason}").expect(STRING_WRITE_IS_INFALLIBLE);
     }
-    writeln!(text, "{summary}").expect(STRING);
+    writeln!(text, "{summary}").expect(STRING_WRITE_IS_INFALLIBLE);
     (code, text).into_response()
 }
 
-const STRING: &str = "writing to a String cannot fail";
+const STRING_WRITE_IS_INFALLIBLE: &str = "writing to a String cannot fail";
 
 async fn metrics(State(status): State<Arc<Status>>) -> Response {
-    process_stats::measure(&status.metrics);
-    let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, kind)], status.metrics.encode()).into_response()
+    process_stats::update_process_metrics(&status.metrics);
+    let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    ([(header::CONTENT_TYPE, content_type)], status.metrics.encode()).into_response()
 }
 
 async fn events(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<String, String>>) -> Response {
@@ -271,21 +274,21 @@ async fn events(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
 }
 
 /// Middleware that rejects unauthorized requests.
-async fn guard(
+async fn require_authorization(
     State(status): State<Arc<Status>>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
+    ConnectInfo(caller): ConnectInfo<RequestOrigin>,
     request: Request,
     next: Next,
 ) -> Response {
-    match auth::refusal(status.token.as_ref(), caller, request.headers()) {
+    match auth::check_access(status.token.as_ref(), caller, request.headers()) {
         None => next.run(request).await,
         Some(refusal) => refusal,
     }
 }
 
 fn json(value: &serde_json::Value) -> Response {
-    let kind = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
-    (kind, format!("{value}\n")).into_response()
+    let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
+    (headers, format!("{value}\n")).into_response()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use quorate_console::stderr;
 use std::fs;
 
 /// Updates the `process_*` metrics and the count of dropped log lines.
-pub(super) fn measure(metrics: &Metrics) {
+pub(super) fn update_process_metrics(metrics: &Metrics) {
     // Only one thread calls this, so the counter cannot change between the read and the increment.
     metrics.log_lines_lost.inc_by(stderr::stderr().lost() - metrics.log_lines_lost.get());
     // If a file is unreadable, keep the previous value: a scrape must not fail.
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_found_whatever_the_program_is_called() {
+    fn proc_fields_are_parsed_for_any_program_name() {
         let stat = "17 (quo) rate (x) S 1 17 17 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 1 0 99 1000 200";
         assert_eq!(cpu_ticks(stat), Some(300));
         assert_eq!(cpu_ticks("17 (x) S"), None);

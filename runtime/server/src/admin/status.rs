@@ -7,9 +7,9 @@
 
 use super::history::log_line;
 use super::{Status, process_stats};
-use crate::join_request::Applicant;
-use crate::observe::health::{Copies, Health};
-use crate::observe::load::{Served, together};
+use crate::join_request::JoinRequest;
+use crate::observe::health::{Health, ReplicationStatus};
+use crate::observe::load::{LatencySummary, merge_samples};
 use crate::observe::log_tail::log_tail;
 use crate::observe::metrics::NodeState;
 use crate::view::ClusterView;
@@ -23,7 +23,7 @@ pub(super) fn report(status: &Status) -> Value {
     let (cluster, health) = (status.cluster(), status.metrics.health());
     let (verdict, summary) = status.metrics.summary(cluster.own_name(), &health);
     let partitions = health.partitions;
-    let keyspaces = cluster.founding().keyspaces().iter().map(|keyspace| {
+    let keyspaces = cluster.bootstrap().keyspaces().iter().map(|keyspace| {
         let (prefix, mode) = (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
         json!({ "prefix": prefix, "mode": mode, "n": keyspace.n, "r": keyspace.r, "w": keyspace.w })
     });
@@ -46,8 +46,8 @@ pub(super) fn report(status: &Status) -> Value {
     })
 }
 
-fn newcomer(card: &Applicant) -> Value {
-    json!({ "name": card.name, "peer": card.peer, "client": card.client, "admin": card.admin })
+fn newcomer(request: &JoinRequest) -> Value {
+    json!({ "name": request.name, "peer": request.peer, "client": request.client, "admin": request.admin })
 }
 
 /// `/v1/members`: the members in the format of `quorate cluster members`, without the per-node details.
@@ -68,37 +68,37 @@ pub(super) fn membership(status: &Status) -> Value {
 /// `/v1/ring`: the replicas of each partition. It changes only with the epoch.
 pub(super) fn ring(status: &Status) -> Value {
     let cluster = status.cluster();
-    json!({ "schema": "quorate.ring/1", "epoch": cluster.epoch(), "homes": cluster.homes() })
+    json!({ "schema": "quorate.ring/1", "epoch": cluster.epoch(), "homes": cluster.replicas() })
 }
 
 fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value> {
     let now = Instant::now();
-    let homes = cluster.homes();
+    let replicas = cluster.replicas();
     let entries = cluster.members().iter().enumerate().map(|(at, member)| {
-        let partitions = homes.iter().filter(|homes| homes.contains(&member.name.as_str())).count();
+        let partitions = replicas.iter().filter(|replicas| replicas.contains(&member.name.as_str())).count();
         let mut entry = json!({
             "id": member.id.0, "name": member.name, "peer": member.peer,
             "client": format!("{}:{}", member.host, member.port), "admin": member.admin, "partitions": partitions,
             "region": cluster.region_of(member.id), "leaving": cluster.is_leaving(member.id),
             "votes": cluster.is_voter(member.id), "lost": cluster.is_lost(member.id),
         });
-        let known = if at == cluster.me() {
+        let details = if at == cluster.me() {
             json!({ "state": "up", "for_us": micros(status.started.elapsed()), "node": node(status, health) })
         } else {
             // There is no information about other members until the node is running.
             let other = health.members.iter().find(|other| other.name == member.name);
             let since = other.and_then(|other| other.since);
-            let way = other.map(|other| other.way).unwrap_or_default();
+            let stats = other.map(|other| other.way).unwrap_or_default();
             json!({
-                "state": way.state.label(),
+                "state": stats.state.label(),
                 "for_us": since.map(|since| micros(now.saturating_duration_since(since))),
-                "round_trip_us": way.round_trip.map(|time| time.as_micros()),
-                "queued_bytes": way.queued_bytes,
+                "round_trip_us": stats.round_trip.map(|time| time.as_micros()),
+                "queued_bytes": stats.queued_bytes,
                 "node": null,
             })
         };
-        if let (Value::Object(entry), Value::Object(known)) = (&mut entry, known) {
-            entry.extend(known);
+        if let (Value::Object(entry), Value::Object(details)) = (&mut entry, details) {
+            entry.extend(details);
         }
         entry
     });
@@ -108,22 +108,24 @@ fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value
 /// Returns the details of this node.
 fn node(status: &Status, health: &Health) -> Value {
     let metrics = &status.metrics;
-    process_stats::measure(metrics);
-    let mut troubles: Vec<String> =
-        health.disk.iter().map(|found| format!("{}: {found}", found.kind.label())).collect();
-    troubles.extend(health.clock.iter().map(|why| format!("clock: {why}; new writes in lww keyspaces are rejected")));
-    let why_blank = metrics.why_blank().filter(|_| metrics.node_state() == NodeState::Blank);
-    troubles.extend(why_blank.map(|why| format!("fenced: {why}")));
+    process_stats::update_process_metrics(metrics);
+    let mut problems: Vec<String> =
+        health.disk.iter().map(|alarm| format!("{}: {alarm}", alarm.kind.label())).collect();
+    problems
+        .extend(health.clock.iter().map(|reason| format!("clock: {reason}; new writes in lww keyspaces are rejected")));
+    let fence_reason = metrics.fence_reason().filter(|_| metrics.node_state() == NodeState::Blank);
+    problems.extend(fence_reason.map(|reason| format!("fenced: {reason}")));
     if !status.is_alive(Instant::now()) {
-        troubles.push("stalled: the event loop has made no progress for 5 s".to_owned());
+        problems.push("stalled: the event loop has made no progress for 5 s".to_owned());
     }
     let seconds = metrics.load.seconds();
-    let newest = &seconds[seconds.len().saturating_sub(LOAD_SECONDS)..];
-    let sum = together(newest);
-    let served = |Served { count, p50_micros, p99_micros }| json!({ "count": count, "p50_us": p50_micros, "p99_us": p99_micros });
-    let minute = |figure: &dyn Fn(&crate::observe::load::Busy) -> u64| seconds.iter().map(figure).collect::<Vec<_>>();
+    let window = &seconds[seconds.len().saturating_sub(LOAD_SECONDS)..];
+    let sum = merge_samples(window);
+    let latency_json = |LatencySummary { count, p50_micros, p99_micros }| json!({ "count": count, "p50_us": p50_micros, "p99_us": p99_micros });
+    let minute =
+        |metric: &dyn Fn(&crate::observe::load::LoadSample) -> u64| seconds.iter().map(metric).collect::<Vec<_>>();
     let space = metrics.space();
-    let Copies { kept_for, equal, leader } = metrics.copies();
+    let ReplicationStatus { kept_for, equal, leader } = metrics.copies();
     let kept_for: Map<String, Value> = kept_for.into_iter().map(|(member, count)| (member, count.into())).collect();
     let equal = equal.into_iter().map(|(member, at)| (member, micros(at.elapsed()).into()));
     json!({
@@ -131,7 +133,7 @@ fn node(status: &Status, health: &Health) -> Value {
         "version": env!("CARGO_PKG_VERSION"),
         "commit": option_env!("QUORATE_COMMIT"),
         "uptime_us": micros(status.started.elapsed()),
-        "troubles": troubles,
+        "troubles": problems,
         "refused": health.is_refused,
         "bootstrapping": !health.awaited.is_empty(),
         "settings": metrics.shared_settings.get(),
@@ -142,7 +144,7 @@ fn node(status: &Status, health: &Health) -> Value {
         "memory_bytes": metrics.process_memory_bytes.get(),
         "kept_for": kept_for,
         // Computed from the current cluster view, because tools act on this value and it must not be a second old.
-        "refilling": status.cluster().refilling(),
+        "refilling": status.cluster().rebuilding_count(),
         "leader": leader,
         "equal_us": equal.collect::<Map<String, Value>>(),
         "repair_bytes": metrics.repair_bytes(),
@@ -150,9 +152,9 @@ fn node(status: &Status, health: &Health) -> Value {
         "clients": metrics.clients_connected(),
         "in_flight": metrics.in_flight.get(),
         "load": {
-            "seconds": newest.len(),
-            "reads": served(sum.reads()),
-            "writes": served(sum.writes()),
+            "seconds": window.len(),
+            "reads": latency_json(sum.reads()),
+            "writes": latency_json(sum.writes()),
             "failed": sum.failed,
         },
         "minute": {

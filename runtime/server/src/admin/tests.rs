@@ -5,13 +5,13 @@ use crate::observe::metrics::RequestResult;
 use std::sync::atomic::AtomicU64;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-struct Bench {
+struct Fixture {
     status: Arc<Status>,
-    turns: Arc<AtomicU64>,
+    iterations: Arc<AtomicU64>,
     metrics: Arc<Metrics>,
 }
 
-const THREE: &str = r#"
+const THREE_NODE_CONFIG: &str = r#"
     node = { id = "n1" }
     cluster = { name = "prod", partitions = 16 }
     [[member]]
@@ -29,116 +29,116 @@ const THREE: &str = r#"
     client = "c:2"
 "#;
 
-fn bench() -> Bench {
+fn fixture() -> Fixture {
     let metrics = Arc::new(Metrics::new("0.1.0", "abc", "1"));
-    let turns = Arc::new(AtomicU64::new(0));
-    let counted = Arc::clone(&turns);
-    let cluster = Config::load(Some(("q.toml", THREE)), [], &[]).unwrap().check().unwrap().view();
-    let status = Status::new(Arc::clone(&metrics), cluster, None, move || counted.load(Ordering::Relaxed));
+    let iterations = Arc::new(AtomicU64::new(0));
+    let counter = Arc::clone(&iterations);
+    let cluster = Config::load(Some(("q.toml", THREE_NODE_CONFIG)), [], &[]).unwrap().check().unwrap().view();
+    let status = Status::new(Arc::clone(&metrics), cluster, None, move || counter.load(Ordering::Relaxed));
     let status = Arc::new(status);
-    Bench { status, turns, metrics }
+    Fixture { status, iterations, metrics }
 }
 
 /// Sends a GET request over a real socket, on a single-threaded runtime like the node's. Returns the status line and
 /// the body.
-fn ask(status: &Arc<Status>, path: &str) -> (String, String) {
+fn http_get(status: &Arc<Status>, path: &str) -> (String, String) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let address = spawn(bind("127.0.0.1:0").unwrap(), Arc::clone(status)).unwrap();
         let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         (head.lines().next().unwrap().to_owned(), body.to_owned())
     })
 }
 
 #[test]
-fn a_node_is_ready_once_every_check_has_passed() {
-    let Bench { status, metrics, .. } = bench();
-    let (code, body) = ask(&status, "/readyz");
+fn node_is_ready_once_every_check_passes() {
+    let Fixture { status, metrics, .. } = fixture();
+    let (code, body) = http_get(&status, "/readyz");
     assert_eq!(code, "HTTP/1.1 503 Service Unavailable");
     let failing = "[-]storage-open failed\n[-]wal-replayed failed\n[-]ring-epoch-known failed\n[-]joined failed\n";
     assert_eq!(body, format!("{failing}not ready\n"));
-    status.storage_is_open();
+    status.set_storage_open();
     metrics.epoch.set(1);
-    assert_eq!(ask(&status, "/readyz").1, "[-]joined failed\nnot ready\n");
+    assert_eq!(http_get(&status, "/readyz").1, "[-]joined failed\nnot ready\n");
     metrics.set_node_state(NodeState::Ready);
-    assert_eq!(ask(&status, "/readyz"), ("HTTP/1.1 200 OK".to_owned(), "ok\n".to_owned()));
-    let verbose = ask(&status, "/readyz?verbose").1;
+    assert_eq!(http_get(&status, "/readyz"), ("HTTP/1.1 200 OK".to_owned(), "ok\n".to_owned()));
+    let verbose = http_get(&status, "/readyz?verbose").1;
     assert!(verbose.starts_with("[+]storage-open ok\n") && verbose.ends_with("[+]not-draining ok\nok\n"), "{verbose}");
-    status.is_draining();
-    assert_eq!(ask(&status, "/readyz").1, "[-]not-draining failed\nnot ready\n");
+    status.set_draining();
+    assert_eq!(http_get(&status, "/readyz").1, "[-]not-draining failed\nnot ready\n");
 }
 
 #[test]
-fn a_node_that_stays_out_says_why() {
-    let Bench { status, metrics, .. } = bench();
-    status.storage_is_open();
+fn fenced_node_reports_the_reason() {
+    let Fixture { status, metrics, .. } = fixture();
+    status.set_storage_open();
     metrics.epoch.set(1);
     metrics.set_node_state(NodeState::Blank);
-    metrics.set_why_blank("its disk was lost".to_owned());
-    let (code, body) = ask(&status, "/readyz");
+    metrics.set_fence_reason("its disk was lost".to_owned());
+    let (code, body) = http_get(&status, "/readyz");
     assert_eq!(code, "HTTP/1.1 503 Service Unavailable");
     assert_eq!(body, "[-]joined failed\nthis node is fenced: its disk was lost\nnot ready\n");
 }
 
 #[test]
-fn missing_members_degrade_a_node_but_do_not_unready_it() {
-    let Bench { status, metrics, .. } = bench();
-    status.storage_is_open();
+fn unreachable_members_leave_node_ready_but_degraded() {
+    let Fixture { status, metrics, .. } = fixture();
+    status.set_storage_open();
     metrics.epoch.set(1);
     metrics.set_node_state(NodeState::Ready);
     let partitions = PartitionHealth { ok: 0, quorum: 10, lost: 6, ..PartitionHealth::default() };
     let members = vec![MemberHealth { name: "n2".to_owned(), ..Default::default() }];
     metrics.set_health(Health { members, partitions, ..Health::default() });
-    let (code, body) = ask(&status, "/readyz");
+    let (code, body) = http_get(&status, "/readyz");
     assert_eq!(code, "HTTP/1.1 200 OK");
     assert_eq!(body, "degraded: cannot reach n2 (down); 6 of 16 partitions have no quorum\n");
-    let (code, body) = ask(&status, "/readyz?quorum");
+    let (code, body) = http_get(&status, "/readyz?quorum");
     assert_eq!(code, "HTTP/1.1 503 Service Unavailable", "?quorum fails while a partition has no quorum");
     assert_eq!(body, "no quorum: cannot reach n2 (down); 6 of 16 partitions have no quorum\n");
-    let verbose = ask(&status, "/readyz?verbose").1;
+    let verbose = http_get(&status, "/readyz?verbose").1;
     assert!(verbose.contains("\nmember n2 down, 0 bytes queued, 0 messages dropped\n"), "{verbose}");
-    assert_eq!(ask(&status, "/livez").0, "HTTP/1.1 200 OK", "liveness does not depend on peers");
+    assert_eq!(http_get(&status, "/livez").0, "HTTP/1.1 200 OK", "liveness does not depend on peers");
 }
 
 #[test]
-fn a_loop_that_stands_still_is_not_alive() {
-    let Bench { status, turns, .. } = bench();
+fn stalled_event_loop_fails_liveness() {
+    let Fixture { status, iterations, .. } = fixture();
     let begin = Instant::now();
     let after = |seconds: u64| begin + Duration::from_secs(seconds);
-    turns.store(1, Ordering::Relaxed);
+    iterations.store(1, Ordering::Relaxed);
     assert!(status.is_alive(after(1)));
     assert!(status.is_alive(after(5)));
     assert!(!status.is_alive(after(7)));
-    turns.store(2, Ordering::Relaxed);
+    iterations.store(2, Ordering::Relaxed);
     assert!(status.is_alive(after(60)), "the event loop is making progress again");
 }
 
 #[test]
-fn whoever_comes_is_answered_whatever_others_hold_open() {
-    let Bench { status, .. } = bench();
+fn new_connection_is_served_while_others_are_held_open() {
+    let Fixture { status, .. } = fixture();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let address = spawn(bind("127.0.0.1:0").unwrap(), Arc::clone(&status)).unwrap();
         let connect = || async { tokio::net::TcpStream::connect(address).await.unwrap() };
         // Some clients send nothing, some send a partial request, and some pipeline many requests and never read.
         let metrics = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(200);
-        let talks: [&[u8]; 3] = [b"", b"GET /live", &metrics];
+        let payloads: [&[u8]; 3] = [b"", b"GET /live", &metrics];
         let mut held = Vec::new();
-        for visitor in 0..4 * connections::CONNECTIONS_MAX {
+        for client in 0..4 * connections::CONNECTIONS_MAX {
             let stream = connect().await;
             // A partial write is fine here.
-            let _ = stream.try_write(talks[visitor % talks.len()]);
-            if visitor % 16 == 0 {
-                let mut answer = [0; 9];
+            let _ = stream.try_write(payloads[client % payloads.len()]);
+            if client % 16 == 0 {
+                let mut response = [0; 9];
                 let mut check = connect().await;
                 check.write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-                check.read_exact(&mut answer).await.unwrap();
-                assert_eq!(&answer, b"HTTP/1.1 ");
+                check.read_exact(&mut response).await.unwrap();
+                assert_eq!(&response, b"HTTP/1.1 ");
             }
             held.push(stream);
         }
@@ -150,9 +150,9 @@ fn whoever_comes_is_answered_whatever_others_hold_open() {
 }
 
 #[test]
-fn metrics_are_served_with_what_the_system_knows() {
-    let Bench { status, .. } = bench();
-    let (code, body) = ask(&status, "/metrics");
+fn metrics_include_process_stats() {
+    let Fixture { status, .. } = fixture();
+    let (code, body) = http_get(&status, "/metrics");
     assert_eq!(code, "HTTP/1.1 200 OK");
     assert!(body.contains("quorate_build_info") && body.ends_with("# EOF\n"), "{body}");
     if cfg!(target_os = "linux") {
@@ -162,28 +162,28 @@ fn metrics_are_served_with_what_the_system_knows() {
 }
 
 #[test]
-fn who_asks_for_what_is_not_there_is_told_what_is() {
-    let Bench { status, .. } = bench();
-    let (code, body) = ask(&status, "/other");
+fn not_found_response_lists_available_paths() {
+    let Fixture { status, .. } = fixture();
+    let (code, body) = http_get(&status, "/other");
     assert_eq!(code, "HTTP/1.1 404 Not Found");
     for name in ["status", "members", "ring", "epochs", "events"] {
         let path = format!("/v1/{name}");
         assert!(body.contains(&path), "{body}");
-        let document: serde_json::Value = serde_json::from_str(&ask(&status, &path).1).unwrap();
+        let document: serde_json::Value = serde_json::from_str(&http_get(&status, &path).1).unwrap();
         assert_eq!(document["schema"], format!("quorate.{name}/1"));
     }
-    assert_eq!(ask(&status, "/v1/events?since=1").0, "HTTP/1.1 400 Bad Request");
+    assert_eq!(http_get(&status, "/v1/events?since=1").0, "HTTP/1.1 400 Bad Request");
 }
 
 #[test]
-fn the_status_tells_of_the_cluster_and_of_this_node() {
-    let Bench { status, metrics, .. } = bench();
-    let ask_json = || {
-        let (code, body) = ask(&status, "/v1/status");
+fn status_describes_cluster_and_local_node() {
+    let Fixture { status, metrics, .. } = fixture();
+    let get_status = || {
+        let (code, body) = http_get(&status, "/v1/status");
         assert_eq!(code, "HTTP/1.1 200 OK");
         serde_json::from_str::<serde_json::Value>(&body).unwrap()
     };
-    let starting = ask_json();
+    let starting = get_status();
     assert_eq!((&starting["schema"], &starting["verdict"]), (&"quorate.status/1".into(), &"fail".into()));
     assert_eq!(starting["summary"], "n1 is starting");
     metrics.set_node_state(NodeState::Ready);
@@ -198,7 +198,7 @@ fn the_status_tells_of_the_cluster_and_of_this_node() {
         900,
     );
     metrics.load.end_second();
-    let report = ask_json();
+    let report = get_status();
     assert_eq!(
         report["summary"],
         "n2 down for 0 s, n3 down for 0 s; no quorum: only requests at consistency level one succeed"

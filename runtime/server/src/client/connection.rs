@@ -23,7 +23,7 @@ pub struct Connection<S = TcpStream> {
     /// The number of bytes of `input` that have been decoded.
     consumed: usize,
     /// Set if a call was abandoned, because the next reply may belong to that call.
-    is_spent: bool,
+    is_poisoned: bool,
 }
 
 impl Connection {
@@ -31,15 +31,15 @@ impl Connection {
     ///
     /// # Errors
     /// Returns the connection error, or `TimedOut`.
-    pub async fn open(address: &str, patience: Duration) -> io::Result<Self> {
-        Ok(Self::over(dial(address, patience).await?))
+    pub async fn open(address: &str, timeout: Duration) -> io::Result<Self> {
+        Ok(Self::over(dial(address, timeout).await?))
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Wraps an established stream.
     pub const fn over(stream: S) -> Self {
-        Connection { stream, output: Vec::new(), input: Vec::new(), consumed: 0, is_spent: false }
+        Connection { stream, output: Vec::new(), input: Vec::new(), consumed: 0, is_poisoned: false }
     }
 
     /// Queues a request for the next [`Connection::flush`].
@@ -63,9 +63,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Fails on an I/O error, or if the data is not a valid reply.
     pub async fn read(&mut self) -> io::Result<Reply> {
         loop {
-            let waiting = &self.input[self.consumed..];
+            let pending = &self.input[self.consumed..];
             let decoded =
-                decode(waiting).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
+                decode(pending).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
             if let Some((reply, length)) = decoded {
                 self.consumed += length;
                 if self.consumed == self.input.len() {
@@ -74,7 +74,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 }
                 return Ok(reply);
             }
-            if waiting.len() > REPLY_BYTES_MAX {
+            if pending.len() > REPLY_BYTES_MAX {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "the reply exceeds the maximum size"));
             }
             self.input.drain(..self.consumed);
@@ -92,22 +92,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     ///
     /// # Errors
     /// Fails like [`Connection::read`], on a timeout, or if an earlier call was abandoned.
-    pub async fn call(&mut self, arguments: &[&[u8]], patience: Duration) -> io::Result<Reply> {
-        if self.is_spent {
+    pub async fn call(&mut self, arguments: &[&[u8]], timeout: Duration) -> io::Result<Reply> {
+        if self.is_poisoned {
             return Err(io::Error::new(
                 io::ErrorKind::NotConnected,
                 "the connection is unusable because an earlier call was abandoned",
             ));
         }
-        self.is_spent = true;
+        self.is_poisoned = true;
         self.push(arguments);
         let exchange = async {
             self.flush().await?;
             self.read().await
         };
-        let ended = tokio::time::timeout(patience, exchange).await;
-        let reply = ended.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        self.is_spent = false;
+        let result = tokio::time::timeout(timeout, exchange).await;
+        let reply = result.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        self.is_poisoned = false;
         Ok(reply)
     }
 
@@ -115,9 +115,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     ///
     /// # Errors
     /// The same as for [`Connection::call`].
-    pub async fn authenticate(&mut self, password: &[u8], patience: Duration) -> io::Result<Option<String>> {
-        match self.call(&[b"AUTH", password], patience).await? {
-            Reply::Error(words) => Ok(Some(words)),
+    pub async fn authenticate(&mut self, password: &[u8], timeout: Duration) -> io::Result<Option<String>> {
+        match self.call(&[b"AUTH", password], timeout).await? {
+            Reply::Error(message) => Ok(Some(message)),
             _ => Ok(None),
         }
     }
@@ -127,8 +127,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 ///
 /// # Errors
 /// Returns the connection error, or `TimedOut`.
-pub async fn dial(address: &str, patience: Duration) -> io::Result<TcpStream> {
-    let connecting = tokio::time::timeout(patience, TcpStream::connect(address)).await;
+pub async fn dial(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+    let connecting = tokio::time::timeout(timeout, TcpStream::connect(address)).await;
     let stream = connecting.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     // If nothing listens on a port in the ephemeral range, the kernel may connect the socket to itself.
     if stream.local_addr()? == stream.peer_addr()? {
@@ -158,14 +158,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_an_array_of_bulk_strings() {
+    fn request_is_encoded_as_array_of_bulk_strings() {
         let mut output = Vec::new();
         encode(&mut output, &[b"SET", b"k", b""]);
         assert_eq!(output, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$0\r\n\r\n");
     }
 
     #[test]
-    fn replies_are_read_however_they_are_cut() {
+    fn fragmented_replies_are_reassembled() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -189,17 +189,17 @@ mod tests {
     }
 
     #[test]
-    fn a_late_reply_is_not_taken_for_that_of_the_next_call() {
+    fn late_reply_is_not_returned_to_next_call() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let (ours, mut theirs) = tokio::io::duplex(1 << 10);
-            let mut connection = Connection::over(ours);
-            theirs.write_all(b"+one\r\n").await.unwrap();
+            let (client_end, mut server_end) = tokio::io::duplex(1 << 10);
+            let mut connection = Connection::over(client_end);
+            server_end.write_all(b"+one\r\n").await.unwrap();
             let first = connection.call(&[b"GET", b"1"], Duration::from_secs(5)).await;
             assert_eq!(first.unwrap(), Reply::SimpleString(b"one".to_vec()));
             let second = connection.call(&[b"GET", b"2"], Duration::from_millis(5)).await;
             assert_eq!(second.unwrap_err().kind(), io::ErrorKind::TimedOut);
-            theirs.write_all(b"+two\r\n").await.unwrap();
+            server_end.write_all(b"+two\r\n").await.unwrap();
             let third = connection.call(&[b"GET", b"3"], Duration::from_secs(5)).await;
             assert_eq!(third.unwrap_err().kind(), io::ErrorKind::NotConnected);
         });

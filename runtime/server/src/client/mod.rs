@@ -46,7 +46,7 @@ pub enum Answer {
 
 /// The outcome of an operation, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answered {
+pub struct KeyResponse {
     /// The outcome.
     pub answer: Answer,
     /// The version that was read or assigned, if the reply includes one.
@@ -63,18 +63,26 @@ pub struct Answered {
     pub hints: u8,
 }
 
-impl Answered {
+impl KeyResponse {
     /// Creates a response without metadata.
-    pub fn plain(answer: Answer) -> Self {
-        Answered { answer, version: None, context: None, siblings: Vec::new(), via: Vec::new(), age_ms: None, hints: 0 }
+    pub fn without_metadata(answer: Answer) -> Self {
+        KeyResponse {
+            answer,
+            version: None,
+            context: None,
+            siblings: Vec::new(),
+            via: Vec::new(),
+            age_ms: None,
+            hints: 0,
+        }
     }
 
     /// Interprets the reply to a conditional write.
-    pub fn of_attempt(reply: Reply) -> Self {
+    pub fn from_conditional_reply(reply: Reply) -> Self {
         match reply {
-            Reply::Error(text) => failure(text),
-            Reply::Integer(0) | Reply::Null => Self::plain(Answer::Unmet),
-            _ => Self::plain(Answer::Stored),
+            Reply::Error(text) => interpret_error(text),
+            Reply::Integer(0) | Reply::Null => Self::without_metadata(Answer::Unmet),
+            _ => Self::without_metadata(Answer::Stored),
         }
     }
 
@@ -92,7 +100,7 @@ impl Answered {
 
 /// The parameters of one operation.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Asked<'a> {
+pub struct KeyRequest<'a> {
     /// The key.
     pub key: &'a [u8],
     /// The value to write.
@@ -113,86 +121,86 @@ pub struct Asked<'a> {
 ///
 /// # Errors
 /// Fails if no reply arrives. The outcome of a write is then unknown.
-pub async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
+pub async fn send_request<S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<S>,
     verb: Verb,
-    asked: &Asked<'_>,
-    patience: Duration,
-) -> io::Result<Answered> {
-    let mut words: Vec<&[u8]> = match verb {
-        Verb::Get => vec![b"Q.GET", asked.key],
-        Verb::Put => vec![b"Q.PUT", asked.key, asked.value],
-        Verb::Delete => vec![b"Q.DEL", asked.key],
-        Verb::Cas => [&[&b"Q.CAS"[..], asked.key], asked.when, &[asked.value]].concat(),
+    request: &KeyRequest<'_>,
+    timeout: Duration,
+) -> io::Result<KeyResponse> {
+    let mut arguments: Vec<&[u8]> = match verb {
+        Verb::Get => vec![b"Q.GET", request.key],
+        Verb::Put => vec![b"Q.PUT", request.key, request.value],
+        Verb::Delete => vec![b"Q.DEL", request.key],
+        Verb::Cas => [&[&b"Q.CAS"[..], request.key], request.when, &[request.value]].concat(),
     };
-    let options = [("LEVEL", asked.level), ("CTX", asked.context), ("VERSION", asked.presented)];
+    let options = [("LEVEL", request.level), ("CTX", request.context), ("VERSION", request.presented)];
     for (name, value) in options {
         if let Some(value) = value {
-            words.extend([name.as_bytes(), value.as_bytes()]);
+            arguments.extend([name.as_bytes(), value.as_bytes()]);
         }
     }
-    let sequence = asked.id.map(|(_, sequence)| sequence.to_string()).unwrap_or_default();
-    if let Some((client, _)) = asked.id {
-        words.extend([b"ID", client.as_bytes(), sequence.as_bytes()]);
+    let sequence = request.id.map(|(_, sequence)| sequence.to_string()).unwrap_or_default();
+    if let Some((client, _)) = request.id {
+        arguments.extend([b"ID", client.as_bytes(), sequence.as_bytes()]);
     }
     if verb != Verb::Cas {
-        words.push(b"META");
+        arguments.push(b"META");
     }
-    Ok(interpret(verb, connection.call(&words, patience).await?))
+    Ok(interpret(verb, connection.call(&arguments, timeout).await?))
 }
 
-fn interpret(verb: Verb, reply: Reply) -> Answered {
+fn interpret(verb: Verb, reply: Reply) -> KeyResponse {
     let fields = match reply {
-        Reply::Error(text) => return failure(text),
-        Reply::Integer(_) if verb == Verb::Cas => return Answered::of_attempt(reply),
-        Reply::Array(_) => pairs(reply),
+        Reply::Error(text) => return interpret_error(text),
+        Reply::Integer(_) if verb == Verb::Cas => return KeyResponse::from_conditional_reply(reply),
+        Reply::Array(_) => map_entries(reply),
         other => {
             let answer = Answer::Failed(format!("unexpected reply, is this a Quorate node? {other:?}"));
-            return Answered::plain(answer);
+            return KeyResponse::without_metadata(answer);
         }
     };
-    let mut answered = Answered::plain(if verb == Verb::Get { Answer::Missing } else { Answer::Stored });
+    let mut response = KeyResponse::without_metadata(if verb == Verb::Get { Answer::Missing } else { Answer::Stored });
     for (name, value) in fields {
         match (&name[..], value) {
             ("values", Reply::Array(values)) if verb == Verb::Get => {
                 let bytes = |value| if let Reply::BulkString(bytes) = value { Some(bytes) } else { None };
                 let mut values = values.into_iter().filter_map(bytes);
                 if let Some(value) = values.next() {
-                    answered.answer = Answer::Value(value);
-                    answered.siblings = values.collect();
+                    response.answer = Answer::Value(value);
+                    response.siblings = values.collect();
                 }
             }
-            ("version", value) => answered.version = word(&value),
-            ("ctx", value) => answered.context = word(&value),
-            ("via", Reply::Array(homes)) => answered.via = homes.iter().filter_map(word).collect(),
-            ("age_ms", Reply::Integer(millis)) => answered.age_ms = Some(millis),
-            ("hints", Reply::Integer(homes)) => answered.hints = u8::try_from(homes).unwrap_or(u8::MAX),
+            ("version", value) => response.version = reply_text(&value),
+            ("ctx", value) => response.context = reply_text(&value),
+            ("via", Reply::Array(replicas)) => response.via = replicas.iter().filter_map(reply_text).collect(),
+            ("age_ms", Reply::Integer(millis)) => response.age_ms = Some(millis),
+            ("hints", Reply::Integer(replicas)) => response.hints = u8::try_from(replicas).unwrap_or(u8::MAX),
             _ => {}
         }
     }
-    answered
+    response
 }
 
-fn failure(text: String) -> Answered {
-    let named = text.split_once(" version=").map(|(_, version)| version);
-    let version = named.and_then(|version| version.split([' ', ';']).next()).map(str::to_string);
+fn interpret_error(text: String) -> KeyResponse {
+    let version_text = text.split_once(" version=").map(|(_, version)| version);
+    let version = version_text.and_then(|version| version.split([' ', ';']).next()).map(str::to_string);
     let unknown = text.contains("(indeterminate)");
     let answer = if unknown { Answer::Unknown(text) } else { Answer::Failed(text) };
-    Answered { version, ..Answered::plain(answer) }
+    KeyResponse { version, ..KeyResponse::without_metadata(answer) }
 }
 
 /// Returns the entries of a map reply, which RESP2 encodes as an array of alternating names and values.
-pub fn pairs(map: Reply) -> Vec<(String, Reply)> {
+pub fn map_entries(map: Reply) -> Vec<(String, Reply)> {
     let Reply::Array(fields) = map else { return Vec::new() };
-    let (mut pairs, mut fields) = (Vec::new(), fields.into_iter());
+    let (mut entries, mut fields) = (Vec::new(), fields.into_iter());
     while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
-        pairs.extend(word(&name).map(|name| (name, value)));
+        entries.extend(reply_text(&name).map(|name| (name, value)));
     }
-    pairs
+    entries
 }
 
 /// Returns the text of a simple or bulk string reply.
-pub fn word(reply: &Reply) -> Option<String> {
+pub fn reply_text(reply: &Reply) -> Option<String> {
     match reply {
         Reply::BulkString(bytes) | Reply::SimpleString(bytes) => String::from_utf8(bytes.clone()).ok(),
         Reply::Error(_) | Reply::Integer(_) | Reply::Array(_) | Reply::Null => None,
@@ -229,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_indeterminate_answer_leaves_a_write_open() {
+    fn only_indeterminate_errors_give_unknown_outcome() {
         for (text, unknown, version) in [
             ("QUORUM have 1 need 2 (indeterminate) version=17.n2.i9.4", true, Some("17.n2.i9.4")),
             ("QUORUM have 1 need 2 (indeterminate)", true, None),
@@ -247,14 +255,14 @@ mod tests {
             ),
             ("LOADING this node has just started", false, None),
         ] {
-            let answered = interpret(Verb::Put, Reply::Error(text.to_string()));
-            assert_eq!(matches!(answered.answer, Answer::Unknown(_)), unknown, "{text}");
-            assert_eq!(answered.version.as_deref(), version, "{text}");
+            let response = interpret(Verb::Put, Reply::Error(text.to_string()));
+            assert_eq!(matches!(response.answer, Answer::Unknown(_)), unknown, "{text}");
+            assert_eq!(response.version.as_deref(), version, "{text}");
         }
     }
 
     #[test]
-    fn an_answer_tells_value_version_and_context() {
+    fn reply_yields_value_version_and_context() {
         let fields = |values: Vec<Reply>| {
             Reply::Array(vec![
                 bulk("values"),
@@ -265,16 +273,16 @@ mod tests {
                 bulk("17.n2.i9.4"),
             ])
         };
-        let answered = interpret(Verb::Get, fields(vec![bulk("v")]));
-        assert_eq!(answered.answer, Answer::Value(b"v".to_vec()));
-        assert_eq!((answered.version.as_deref(), answered.context.as_deref()), (Some("17.n2.i9.4"), Some("q1ff")));
-        let several = interpret(Verb::Get, fields(vec![bulk("v"), bulk("w")]));
-        assert_eq!((several.answer, several.siblings), (Answer::Value(b"v".to_vec()), vec![b"w".to_vec()]));
+        let response = interpret(Verb::Get, fields(vec![bulk("v")]));
+        assert_eq!(response.answer, Answer::Value(b"v".to_vec()));
+        assert_eq!((response.version.as_deref(), response.context.as_deref()), (Some("17.n2.i9.4"), Some("q1ff")));
+        let with_siblings = interpret(Verb::Get, fields(vec![bulk("v"), bulk("w")]));
+        assert_eq!((with_siblings.answer, with_siblings.siblings), (Answer::Value(b"v".to_vec()), vec![b"w".to_vec()]));
         assert_eq!(interpret(Verb::Get, fields(vec![])).answer, Answer::Missing);
         assert_eq!(interpret(Verb::Put, fields(vec![])).answer, Answer::Stored);
         assert!(matches!(interpret(Verb::Put, Reply::Integer(1)).answer, Answer::Failed(_)));
-        let compared = |flag| interpret(Verb::Cas, Reply::Integer(flag)).answer;
-        assert_eq!((compared(1), compared(0)), (Answer::Stored, Answer::Unmet));
+        let cas_answer = |flag| interpret(Verb::Cas, Reply::Integer(flag)).answer;
+        assert_eq!((cas_answer(1), cas_answer(0)), (Answer::Stored, Answer::Unmet));
     }
 
     #[test]

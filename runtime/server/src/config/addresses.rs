@@ -8,44 +8,45 @@ use std::net::IpAddr;
 pub(super) fn check_members(members: &[MemberEntry], problems: &mut Vec<String>) {
     let mut names = BTreeMap::new();
     let mut ids = BTreeMap::new();
-    let mut taken: BTreeMap<(String, u16), String> = BTreeMap::new();
+    let mut used_addresses: BTreeMap<(String, u16), String> = BTreeMap::new();
     for (at, member) in members.iter().enumerate() {
-        let place = format!("[[member]] {}", at + 1);
+        let location = format!("[[member]] {}", at + 1);
         if member.id == 0 {
-            problems.push(format!("{place}: member.id is missing; number the members starting at 1"));
+            problems.push(format!("{location}: member.id is missing; number the members starting at 1"));
         } else if let Some(before) = ids.insert(member.id, at + 1) {
-            problems.push(format!("{place}: member.id {} is already used by [[member]] {before}", member.id));
+            problems.push(format!("{location}: member.id {} is already used by [[member]] {before}", member.id));
         }
         if let Some(before) = names.insert(&member.name, at + 1).filter(|_| member.id != 0) {
-            problems.push(format!("{place}: member.name {:?} is already used by [[member]] {before}", member.name));
+            problems.push(format!("{location}: member.name {:?} is already used by [[member]] {before}", member.name));
         }
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_' || c == '.';
-        if member.name.len() > 64 || !member.name.chars().all(is_plain) {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_' || c == '.';
+        if member.name.len() > 64 || !member.name.chars().all(is_allowed) {
             problems.push(format!(
-                "{place}: member.name {:?} is invalid; use at most 64 letters, digits, '-', '_' or '.'",
+                "{location}: member.name {:?} is invalid; use at most 64 letters, digits, '-', '_' or '.'",
                 member.name
             ));
         }
         if let Some(other) = members.iter().find(|other| other.id != member.id && other.id.to_string() == member.name) {
             let (name, id) = (&member.name, other.id);
-            problems.push(format!("{place}: member.name {name:?} conflicts with member.id {id} of another member"));
+            problems.push(format!("{location}: member.name {name:?} conflicts with member.id {id} of another member"));
         }
         let addresses = [("peer", &member.peer), ("client", &member.client), ("admin", &member.admin)];
         for (key, address) in addresses.into_iter().filter(|(key, address)| *key != "admin" || !address.is_empty()) {
             let Some((host, port)) = split_address(address) else {
                 problems.push(format!(
-                    "{place}: member.{key} is {address:?}; expected the host:port at which this member is reachable"
+                    "{location}: member.{key} is {address:?}; expected the host:port at which this member is reachable"
                 ));
                 continue;
             };
             if port == 0 || is_unspecified(&host) || host.contains(char::is_whitespace) {
                 let what = if port == 0 { "port 0" } else { "that host" };
-                problems.push(format!("{place}: member.{key} is {address:?}; other machines cannot connect to {what}"));
+                problems
+                    .push(format!("{location}: member.{key} is {address:?}; other machines cannot connect to {what}"));
                 continue;
             }
             let here = format!("member.{key} of [[member]] {}", at + 1);
-            if let Some(before) = taken.insert((host.to_ascii_lowercase(), port), here) {
-                problems.push(format!("{place}: member.{key} is {address:?}, which is already used as {before}"));
+            if let Some(before) = used_addresses.insert((host.to_ascii_lowercase(), port), here) {
+                problems.push(format!("{location}: member.{key} is {address:?}, which is already used as {before}"));
             }
         }
     }
@@ -74,16 +75,16 @@ pub(super) fn check_listeners(sections: &Sections, problems: &mut Vec<String>) {
 
 /// Returns a warning for each listen port that differs from the advertised one. A difference is correct only behind a
 /// proxy.
-pub(super) fn check_announced(me: &MemberEntry, sections: &Sections) -> Vec<String> {
+pub(super) fn check_advertised(me: &MemberEntry, sections: &Sections) -> Vec<String> {
     let listen = &sections.listen;
     let pairs = [("peer", &listen.peer, &me.peer), ("client", &listen.client, &me.client)];
     let port = |address: &str| split_address(address).map(|(_, port)| port);
-    let differ = pairs.into_iter().filter(|(_, here, told)| port(here) != port(told));
+    let differ = pairs.into_iter().filter(|(_, listening, advertised)| port(listening) != port(advertised));
     let name = &me.name;
     differ
-        .map(|(key, here, told)| {
+        .map(|(key, listening, advertised)| {
             format!(
-                "listen.{key} is {here:?}, but {name} is advertised at {told:?}; this works only if a proxy \
+                "listen.{key} is {listening:?}, but {name} is advertised at {advertised:?}; this works only if a proxy \
                  forwards between the two"
             )
         })

@@ -4,14 +4,14 @@
 use super::addresses::{self, is_loopback, split_address};
 use super::keys::Sections;
 use super::load::{Config, KeyspaceEntry, MemberEntry, Origin, Problems};
-use crate::join_request::Applicant;
+use crate::join_request::JoinRequest;
 use crate::resp::token::Tokens;
 use crate::resp::{Endpoint, SessionLimits};
 use crate::secret::Secret;
 use crate::view::{Cluster, ClusterView, MemberView};
 use bytes::Bytes;
 use quorate_core::storage::wal;
-use quorate_core::types::config::{Config as NodeConfig, ConfigError, Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Config as NodeConfig, ConfigError, Member};
 use quorate_core::types::id::{ClusterId, Key, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Levels, Mode, Regional, Rules};
 use quorate_storage::{DiskOptions, LsmOptions};
@@ -27,7 +27,7 @@ pub struct Settings {
     /// This node's name.
     pub name: String,
     /// The bootstrap configuration of the cluster, as described by this node's configuration.
-    pub founding: Founding,
+    pub founding: BootstrapConfig,
     /// Whether the configuration lists keyspaces. If not, an existing data directory keeps those it was bootstrapped
     /// with.
     pub names_keyspaces: bool,
@@ -36,7 +36,7 @@ pub struct Settings {
     /// All members, with their advertised client and peer addresses.
     pub members: Vec<MemberView>,
     /// The description of itself that this node sends in a join request.
-    pub applicant: Applicant,
+    pub applicant: JoinRequest,
     /// Peer addresses from which to fetch the member list if the configuration has none.
     pub seeds: Vec<String>,
     /// The storage engine and its options.
@@ -87,30 +87,30 @@ impl Config {
         addresses::check_listeners(sections, problems);
         check_names(sections, problems);
         self.check_seeds(problems);
-        let me = self.me(&members).map_err(|problem| problems.push(problem)).ok();
-        let founding = self.founding(&members).map_err(|found| problems.extend(found)).ok();
+        let me = self.own_member(&members).map_err(|problem| problems.push(problem)).ok();
+        let bootstrap = self.bootstrap_config(&members).map_err(|found| problems.extend(found)).ok();
         let auth = &sections.auth;
         let mut secret = |key, path| read_secret(key, path).map_err(|problem| problems.push(problem)).ok();
         let password = secret("auth.password_file", &auth.password_file);
         let admin_token = secret("auth.admin_token_file", &auth.admin_token_file);
         let secret = secret("cluster.secret_file", &sections.cluster.secret_file);
-        let mut warnings = self.doubts.clone();
+        let mut warnings = self.warnings.clone();
         warnings.extend(self.check_exposure(matches!(password, Some(None)), problems));
         if !problems.is_empty() {
             return None;
         }
-        let (me, founding, password, admin_token, secret) = (me?, founding?, password?, admin_token?, secret?);
+        let (me, bootstrap, password, admin_token, secret) = (me?, bootstrap?, password?, admin_token?, secret?);
         if !self.members.is_empty() {
-            warnings.extend(addresses::check_announced(me, sections));
+            warnings.extend(addresses::check_advertised(me, sections));
         }
         Some(Settings {
             me: NodeId(me.id),
             name: me.name.clone(),
-            founding,
+            founding: bootstrap,
             names_keyspaces: !self.keyspaces.is_empty(),
             node: self.node_config().map_err(|problem| problems.push(problem)).ok()?,
             members: members.iter().map(member_view).collect(),
-            applicant: self.applicant(me),
+            applicant: self.join_request(me),
             seeds: self.seeds(),
             engine: self.engine(),
             session: SessionLimits {
@@ -149,10 +149,10 @@ impl Config {
     /// Validates `cluster.seeds` and its constraints on other keys.
     fn check_seeds(&self, problems: &mut Vec<String>) {
         let seeds = self.seeds();
-        let wrong =
+        let invalid =
             seeds.iter().filter(|seed| split_address(seed).is_none_or(|(host, port)| host.is_empty() || port == 0));
         problems.extend(
-            wrong.map(|seed| format!("cluster.seeds contains {seed:?}; expected the host:port of another member")),
+            invalid.map(|seed| format!("cluster.seeds contains {seed:?}; expected the host:port of another member")),
         );
         if seeds.is_empty() {
             return;
@@ -161,21 +161,21 @@ impl Config {
             // Without a member list, the listen addresses are also the advertised ones.
             addresses::check_members(&self.all_members(), problems);
         }
-        for (is_wrong, words) in [
+        for (is_conflict, conflict) in [
             (!self.members.is_empty(), "the file also lists [[member]] entries; remove one of the two"),
             (self.sections.cluster.bootstrap, "cluster.bootstrap creates a new one; remove one of the two"),
             (self.sections.node.id.is_empty(), "node.id is missing; set it to a name for this node"),
         ] {
-            if is_wrong {
-                problems.push(format!("cluster.seeds joins an existing cluster, but {words}"));
+            if is_conflict {
+                problems.push(format!("cluster.seeds joins an existing cluster, but {conflict}"));
             }
         }
     }
 
-    fn applicant(&self, me: &MemberEntry) -> Applicant {
+    fn join_request(&self, me: &MemberEntry) -> JoinRequest {
         let Sections { node, listen, admin, .. } = &self.sections;
         let or = |own: &str, other: &str| if own.is_empty() { other.to_owned() } else { own.to_owned() };
-        Applicant {
+        JoinRequest {
             name: me.name.clone(),
             peer: me.peer.clone(),
             client: me.client.clone(),
@@ -186,7 +186,7 @@ impl Config {
         }
     }
 
-    fn me<'a>(&self, members: &'a [MemberEntry]) -> Result<&'a MemberEntry, String> {
+    fn own_member<'a>(&self, members: &'a [MemberEntry]) -> Result<&'a MemberEntry, String> {
         let id = &self.sections.node.id;
         if let ([only], "") = (members, id.as_str()) {
             return Ok(only);
@@ -200,14 +200,14 @@ impl Config {
         found.ok_or_else(|| format!("node.id is {id:?}, which is not a member; the members are {names}"))
     }
 
-    fn founding(&self, members: &[MemberEntry]) -> Result<Founding, Vec<String>> {
+    fn bootstrap_config(&self, members: &[MemberEntry]) -> Result<BootstrapConfig, Vec<String>> {
         let cluster = &self.sections.cluster;
         let mut rf = cluster.rf;
         if *self.origin("cluster", "rf") == Origin::Default {
             rf = u8::try_from(members.len()).unwrap_or(u8::MAX).min(rf);
         }
         let mut problems = Vec::new();
-        if rf == 0 || usize::from(rf) > members.len() || rf > Founding::RF_LIMIT {
+        if rf == 0 || usize::from(rf) > members.len() || rf > BootstrapConfig::RF_LIMIT {
             let count = members.len();
             problems.push(format!(
                 "cluster.rf is {rf}; it must be between 1 and the number of members ({count}), and at most 15"
@@ -232,16 +232,16 @@ impl Config {
         if !problems.is_empty() {
             return Err(problems);
         }
-        let number = ClusterId(xxhash_rust::xxh3::xxh3_64(cluster.name.as_bytes()));
+        let cluster_id = ClusterId(xxhash_rust::xxh3::xxh3_64(cluster.name.as_bytes()));
         let domain = |member: &MemberEntry| {
-            let or_own = |text: &str, own: String| if text.is_empty() { own } else { text.to_owned() };
+            let or_fallback = |text: &str, fallback: String| if text.is_empty() { fallback } else { text.to_owned() };
             // A member without a rack is treated as being alone in its own rack.
-            let rack = or_own(&member.rack, format!("rack of {}", member.name));
-            let region = or_own(&member.region, Member::REGION.to_owned());
-            Member { region, ..Member::new(NodeId(member.id), or_own(&member.zone, "default".to_owned()), rack) }
+            let rack = or_fallback(&member.rack, format!("rack of {}", member.name));
+            let region = or_fallback(&member.region, Member::REGION.to_owned());
+            Member { region, ..Member::new(NodeId(member.id), or_fallback(&member.zone, "default".to_owned()), rack) }
         };
-        Founding::checked(number, members.iter().map(domain).collect(), cluster.partitions, rf, keyspaces)
-            .map_err(|error| founding_problem(&error).into_iter().collect())
+        BootstrapConfig::checked(cluster_id, members.iter().map(domain).collect(), cluster.partitions, rf, keyspaces)
+            .map_err(|error| bootstrap_problem(&error).into_iter().collect())
     }
 
     fn node_config(&self) -> Result<NodeConfig, String> {
@@ -285,7 +285,7 @@ impl Config {
     }
 
     /// Checks the listeners that other machines can reach. Adds errors to `problems` and returns the warnings.
-    fn check_exposure(&self, is_open: bool, problems: &mut Vec<String>) -> Vec<String> {
+    fn check_exposure(&self, has_no_password: bool, problems: &mut Vec<String>) -> Vec<String> {
         let listen = &self.sections.listen;
         let mut warnings = Vec::new();
         let addresses =
@@ -299,7 +299,7 @@ impl Config {
                 continue;
             }
             match key {
-                "listen.client" if is_open => problems.push(format!(
+                "listen.client" if has_no_password => problems.push(format!(
                     "listen.client is {address:?} without a password, so other machines could read and write all \
                      data; set auth.password_file, or listen on 127.0.0.1"
                 )),
@@ -326,8 +326,8 @@ impl Settings {
 
     /// Returns the cluster view that is advertised to clients.
     pub fn view(&self) -> ClusterView {
-        let Self { me, founding, members, sections, .. } = self;
-        ClusterView::new(sections.cluster.name.clone(), *me, founding.clone(), members.clone())
+        let Self { me, founding: bootstrap, members, sections, .. } = self;
+        ClusterView::new(sections.cluster.name.clone(), *me, bootstrap.clone(), members.clone())
     }
 
     /// Builds the state shared by all client sessions of this node.
@@ -359,28 +359,28 @@ fn member_view(member: &MemberEntry) -> MemberView {
 
 fn keyspace(entry: &KeyspaceEntry, rf: u8, members: &[MemberEntry]) -> Result<Keyspace, String> {
     let KeyspaceEntry { prefix, mode, .. } = entry;
-    let place = format!("[[keyspace]] {prefix:?}");
+    let location = format!("[[keyspace]] {prefix:?}");
     let names = || Mode::ALL.iter().map(|mode| mode.rules().name).collect::<Vec<_>>().join(", ");
     let mode =
-        Mode::from_name(mode).ok_or_else(|| format!("{place}: mode is {mode:?}; expected one of {}", names()))?;
+        Mode::from_name(mode).ok_or_else(|| format!("{location}: mode is {mode:?}; expected one of {}", names()))?;
     let Rules { name, levels, .. } = mode.rules();
-    let of_regions = entry.regions.values().fold(0u8, |sum, copies| sum.saturating_add(*copies));
-    let n = entry.n.unwrap_or(if of_regions > 0 { of_regions } else { rf });
+    let regional_total = entry.regions.values().fold(0u8, |sum, copies| sum.saturating_add(*copies));
+    let n = entry.n.unwrap_or(if regional_total > 0 { regional_total } else { rf });
     if n == 0 || n > rf {
-        return Err(format!("{place}: n is {n}; it must be between 1 and cluster.rf ({rf})"));
+        return Err(format!("{location}: n is {n}; it must be between 1 and cluster.rf ({rf})"));
     }
-    if !entry.regions.is_empty() && of_regions != n {
-        return Err(format!("{place}: regions add up to {of_regions} replicas, but n is {n}; remove n"));
+    if !entry.regions.is_empty() && regional_total != n {
+        return Err(format!("{location}: regions add up to {regional_total} replicas, but n is {n}; remove n"));
     }
     for (region, &copies) in &entry.regions {
-        let named = |member: &&MemberEntry| match member.region.as_str() {
+        let is_in_region = |member: &&MemberEntry| match member.region.as_str() {
             "" => region == Member::REGION,
-            of_member => region == of_member,
+            member_region => region == member_region,
         };
-        let there = members.iter().filter(named).count();
-        if copies == 0 || usize::from(copies) > there {
+        let members_in_region = members.iter().filter(is_in_region).count();
+        if copies == 0 || usize::from(copies) > members_in_region {
             return Err(format!(
-                "{place}: cannot place {copies} replicas in region {region:?}, which has {there} members; use \
+                "{location}: cannot place {copies} replicas in region {region:?}, which has {members_in_region} members; use \
                  between 1 and that number"
             ));
         }
@@ -388,24 +388,26 @@ fn keyspace(entry: &KeyspaceEntry, rf: u8, members: &[MemberEntry]) -> Result<Ke
     let level = match entry.level.as_deref() {
         None => None,
         Some(_) if levels == Levels::Majority => {
-            return Err(format!("{place}: mode {name} always waits for a majority of all replicas; remove level"));
+            return Err(format!("{location}: mode {name} always waits for a majority of all replicas; remove level"));
         }
         Some(level) => Some(Regional::ALL.into_iter().find(|regional| regional.name() == level).ok_or_else(|| {
             let known = Regional::ALL.map(Regional::name).join(", ");
-            format!("{place}: level is {level:?}; expected one of {known} (use r and w for replica counts)")
+            format!("{location}: level is {level:?}; expected one of {known} (use r and w for replica counts)")
         })?),
     };
     if level.is_some() && (entry.r.is_some() || entry.w.is_some()) {
-        return Err(format!("{place}: level replaces r and w; remove them"));
+        return Err(format!("{location}: level replaces r and w; remove them"));
     }
     let majority = n / 2 + 1;
     for (key, value) in [("r", entry.r), ("w", entry.w)] {
         let Some(value) = value else { continue };
         if levels == Levels::Majority && value != majority {
-            return Err(format!("{place}: mode {name} always waits for a majority ({majority} of {n}); remove {key}"));
+            return Err(format!(
+                "{location}: mode {name} always waits for a majority ({majority} of {n}); remove {key}"
+            ));
         }
         if value == 0 || value > n {
-            return Err(format!("{place}: {key} is {value}; it must be between 1 and n ({n})"));
+            return Err(format!("{location}: {key} is {value}; it must be between 1 and n ({n})"));
         }
     }
     if prefix.len() >= Key::BYTES_MAX {
@@ -417,14 +419,14 @@ fn keyspace(entry: &KeyspaceEntry, rf: u8, members: &[MemberEntry]) -> Result<Ke
     let prefix = Bytes::copy_from_slice(prefix.as_bytes());
     let sloppy = entry.sloppy.unwrap_or_default();
     if sloppy && levels == Levels::Majority {
-        return Err(format!("{place}: mode {name} does not support sloppy quorums; remove sloppy"));
+        return Err(format!("{location}: mode {name} does not support sloppy quorums; remove sloppy"));
     }
     let counts = [n, entry.r.unwrap_or(majority), entry.w.unwrap_or(majority)];
     Ok(Keyspace { sloppy, regions: entry.regions.clone(), level, ..Keyspace::new(prefix, mode, counts) })
 }
 
 /// Rephrases an error from the core in terms of the configuration file. Returns `None` if it has already been reported.
-fn founding_problem(error: &ConfigError) -> Option<String> {
+fn bootstrap_problem(error: &ConfigError) -> Option<String> {
     match error {
         ConfigError::Repeated { field: "keyspace prefix" } => {
             Some("two [[keyspace]] entries have the same prefix; prefixes must be unique".to_owned())

@@ -3,7 +3,7 @@
 //! Parsing, printing, validation and environment variables are all generated from this table. To add a key, add a row
 //! here and read it from [`Sections`].
 
-use super::value::{Allowed, Filled, Setting, Share, Size, Span};
+use super::value::{Allowed, NonEmptyString, Setting, Share, Size, Span};
 use quorate_core::types::config::Config as NodeConfig;
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ macro_rules! sections {
 
             /// Sets one key. Returns `None` if the key is unknown, and `Err` with the expected format if the value does
             /// not parse.
-            pub(super) fn set(&mut self, section: &str, key: &str, raw: &Raw<'_>) -> Option<Result<(), &'static str>> {
+            pub(super) fn set(&mut self, section: &str, key: &str, raw: &RawValue<'_>) -> Option<Result<(), &'static str>> {
                 match (section, key) {
                     $($(
                         (stringify!($section), stringify!($key)) => {
@@ -69,24 +69,24 @@ macro_rules! sections {
 }
 
 /// An unparsed value.
-pub(super) enum Raw<'a> {
+pub(super) enum RawValue<'a> {
     /// From the configuration file.
     Toml(&'a toml::Value),
     /// From a flag or an environment variable.
     Text(&'a str),
 }
 
-fn assign<T: Setting>(place: &mut T, raw: &Raw<'_>) -> Result<(), &'static str> {
+fn assign<T: Setting>(target: &mut T, raw: &RawValue<'_>) -> Result<(), &'static str> {
     let value = match raw {
-        Raw::Toml(value) => T::from_toml(value),
-        Raw::Text(text) => T::from_text(text),
+        RawValue::Toml(value) => T::from_toml(value),
+        RawValue::Text(text) => T::from_text(text),
     };
-    *place = value.ok_or(T::LOOKS)?;
+    *target = value.ok_or(T::EXPECTED_FORMAT)?;
     Ok(())
 }
 
 /// Allowed range of most timeouts.
-const PATIENCE: std::ops::RangeInclusive<Span> = Span::millis(1)..=Span::millis(60_000);
+const TIMEOUT_RANGE: std::ops::RangeInclusive<Span> = Span::millis(1)..=Span::millis(60_000);
 
 sections! {
     /// `[node]`: identity and location of this node.
@@ -95,7 +95,7 @@ sections! {
         id: String = String::new();
         /// Directory for all durable state of this node. A relative path in a configuration file is relative to that
         /// file's directory.
-        data_dir: String = "./data".to_owned(), Filled("set it to a directory");
+        data_dir: String = "./data".to_owned(), NonEmptyString("set it to a directory");
         /// Region of a node that joins through cluster.seeds. A node with a [[member]] entry sets its region there.
         region: String = String::new();
         /// Zone, within its region, of a node that joins through cluster.seeds.
@@ -115,7 +115,7 @@ sections! {
     /// `[cluster]`: settings on which all members must agree.
     cluster: ClusterSection {
         /// Name of the cluster. Nodes with different cluster names never communicate.
-        name: String = "quorate".to_owned(), Filled("set it to a unique name for this cluster");
+        name: String = "quorate".to_owned(), NonEmptyString("set it to a unique name for this cluster");
         /// File with a secret shared by all members, readable only by its owner. The secret authenticates the CTX
         /// tokens that clients pass back. Without it the cluster name is used, which is not secret.
         secret_file: String = String::new();
@@ -144,13 +144,13 @@ sections! {
     timeouts: TimeoutsSection {
         /// Timeout of a request that does not set its own; 1 ms to 60 s. It should be longer than a stall of a busy
         /// machine or disk, and shorter than most client timeouts.
-        request: Span = Span::millis(2_000), PATIENCE;
+        request: Span = Span::millis(2_000), TIMEOUT_RANGE;
         /// How long a coordinator waits for a replica before resending; 1 ms to 60 s.
-        replica: Span = Span::millis(250), PATIENCE;
+        replica: Span = Span::millis(250), TIMEOUT_RANGE;
         /// Timeout for connecting to a peer; 1 ms to 60 s.
-        connect: Span = Span::millis(500), PATIENCE;
+        connect: Span = Span::millis(500), TIMEOUT_RANGE;
         /// How far a peer's clock may be ahead of this node's before its timestamps are rejected; 1 ms to 60 s.
-        clock_drift_max: Span = Span::millis(500), PATIENCE;
+        clock_drift_max: Span = Span::millis(500), TIMEOUT_RANGE;
         /// Anti-entropy interval: how often this node compares its replicas with those of the next member, to repair
         /// keys that are never read. 0s disables it; at most 1h.
         repair: Span = Span::millis(10_000), Span::millis(0)..=Span::millis(3_600_000);
@@ -167,7 +167,7 @@ sections! {
         /// How long a client connection may be idle; 0s means no limit.
         idle_client: Span = Span::millis(0);
         /// How long a node waits for in-flight requests when it shuts down; 1 ms to 60 s.
-        drain: Span = Span::millis(10_000), PATIENCE;
+        drain: Span = Span::millis(10_000), TIMEOUT_RANGE;
     }
     /// `[storage]`: the storage engine.
     storage: StorageSection {
@@ -268,7 +268,7 @@ sections! {
 impl Sections {
     /// Returns the settings that should be equal on all members, with their values. Members that differ in them still
     /// work together; `quorate cluster status` reports the difference.
-    pub(crate) fn shared(&self) -> BTreeMap<String, String> {
+    pub(crate) fn cluster_wide_settings(&self) -> BTreeMap<String, String> {
         let keys = [
             ("cluster", "replace_after"),
             ("cluster", "voters"),
@@ -284,7 +284,7 @@ impl Sections {
 
 /// Keys reserved for a later version, each with an explanation. They are rejected, because accepting them silently
 /// would suggest that they take effect.
-pub(super) const LATER: &[(&str, &str)] = &[
+pub(super) const RESERVED_KEYS: &[(&str, &str)] = &[
     ("node.capacity", "data is distributed evenly across members"),
     ("node.tags", "member tags are not supported"),
     ("listen.grpc", "gRPC is not supported"),

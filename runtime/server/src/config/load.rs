@@ -7,7 +7,7 @@
 //! A relative path in a file is relative to that file's directory, so the file and its data can be moved together and
 //! the node can be started from any working directory.
 
-use super::keys::{KEYSPACE_KEYS, LATER, MEMBER_KEYS, Raw, Sections};
+use super::keys::{KEYSPACE_KEYS, MEMBER_KEYS, RESERVED_KEYS, RawValue, Sections};
 use super::value::{Setting, nearest};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -109,7 +109,7 @@ pub struct Config {
     /// The keyspaces, in file order.
     pub keyspaces: Vec<KeyspaceEntry>,
     /// Warnings about settings that are valid but probably unintended.
-    pub(super) doubts: Vec<String>,
+    pub(super) warnings: Vec<String>,
     pub(super) origins: BTreeMap<(String, String), Origin>,
     /// `node.data_dir` as written in the file, if it was resolved against the file's directory.
     unanchored_data_dir: Option<String>,
@@ -129,15 +129,15 @@ impl Config {
         let mut problems = Vec::new();
         if let Some((name, text)) = file {
             match text.parse::<toml::Table>() {
-                Ok(table) => config.take_file(name, &table, &mut problems),
+                Ok(table) => config.apply_file(name, &table, &mut problems),
                 Err(error) => problems.push(format!("{name}: {}", error.to_string().trim_end())),
             }
         }
         for (name, value) in environment {
-            config.take_variable(&name, &value, &mut problems);
+            config.apply_variable(&name, &value, &mut problems);
         }
         for flag in flags {
-            config.take_flag(flag, &mut problems);
+            config.apply_flag(flag, &mut problems);
         }
         if problems.is_empty() { Ok(config) } else { Err(Problems(problems)) }
     }
@@ -170,26 +170,26 @@ impl Config {
 
     /// Adds a warning to those that [`Config::check`] returns.
     pub(crate) fn warn(&mut self, warning: String) {
-        self.doubts.push(warning);
+        self.warnings.push(warning);
     }
 
-    fn take_file(&mut self, name: &str, table: &toml::Table, problems: &mut Vec<String>) {
+    fn apply_file(&mut self, name: &str, table: &toml::Table, problems: &mut Vec<String>) {
         for (section, value) in table {
             match (section.as_str(), value) {
                 ("member", toml::Value::Array(entries)) => {
                     self.members =
-                        entries.iter().enumerate().map(|(at, entry)| member(name, at, entry, problems)).collect();
+                        entries.iter().enumerate().map(|(at, entry)| parse_member(name, at, entry, problems)).collect();
                 }
                 ("keyspace", toml::Value::Array(entries)) => {
                     let entries = entries.iter().enumerate();
-                    self.keyspaces = entries.map(|(at, entry)| keyspace(name, at, entry, problems)).collect();
+                    self.keyspaces = entries.map(|(at, entry)| parse_keyspace(name, at, entry, problems)).collect();
                 }
                 ("member" | "keyspace", _) => {
                     problems.push(format!("{name}: write each entry as [[{section}]], with double brackets"));
                 }
                 (section, toml::Value::Table(keys)) if is_section(section) => {
                     for (key, value) in keys {
-                        let problem = self.assign(section, key, &Raw::Toml(value), Origin::File(name.to_owned()));
+                        let problem = self.assign(section, key, &RawValue::Toml(value), Origin::File(name.to_owned()));
                         problems.extend(problem.map(|problem| format!("{name}: {problem}")));
                     }
                 }
@@ -207,8 +207,8 @@ impl Config {
     fn anchor_paths(&mut self, file: &str) {
         let Some(folder) = Path::new(file).parent().filter(|folder| !folder.as_os_str().is_empty()) else { return };
         for (section, key, path) in paths(&mut self.sections) {
-            let is_of_file = self.origins.contains_key(&(section.to_owned(), key.to_owned()));
-            if !is_of_file || !is_relative_path(path) {
+            let is_from_file = self.origins.contains_key(&(section.to_owned(), key.to_owned()));
+            if !is_from_file || !is_relative_path(path) {
                 continue;
             }
             let anchored = folder.join(&*path).display().to_string();
@@ -216,7 +216,7 @@ impl Config {
             match (section, key) {
                 ("node", "data_dir") => self.unanchored_data_dir = Some(path.clone()),
                 ("auth", "password_file") if !Path::new(&anchored).exists() && Path::new(path).is_file() => {
-                    self.doubts.push(format!(
+                    self.warnings.push(format!(
                         "auth.password_file {anchored} does not exist, so {path} in the working directory is used, as \
                          in release 303aaef; set auth.password_file to an absolute path"
                     ));
@@ -228,25 +228,25 @@ impl Config {
         }
     }
 
-    fn take_variable(&mut self, name: &str, value: &str, problems: &mut Vec<String>) {
+    fn apply_variable(&mut self, name: &str, value: &str, problems: &mut Vec<String>) {
         let Some(path) = name.strip_prefix("QUORATE_") else { return };
         let path = path.to_ascii_lowercase();
         // Other commands use the same prefix, so a variable is treated as a key only if it names a known section.
         let Some((section, key)) = path.split_once('_').filter(|(section, _)| is_section(section)) else {
-            if !OTHERS.iter().any(|other| path == *other || path.starts_with(&format!("{other}_"))) {
-                let hint =
+            if !UNRELATED_VARIABLES.iter().any(|other| path == *other || path.starts_with(&format!("{other}_"))) {
+                let known_names =
                     Sections::KEYS.iter().map(|(section, key, _)| format!("{section}_{key}")).collect::<Vec<_>>();
-                let near = nearest(&path, hint.iter().map(String::as_str)).map(str::to_ascii_uppercase);
+                let near = nearest(&path, known_names.iter().map(String::as_str)).map(str::to_ascii_uppercase);
                 let near = near.map(|near| format!("; did you mean QUORATE_{near}?")).unwrap_or_default();
-                self.doubts.push(format!("${name} does not match any configuration key and is ignored{near}"));
+                self.warnings.push(format!("${name} does not match any configuration key and is ignored{near}"));
             }
             return;
         };
-        let problem = self.assign(section, key, &Raw::Text(value), Origin::Environment(name.to_owned()));
+        let problem = self.assign(section, key, &RawValue::Text(value), Origin::Environment(name.to_owned()));
         problems.extend(problem.map(|problem| format!("${name}: {problem}")));
     }
 
-    fn take_flag(&mut self, flag: &str, problems: &mut Vec<String>) {
+    fn apply_flag(&mut self, flag: &str, problems: &mut Vec<String>) {
         let Some((path, value)) = flag.split_once('=') else {
             return problems.push(format!("--set {flag}: expected section.key=value"));
         };
@@ -256,19 +256,19 @@ impl Config {
         let problem = match section {
             "member" | "keyspace" => Some(format!("[[{section}]] can be set only in the configuration file")),
             section if !is_section(section) => Some(unknown_section(section)),
-            section => self.assign(section, key, &Raw::Text(value), Origin::Flag),
+            section => self.assign(section, key, &RawValue::Text(value), Origin::Flag),
         };
         problems.extend(problem.map(|problem| format!("--set {path}: {problem}")));
     }
 
     /// Sets one key. Returns an error message if the key is unknown or the value does not parse.
-    fn assign(&mut self, section: &str, key: &str, raw: &Raw<'_>, origin: Origin) -> Option<String> {
+    fn assign(&mut self, section: &str, key: &str, raw: &RawValue<'_>, origin: Origin) -> Option<String> {
         match self.sections.set(section, key, raw) {
             Some(Ok(())) => {
                 self.origins.insert((section.to_owned(), key.to_owned()), origin);
                 None
             }
-            Some(Err(looks)) => Some(format!("invalid value for {section}.{key}; expected {looks}")),
+            Some(Err(expected)) => Some(format!("invalid value for {section}.{key}; expected {expected}")),
             None => {
                 let known = Sections::KEYS.iter().filter(|(of, ..)| *of == section).map(|(_, key, _)| *key);
                 Some(unknown_key(section, key, known))
@@ -278,7 +278,7 @@ impl Config {
 }
 
 /// Environment variables used by other commands and by the tests, identified by the word after `QUORATE_`.
-const OTHERS: [&str; 10] =
+const UNRELATED_VARIABLES: [&str; 10] =
     ["seed", "seeds", "shards", "commit", "test", "checker", "core", "snapshot", "determinism", "write"];
 
 fn is_section(name: &str) -> bool {
@@ -286,7 +286,7 @@ fn is_section(name: &str) -> bool {
 }
 
 fn unknown_section(section: &str) -> String {
-    if let Some(reason) = later(section, "") {
+    if let Some(reason) = reserved_key_reason(section, "") {
         return format!("[{section}] is not supported in this version: {reason}; remove it");
     }
     let known = Sections::KEYS.iter().map(|(section, ..)| *section).chain(["member", "keyspace"]);
@@ -314,7 +314,7 @@ fn is_relative_path(path: &str) -> bool {
 }
 
 fn unknown_key<'a>(section: &str, key: &str, known: impl IntoIterator<Item = &'a str>) -> String {
-    if let Some(reason) = later(section, key) {
+    if let Some(reason) = reserved_key_reason(section, key) {
         return format!("{section}.{key} is not supported in this version: {reason}; remove it");
     }
     match nearest(key, known) {
@@ -324,25 +324,30 @@ fn unknown_key<'a>(section: &str, key: &str, known: impl IntoIterator<Item = &'a
 }
 
 /// Returns the explanation for rejecting a key that is reserved for a later version.
-fn later(section: &str, key: &str) -> Option<&'static str> {
+fn reserved_key_reason(section: &str, key: &str) -> Option<&'static str> {
     let path = format!("{section}.{key}");
-    LATER.iter().find(|(later, _)| *later == path).map(|(_, reason)| *reason)
+    RESERVED_KEYS.iter().find(|(reserved, _)| *reserved == path).map(|(_, reason)| *reason)
 }
 
 /// Parser for one entry of a TOML array of tables.
-struct Entry<'a> {
+struct EntryParser<'a> {
     /// File name, entry kind and position, used as the prefix of error messages.
-    place: String,
+    location: String,
     kind: &'static str,
     table: &'a toml::Table,
     problems: &'a mut Vec<String>,
 }
 
-impl Entry<'_> {
+impl EntryParser<'_> {
     fn get<T: Setting>(&mut self, key: &str) -> Option<T> {
         let value = T::from_toml(self.table.get(key)?);
         if value.is_none() {
-            self.problems.push(format!("{}: invalid value for {}.{key}; expected {}", self.place, self.kind, T::LOOKS));
+            self.problems.push(format!(
+                "{}: invalid value for {}.{key}; expected {}",
+                self.location,
+                self.kind,
+                T::EXPECTED_FORMAT
+            ));
         }
         value
     }
@@ -350,18 +355,18 @@ impl Entry<'_> {
     fn check_keys(&mut self, known: &[&str]) {
         for key in self.table.keys().filter(|key| !known.contains(&key.as_str())) {
             let problem = unknown_key(self.kind, key, known.iter().copied());
-            self.problems.push(format!("{}: {problem}", self.place));
+            self.problems.push(format!("{}: {problem}", self.location));
         }
     }
 }
 
-fn member(file: &str, at: usize, entry: &toml::Value, problems: &mut Vec<String>) -> MemberEntry {
-    let place = format!("{file}: [[member]] {}", at + 1);
+fn parse_member(file: &str, at: usize, entry: &toml::Value, problems: &mut Vec<String>) -> MemberEntry {
+    let location = format!("{file}: [[member]] {}", at + 1);
     let Some(table) = entry.as_table() else {
-        problems.push(format!("{place} is not a table"));
+        problems.push(format!("{location} is not a table"));
         return MemberEntry::default();
     };
-    let mut entry = Entry { place, kind: "member", table, problems };
+    let mut entry = EntryParser { location, kind: "member", table, problems };
     entry.check_keys(MEMBER_KEYS);
     let id: u32 = entry.get("id").unwrap_or_default();
     let mut text = |key: &str| entry.get(key).unwrap_or_default();
@@ -370,13 +375,13 @@ fn member(file: &str, at: usize, entry: &toml::Value, problems: &mut Vec<String>
     MemberEntry { id, name, peer, client, admin, region: text("region"), zone: text("zone"), rack: text("rack") }
 }
 
-fn keyspace(file: &str, at: usize, entry: &toml::Value, problems: &mut Vec<String>) -> KeyspaceEntry {
-    let place = format!("{file}: [[keyspace]] {}", at + 1);
+fn parse_keyspace(file: &str, at: usize, entry: &toml::Value, problems: &mut Vec<String>) -> KeyspaceEntry {
+    let location = format!("{file}: [[keyspace]] {}", at + 1);
     let Some(table) = entry.as_table() else {
-        problems.push(format!("{place} is not a table"));
+        problems.push(format!("{location} is not a table"));
         return KeyspaceEntry::default();
     };
-    let mut entry = Entry { place, kind: "keyspace", table, problems };
+    let mut entry = EntryParser { location, kind: "keyspace", table, problems };
     entry.check_keys(KEYSPACE_KEYS);
     KeyspaceEntry {
         prefix: entry.get("prefix").unwrap_or_default(),

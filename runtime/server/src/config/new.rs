@@ -18,7 +18,7 @@ const PORTS: [u16; 3] = [6379, 7400, 7401];
 /// Port offset for each additional member on the same host.
 const PORT_STEP: u16 = 10;
 /// Replication factor, if there are at least this many members.
-const COPIES: usize = 3;
+const REPLICATION_FACTOR: usize = 3;
 
 /// The description of a cluster that has not been bootstrapped yet.
 #[derive(Clone, Debug)]
@@ -72,11 +72,11 @@ impl NewCluster {
 
     /// Returns how many arbitrary members may fail while every key stays readable and writable.
     pub fn failures_tolerated(&self) -> usize {
-        (self.copies() - 1) / 2
+        (self.replication_factor() - 1) / 2
     }
 
-    fn copies(&self) -> usize {
-        self.members.len().min(COPIES)
+    fn replication_factor(&self) -> usize {
+        self.members.len().min(REPLICATION_FACTOR)
     }
 
     /// Returns the name and host of each member.
@@ -89,13 +89,14 @@ impl NewCluster {
         let Member { name, host, ports: [client, peer, admin] } = &self.members[member];
         let listen = listening_host(host);
         let auth = if self.needs_secrets() {
-            AUTH.replace("{password_file}", PASSWORD_FILE).replace("{token_file}", TOKEN_FILE)
+            AUTH_TEMPLATE.replace("{password_file}", PASSWORD_FILE).replace("{token_file}", TOKEN_FILE)
         } else {
             String::new()
         };
-        let secret = if self.needs_secrets() { SECRET.replace("{secret_file}", SECRET_FILE) } else { String::new() };
-        let mut text = BEGINNING.to_owned();
-        for (place, value) in [
+        let secret =
+            if self.needs_secrets() { SECRET_TEMPLATE.replace("{secret_file}", SECRET_FILE) } else { String::new() };
+        let mut text = HEADER_TEMPLATE.to_owned();
+        for (placeholder, value) in [
             ("{id}", format!("{name:?}")),
             ("{me}", name.clone()),
             ("{client}", format!("{listen}:{client}")),
@@ -103,10 +104,10 @@ impl NewCluster {
             ("{admin}", format!("{listen}:{admin}")),
             ("{auth}", auth),
             ("{secret}", secret),
-            ("{rf}", self.copies().to_string()),
+            ("{rf}", self.replication_factor().to_string()),
             ("{cluster}", format!("{:?}", self.name)),
         ] {
-            text = text.replace(place, &value);
+            text = text.replace(placeholder, &value);
         }
         for (number, Member { name, host, ports: [client, peer, admin] }) in (1..).zip(&self.members) {
             let host = bracketed(host);
@@ -124,7 +125,7 @@ impl NewCluster {
     }
 }
 
-const BEGINNING: &str = r#"# Configuration of {me}. Run `quorate serve --example-config` to see all other keys.
+const HEADER_TEMPLATE: &str = r#"# Configuration of {me}. Run `quorate serve --example-config` to see all other keys.
 #
 # The first start bootstraps the cluster and waits until every member has connected once:
 #   quorate serve --config {me}.toml --set cluster.bootstrap=true
@@ -157,7 +158,7 @@ rf = {rf}
 # quorate cluster add and quorate cluster remove.
 "#;
 
-const AUTH: &str = r#"
+const AUTH_TEMPLATE: &str = r#"
 [auth]
 # Password for clients, required because they connect from other machines. Same on all members; readable only by its owner.
 password_file = "{password_file}"
@@ -165,7 +166,7 @@ password_file = "{password_file}"
 admin_token_file = "{token_file}"
 "#;
 
-const SECRET: &str = r#"# Authenticates the CTX tokens that clients pass back. Same on all members.
+const SECRET_TEMPLATE: &str = r#"# Authenticates the CTX tokens that clients pass back. Same on all members.
 secret_file = "{secret_file}"
 "#;
 
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn every_file_founds_the_same_cluster() {
+    fn all_files_describe_the_same_cluster() {
         let cluster = cluster(&[("n1", "127.0.0.1"), ("n2", "127.0.0.1"), ("third", "::1")]).unwrap();
         let settings: Vec<_> = (0..3)
             .map(|at| Config::load(Some(("q.toml", &cluster.file(at))), [], &[]).unwrap().check().unwrap())
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn members_on_other_machines_ask_for_secrets() {
+    fn remote_members_require_secrets() {
         let cluster = cluster(&[("a", "10.0.0.1"), ("b", "db2.example.com")]).unwrap();
         assert!(cluster.needs_secrets());
         assert!(cluster.file(0).contains("client = \"10.0.0.1:6379\"") && cluster.file(0).contains(PASSWORD_FILE));
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_before_anything_is_written() {
+    fn invalid_members_are_rejected_before_files_are_written() {
         for (members, expected) in [
             (&[("n1", "10.0.0.1"), ("n1", "10.0.0.2")][..], "is already used by [[member]] 1"),
             (&[("n 1", "10.0.0.1")], "is invalid; use at most 64 letters"),

@@ -40,13 +40,13 @@ impl Config {
         let defaults = Sections::default();
         let mut text = String::new();
         let mut last = "";
-        for (section, key, meaning) in Sections::KEYS {
+        for (section, key, description) in Sections::KEYS {
             if *section != last {
                 let gap = if last.is_empty() { "" } else { "\n" };
                 line(&mut text, &format!("{gap}[{section}]"), "");
                 last = section;
             }
-            line(&mut text, &format!("# {meaning}"), "");
+            line(&mut text, &format!("# {description}"), "");
             line(&mut text, &format!("{key} = {}", defaults.show(section, key).unwrap_or_default()), "");
         }
         line(&mut text, MEMBERS, "");
@@ -83,9 +83,9 @@ pub(super) const KEYSPACES: &str = "\n# Keyspaces set the replication of keys by
 fn print_member(text: &mut String, entry: &MemberEntry) {
     let MemberEntry { id, name, peer, client, admin, region, zone, rack } = entry;
     line(text, &format!("\n[[member]]\nid = {id}"), "");
-    let reached = [("name", name), ("peer", peer), ("client", client), ("admin", admin)];
-    let placed = [("region", region), ("zone", zone), ("rack", rack)];
-    for (key, value) in reached.into_iter().chain(placed) {
+    let addresses = [("name", name), ("peer", peer), ("client", client), ("admin", admin)];
+    let domains = [("region", region), ("zone", zone), ("rack", rack)];
+    for (key, value) in addresses.into_iter().chain(domains) {
         line(text, &format!("{key} = {value:?}"), "");
     }
 }

@@ -4,7 +4,7 @@ use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::{Mode, Regional};
 use quorate_core::types::time::Duration;
 
-const THREE: &str = r#"
+const THREE_MEMBERS: &str = r#"
     [node]
     id = "n2"
     [cluster]
@@ -34,7 +34,7 @@ fn checked(text: &str) -> Result<Settings, Problems> {
 }
 
 #[test]
-fn nothing_at_all_is_one_node_on_loopback() {
+fn default_config_is_single_node_on_loopback() {
     let checked = Config::default().check().unwrap();
     assert_eq!((checked.me, checked.name.as_str()), (NodeId(1), "n1"));
     assert_eq!((checked.founding.rf(), checked.founding.members().len()), (1, 1));
@@ -44,9 +44,9 @@ fn nothing_at_all_is_one_node_on_loopback() {
 }
 
 #[test]
-fn a_file_becomes_a_founding_record() {
+fn file_produces_bootstrap_config() {
     let text = format!(
-        "{THREE}\n[[keyspace]]\nprefix = \"\"\nr = 1\n[[keyspace]]\nprefix = \"lin:\"\nmode = \"register\"\n\
+        "{THREE_MEMBERS}\n[[keyspace]]\nprefix = \"\"\nr = 1\n[[keyspace]]\nprefix = \"lin:\"\nmode = \"register\"\n\
          [[keyspace]]\nprefix = \"two:\"\nregions = {{ default = 2 }}\nlevel = \"local_quorum\"\n\
          [timeouts]\nrequest = \"2s\"\n[storage]\nmax_value = \"64KiB\"\nengine = \"memory\"\n"
     );
@@ -67,15 +67,15 @@ fn a_file_becomes_a_founding_record() {
 }
 
 #[test]
-fn all_members_of_one_file_found_the_same_cluster() {
-    let by = |me: &str| checked(&THREE.replace("\"n2\"", &format!("\"{me}\""))).unwrap();
+fn all_members_of_one_file_bootstrap_the_same_cluster() {
+    let by = |me: &str| checked(&THREE_MEMBERS.replace("\"n2\"", &format!("\"{me}\""))).unwrap();
     let (one, third) = (by("n1"), by("third"));
     assert_eq!(one.founding.fingerprint(), third.founding.fingerprint());
     assert_eq!((one.me, third.me, by("3").me), (NodeId(1), NodeId(3), NodeId(3)));
 }
 
 #[test]
-fn later_sources_win_and_are_named() {
+fn later_sources_take_precedence_and_origins_are_printed() {
     let variables = [
         ("QUORATE_LISTEN_CLIENT", "127.0.0.1:1"),
         ("QUORATE_LISTEN_PEER", "127.0.0.1:2"),
@@ -107,22 +107,22 @@ fn later_sources_win_and_are_named() {
 }
 
 #[test]
-fn the_example_says_what_the_defaults_say() {
+fn example_file_matches_defaults() {
     let config = load(&Config::example()).unwrap();
     assert_eq!(config.sections, Sections::default());
     for key in MEMBER_KEYS.iter().chain(KEYSPACE_KEYS) {
         assert!(Config::example().contains(&format!("{key} = ")), "the example contains {key}");
     }
     let flag = "node.id=n1".to_owned();
-    let runs = Config::load(Some(("q.toml", &Config::example())), [], &[flag]).unwrap().check().unwrap();
-    assert_eq!((runs.members.len(), runs.warnings.len()), (3, 0), "the example is valid once node.id is set");
-    let own = checked(THREE).unwrap().founding;
-    assert_eq!(runs.founding.keyspaces(), own.keyspaces(), "the example lists the default keyspaces");
-    assert!(Sections::KEYS.iter().all(|(_, _, meaning)| meaning.ends_with('.')), "every key has a description");
+    let settings = Config::load(Some(("q.toml", &Config::example())), [], &[flag]).unwrap().check().unwrap();
+    assert_eq!((settings.members.len(), settings.warnings.len()), (3, 0), "the example is valid once node.id is set");
+    let own = checked(THREE_MEMBERS).unwrap().founding;
+    assert_eq!(settings.founding.keyspaces(), own.keyspaces(), "the example lists the default keyspaces");
+    assert!(Sections::KEYS.iter().all(|(_, _, description)| description.ends_with('.')), "every key has a description");
 }
 
 #[test]
-fn what_is_wrong_is_said_with_the_key_to_change() {
+fn errors_name_the_key_to_change() {
     for (text, expected) in [
         ("[listen]\nclinet = \"x:1\"", "quorate.toml: unknown key listen.clinet; did you mean listen.client?"),
         ("[lisen]\nclient = \"x:1\"", "quorate.toml: unknown section [lisen]; did you mean [listen]?"),
@@ -188,43 +188,49 @@ fn what_is_wrong_is_said_with_the_key_to_change() {
             "auth.password_file /nonexistent cannot be read: No such file or directory (os error 2)",
         ),
         (
-            &THREE.replace("id = \"n2\"", ""),
+            &THREE_MEMBERS.replace("id = \"n2\"", ""),
             "node.id is missing; set it to this node's member name, one of n1, n2, third",
         ),
-        (&THREE.replace("\"n2\"", "\"n9\""), "node.id is \"n9\", which is not a member; the members are n1, n2, third"),
-        (&THREE.replace("id = 3", "id = 1"), "[[member]] 3: member.id 1 is already used by [[member]] 1"),
-        (&THREE.replace("id = 3", ""), "[[member]] 3: member.id is missing; number the members starting at 1"),
-        (&THREE.replace("third", "n1"), "[[member]] 3: member.name \"n1\" is already used by [[member]] 1"),
         (
-            &THREE.replace("third", "a b"),
+            &THREE_MEMBERS.replace("\"n2\"", "\"n9\""),
+            "node.id is \"n9\", which is not a member; the members are n1, n2, third",
+        ),
+        (&THREE_MEMBERS.replace("id = 3", "id = 1"), "[[member]] 3: member.id 1 is already used by [[member]] 1"),
+        (&THREE_MEMBERS.replace("id = 3", ""), "[[member]] 3: member.id is missing; number the members starting at 1"),
+        (&THREE_MEMBERS.replace("third", "n1"), "[[member]] 3: member.name \"n1\" is already used by [[member]] 1"),
+        (
+            &THREE_MEMBERS.replace("third", "a b"),
             "[[member]] 3: member.name \"a b\" is invalid; use at most 64 letters, digits, '-', '_' or '.'",
         ),
         (
-            &THREE.replace("peer = \"10.0.0.1:7400\"", ""),
+            &THREE_MEMBERS.replace("peer = \"10.0.0.1:7400\"", ""),
             "[[member]] 1: member.peer is \"\"; expected the host:port at which this member is reachable",
         ),
         (
-            &THREE.replace("[fe80::3]:6379", "fe80::3:6379"),
+            &THREE_MEMBERS.replace("[fe80::3]:6379", "fe80::3:6379"),
             "[[member]] 3: member.client is \"fe80::3:6379\"; expected the host:port at which this member is \
              reachable",
         ),
         (
-            &THREE.replace("10.0.0.2:7400", "10.0.0.1:7400"),
+            &THREE_MEMBERS.replace("10.0.0.2:7400", "10.0.0.1:7400"),
             "[[member]] 2: member.peer is \"10.0.0.1:7400\", which is already used as member.peer of [[member]] 1",
         ),
         (
-            &THREE.replace("10.0.0.2:6379", "10.0.0.2:7400"),
+            &THREE_MEMBERS.replace("10.0.0.2:6379", "10.0.0.2:7400"),
             "[[member]] 2: member.client is \"10.0.0.2:7400\", which is already used as member.peer of [[member]] 2",
         ),
         (
-            &THREE.replace("10.0.0.2:6379", "10.0.0.2:0"),
+            &THREE_MEMBERS.replace("10.0.0.2:6379", "10.0.0.2:0"),
             "[[member]] 2: member.client is \"10.0.0.2:0\"; other machines cannot connect to port 0",
         ),
         (
-            &THREE.replace("10.0.0.2:7400", "0.0.0.0:7400"),
+            &THREE_MEMBERS.replace("10.0.0.2:7400", "0.0.0.0:7400"),
             "[[member]] 2: member.peer is \"0.0.0.0:7400\"; other machines cannot connect to that host",
         ),
-        (&THREE.replace("third", "2"), "[[member]] 3: member.name \"2\" conflicts with member.id 2 of another member"),
+        (
+            &THREE_MEMBERS.replace("third", "2"),
+            "[[member]] 3: member.name \"2\" conflicts with member.id 2 of another member",
+        ),
         (
             "[listen]\nclient = \"127.0.0.1:7400\"",
             "listen.peer is \"127.0.0.1:7400\" and listen.client is \"127.0.0.1:7400\"; each listener needs its own \
@@ -238,29 +244,29 @@ fn what_is_wrong_is_said_with_the_key_to_change() {
              trailing spaces",
         ),
         (
-            &format!("{THREE}[[keyspace]]\nmode = \"register\"\nr = 1"),
+            &format!("{THREE_MEMBERS}[[keyspace]]\nmode = \"register\"\nr = 1"),
             "[[keyspace]] \"\": mode register always waits for a majority (2 of 3); remove r",
         ),
         (
-            &format!("{THREE}[[keyspace]]\nmode = \"register\"\nsloppy = true"),
+            &format!("{THREE_MEMBERS}[[keyspace]]\nmode = \"register\"\nsloppy = true"),
             "[[keyspace]] \"\": mode register does not support sloppy quorums; remove sloppy",
         ),
         (
-            &format!("{THREE}[[keyspace]]\nregions = {{ eu = 2 }}"),
+            &format!("{THREE_MEMBERS}[[keyspace]]\nregions = {{ eu = 2 }}"),
             "[[keyspace]] \"\": cannot place 2 replicas in region \"eu\", which has 0 members; use between 1 and \
              that number",
         ),
         (
-            &format!("{THREE}[[keyspace]]\nn = 3\nregions = {{ default = 2 }}"),
+            &format!("{THREE_MEMBERS}[[keyspace]]\nn = 3\nregions = {{ default = 2 }}"),
             "[[keyspace]] \"\": regions add up to 2 replicas, but n is 3; remove n",
         ),
         (
-            &format!("{THREE}[[keyspace]]\nlevel = \"near\""),
+            &format!("{THREE_MEMBERS}[[keyspace]]\nlevel = \"near\""),
             "[[keyspace]] \"\": level is \"near\"; expected one of local_one, local_quorum, each_quorum (use r and \
              w for replica counts)",
         ),
         (
-            &format!("{THREE}[[keyspace]]\nlevel = \"local_one\"\nr = 1"),
+            &format!("{THREE_MEMBERS}[[keyspace]]\nlevel = \"local_one\"\nr = 1"),
             "[[keyspace]] \"\": level replaces r and w; remove them",
         ),
     ] {
@@ -270,7 +276,7 @@ fn what_is_wrong_is_said_with_the_key_to_change() {
 }
 
 #[test]
-fn all_that_is_wrong_is_said_at_once() {
+fn all_errors_are_reported_at_once() {
     let problems = load("[listen]\na = 1\n[cluster]\nrf = -1").unwrap_err();
     assert_eq!(problems.0.len(), 2);
     let problems = checked("[cluster]\npartitions = 5\nrf = 9\n[log]\nlevel = \"loud\"").unwrap_err();
@@ -278,7 +284,7 @@ fn all_that_is_wrong_is_said_at_once() {
 }
 
 #[test]
-fn broken_toml_names_the_place() {
+fn toml_syntax_error_reports_line() {
     let problems = load("[listen\nclient = 1").unwrap_err().to_string();
     assert!(problems.starts_with("quorate.toml: TOML parse error at line 1"), "{problems}");
 }
@@ -301,7 +307,7 @@ fn flags_and_variables_are_checked_like_the_file() {
 }
 
 #[test]
-fn variables_that_name_nothing_are_warned_of() {
+fn unknown_environment_variables_produce_warnings() {
     let variables = ["QUORATE_LISTN_PEER", "QUORATE_SEEDS", "QUORATE_COMMIT", "QUORATE_QUUX", "PATH"];
     let config = Config::load(None, variables.map(|name| (name.to_owned(), "x".to_owned())), &[]).unwrap();
     let expected = [
@@ -312,18 +318,18 @@ fn variables_that_name_nothing_are_warned_of() {
 }
 
 #[test]
-fn a_new_cluster_has_a_linearizable_keyspace_and_ports_that_differ_are_doubted() {
-    let checked = checked(THREE).unwrap();
+fn default_keyspaces_include_register_and_port_mismatch_warns() {
+    let checked = checked(THREE_MEMBERS).unwrap();
     let modes = [&b"k"[..], b"lin:k"].map(|key| checked.founding.keyspace(key).unwrap().mode);
     assert_eq!((modes, checked.names_keyspaces), ([Mode::Lww, Mode::Register], false));
     assert_eq!(checked.warnings, [""; 0]);
-    let moved = super::tests::checked(&THREE.replace("10.0.0.2:7400", "10.0.0.2:7500")).unwrap();
+    let moved = super::tests::checked(&THREE_MEMBERS.replace("10.0.0.2:7400", "10.0.0.2:7500")).unwrap();
     assert_eq!(moved.warnings.len(), 1, "{:?}", moved.warnings);
 }
 
 #[cfg(unix)]
 #[test]
-fn a_password_opens_the_port_to_others_if_its_file_is_closed() {
+fn remote_client_port_requires_private_nonempty_password_file() {
     use std::os::unix::fs::PermissionsExt;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("password");
@@ -344,7 +350,7 @@ fn a_password_opens_the_port_to_others_if_its_file_is_closed() {
 }
 
 #[test]
-fn open_ports_without_passwords_are_warned_of() {
+fn exposed_peer_and_admin_ports_produce_warnings() {
     let checked = checked("[listen]\npeer = \"0.0.0.0:7400\"\nadmin = \"0.0.0.0:7401\"").unwrap();
     assert_eq!(checked.warnings.len(), 2);
 }

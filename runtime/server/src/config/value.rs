@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 /// A type that a configuration key can have.
 pub(super) trait Setting: Sized {
     /// Description of the expected format, for error messages.
-    const LOOKS: &'static str;
+    const EXPECTED_FORMAT: &'static str;
     /// Parses a value from the configuration file.
     fn from_toml(value: &toml::Value) -> Option<Self>;
     /// Parses a value from a flag or an environment variable.
@@ -18,7 +18,7 @@ pub(super) trait Setting: Sized {
 }
 
 impl Setting for String {
-    const LOOKS: &'static str = "a string";
+    const EXPECTED_FORMAT: &'static str = "a string";
     fn from_toml(value: &toml::Value) -> Option<Self> {
         value.as_str().map(str::to_owned)
     }
@@ -31,7 +31,7 @@ impl Setting for String {
 }
 
 impl Setting for bool {
-    const LOOKS: &'static str = "true or false";
+    const EXPECTED_FORMAT: &'static str = "true or false";
     fn from_toml(value: &toml::Value) -> Option<Self> {
         value.as_bool()
     }
@@ -46,7 +46,7 @@ impl Setting for bool {
 macro_rules! counts {
     ($($count:ty, $looks:literal);+) => { $(
         impl Setting for $count {
-            const LOOKS: &'static str = $looks;
+            const EXPECTED_FORMAT: &'static str = $looks;
             fn from_toml(value: &toml::Value) -> Option<Self> {
                 value.as_integer().and_then(|value| value.try_into().ok())
             }
@@ -61,7 +61,7 @@ macro_rules! counts {
 }
 /// A count per name, such as replicas per region.
 impl Setting for BTreeMap<String, u8> {
-    const LOOKS: &'static str = "a table of counts, such as { eu = 2, us = 1 }";
+    const EXPECTED_FORMAT: &'static str = "a table of counts, such as { eu = 2, us = 1 }";
     fn from_toml(value: &toml::Value) -> Option<Self> {
         value.as_table()?.iter().map(|(name, count)| Some((name.clone(), u8::from_toml(count)?))).collect()
     }
@@ -82,7 +82,8 @@ counts! { u8, "an integer from 0 to 255"; u16, "an integer from 0 to 65535"; u32
 pub struct Span(pub Duration);
 
 /// Time units in microseconds, longest first.
-const TIMES: [(&str, u64); 5] = [("h", 3_600_000_000), ("m", 60_000_000), ("s", 1_000_000), ("ms", 1_000), ("us", 1)];
+const TIME_UNITS: [(&str, u64); 5] =
+    [("h", 3_600_000_000), ("m", 60_000_000), ("s", 1_000_000), ("ms", 1_000), ("us", 1)];
 
 impl Span {
     /// Creates a duration from milliseconds.
@@ -99,12 +100,12 @@ impl Span {
 }
 
 impl Setting for Span {
-    const LOOKS: &'static str = "a duration such as 250ms, 10s or 3h";
+    const EXPECTED_FORMAT: &'static str = "a duration such as 250ms, 10s or 3h";
     fn from_toml(value: &toml::Value) -> Option<Self> {
         Self::from_text(value.as_str()?)
     }
     fn from_text(text: &str) -> Option<Self> {
-        scaled(text, &TIMES).map(|micros| Self(Duration::from_micros(micros)))
+        parse_with_unit(text, &TIME_UNITS).map(|micros| Self(Duration::from_micros(micros)))
     }
     fn show(&self) -> String {
         format!("\"{self}\"")
@@ -117,7 +118,7 @@ impl fmt::Display for Span {
         if micros == 0 {
             return f.write_str("0s");
         }
-        let (unit, factor) = TIMES.iter().find(|(_, factor)| micros.is_multiple_of(*factor)).unwrap_or(&("us", 1));
+        let (unit, factor) = TIME_UNITS.iter().find(|(_, factor)| micros.is_multiple_of(*factor)).unwrap_or(&("us", 1));
         write!(f, "{}{unit}", micros / factor)
     }
 }
@@ -134,7 +135,7 @@ impl Size {
 }
 
 /// Size units in bytes.
-const SIZES: [(&str, u64); 9] = [
+const SIZE_UNITS: [(&str, u64); 9] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
     ("MiB", 1 << 20),
@@ -147,7 +148,7 @@ const SIZES: [(&str, u64); 9] = [
 ];
 
 impl Setting for Size {
-    const LOOKS: &'static str = "a size such as 64KiB, 1MiB or 2GB";
+    const EXPECTED_FORMAT: &'static str = "a size such as 64KiB, 1MiB or 2GB";
     fn from_toml(value: &toml::Value) -> Option<Self> {
         match value {
             toml::Value::Integer(bytes) => (*bytes).try_into().ok().map(Self),
@@ -155,7 +156,7 @@ impl Setting for Size {
         }
     }
     fn from_text(text: &str) -> Option<Self> {
-        text.parse().ok().or_else(|| scaled(text, &SIZES)).map(Self)
+        text.parse().ok().or_else(|| parse_with_unit(text, &SIZE_UNITS)).map(Self)
     }
     fn show(&self) -> String {
         format!("\"{self}\"")
@@ -165,7 +166,7 @@ impl Setting for Size {
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fits = |&&(_, factor): &&(&str, u64)| self.0 > 0 && self.0.is_multiple_of(factor);
-        match SIZES.iter().take(4).find(fits) {
+        match SIZE_UNITS.iter().take(4).find(fits) {
             Some((unit, factor)) => write!(f, "{}{unit}", self.0 / factor),
             None => write!(f, "{}B", self.0),
         }
@@ -177,7 +178,7 @@ impl fmt::Display for Size {
 pub struct Share(pub u8);
 
 impl Setting for Share {
-    const LOOKS: &'static str = "a percentage such as 95%";
+    const EXPECTED_FORMAT: &'static str = "a percentage such as 95%";
     fn from_toml(value: &toml::Value) -> Option<Self> {
         Self::from_text(value.as_str()?)
     }
@@ -196,7 +197,7 @@ impl fmt::Display for Share {
 }
 
 /// Parses an integer followed by one of `units`, and returns their product.
-fn scaled(text: &str, units: &[(&str, u64)]) -> Option<u64> {
+fn parse_with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, unit) = text.split_at(digits);
     let (_, factor) = units.iter().find(|(name, _)| *name == unit)?;
@@ -211,12 +212,12 @@ pub(super) trait Allowed<T> {
 
 impl<T: PartialOrd + fmt::Display> Allowed<T> for RangeInclusive<T> {
     fn problem(&self, value: &T) -> Option<String> {
-        let (least, most) = (self.start(), self.end());
-        (!self.contains(value)).then(|| format!("is {value}; it must be between {least} and {most}"))
+        let (min, max) = (self.start(), self.end());
+        (!self.contains(value)).then(|| format!("is {value}; it must be between {min} and {max}"))
     }
 }
 
-impl<const WORDS: usize> Allowed<String> for [&str; WORDS] {
+impl<const N: usize> Allowed<String> for [&str; N] {
     fn problem(&self, value: &String) -> Option<String> {
         (!self.contains(&value.as_str())).then(|| format!("is {value:?}; allowed values: {}", self.join(", ")))
     }
@@ -230,9 +231,9 @@ impl<const COUNTS: usize> Allowed<u8> for [u8; COUNTS] {
 }
 
 /// Allows any non-empty string. The field is the advice shown for an empty one.
-pub(super) struct Filled(pub(super) &'static str);
+pub(super) struct NonEmptyString(pub(super) &'static str);
 
-impl Allowed<String> for Filled {
+impl Allowed<String> for NonEmptyString {
     fn problem(&self, value: &String) -> Option<String> {
         value.is_empty().then(|| format!("is empty; {}", self.0))
     }
@@ -240,12 +241,12 @@ impl Allowed<String> for Filled {
 
 /// Returns the name most similar to `wrong`, if it is similar enough to suggest.
 pub(super) fn nearest<'a>(wrong: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let close = names.into_iter().map(|name| (distance(wrong, name), name)).min()?;
+    let close = names.into_iter().map(|name| (edit_distance(wrong, name), name)).min()?;
     (close.0 <= (wrong.len() / 3).max(2)).then_some(close.1)
 }
 
 /// Returns the Levenshtein distance between two strings.
-fn distance(from: &str, to: &str) -> usize {
+fn edit_distance(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
     let mut row: Vec<usize> = (0..=to.len()).collect();
     for (index, letter) in from.chars().enumerate() {
@@ -265,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_and_sizes_are_read_and_shown() {
+    fn durations_and_sizes_parse_and_format() {
         for (text, micros, shown) in [
             ("250ms", 250_000, "250ms"),
             ("1000ms", 1_000_000, "1s"),
@@ -291,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_name_is_found_when_near() {
+    fn only_similar_names_are_suggested() {
         let names = ["client", "peer", "admin"];
         assert_eq!(nearest("clinet", names), Some("client"));
         assert_eq!(nearest("pear", names), Some("peer"));

@@ -18,17 +18,17 @@ use crate::stream::Stream;
 /// CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of connections in lingering close. Further ones are closed immediately.
-const PARTING_MAX: usize = 256;
+const LINGERING_MAX: usize = 256;
 /// Limits on how long and how much a client may keep sending during a lingering close. The byte limit is Redis's
 /// maximum value size; the times are those of nginx.
-const PARTING_TIME: Duration = Duration::from_secs(30);
-const PARTING_BYTES_MAX: usize = 512 << 20;
+const LINGER_TIME_MAX: Duration = Duration::from_secs(30);
+const LINGER_BYTES_MAX: usize = 512 << 20;
 /// A lingering close ends once the client has sent nothing for this long.
-const PARTING_QUIET: Duration = Duration::from_secs(5);
+const LINGER_IDLE: Duration = Duration::from_secs(5);
 /// The same idle time while this process is shutting down.
-const PARTING_QUIET_AT_END: Duration = Duration::from_millis(100);
+const LINGER_IDLE_AT_SHUTDOWN: Duration = Duration::from_millis(100);
 /// Reply to a client that connects when the connection limit has been reached.
-const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+const TOO_MANY_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Accepts TCP clients forever, up to the host's connection limit.
 pub async fn accept_clients(host: Rc<Host>, listener: TcpListener) {
@@ -47,11 +47,11 @@ pub async fn accept_clients(host: Rc<Host>, listener: TcpListener) {
 }
 
 /// Accepts connections from other threads of this process forever. `source` names them in place of a peer address.
-pub async fn accept_inside(host: Rc<Host>, mut sockets: UnboundedReceiver<UnixStream>, way: &str) {
+pub async fn accept_internal(host: Rc<Host>, mut sockets: UnboundedReceiver<UnixStream>, source: &str) {
     while let Some(socket) = sockets.recv().await {
-        match Stream::inside(socket) {
-            Ok(stream) => admit(&host, stream, way.to_owned()),
-            Err(error) => warn!(ev = "client.accept", "cannot accept an internal connection for {way}: {error}"),
+        match Stream::in_process(socket) {
+            Ok(stream) => admit(&host, stream, source.to_owned()),
+            Err(error) => warn!(ev = "client.accept", "cannot accept an internal connection for {source}: {error}"),
         }
     }
 }
@@ -63,9 +63,9 @@ fn admit(host: &Rc<Host>, stream: Stream, address: String) {
     if host.client_count() >= host.clients_max.get() {
         host.client_refused();
         // A new socket accepts this write immediately unless the client is gone.
-        if stream.try_write(&[IoSlice::new(TOO_MANY)]).is_ok() {
+        if stream.try_write(&[IoSlice::new(TOO_MANY_CLIENTS_REPLY)]).is_ok() {
             let host = Rc::clone(host);
-            spawn_local(async move { part(&host, stream).await });
+            spawn_local(async move { close_lingering(&host, stream).await });
         }
         return;
     }
@@ -74,20 +74,20 @@ fn admit(host: &Rc<Host>, stream: Stream, address: String) {
     spawn_local(async move {
         poll_fn(|cx| host.poll_client(id, cx)).await;
         if let Some(stream) = host.remove_client(id) {
-            part(&host, stream).await;
+            close_lingering(&host, stream).await;
         }
     });
 }
 
 /// Closes a connection with a lingering close, so that the last replies arrive. A socket closed while its client is
 /// still sending is reset, and the client loses the replies it has not read yet.
-async fn part(host: &Host, stream: Stream) {
-    if host.parting.get() >= PARTING_MAX {
+async fn close_lingering(host: &Host, stream: Stream) {
+    if host.lingering.get() >= LINGERING_MAX {
         return;
     }
-    host.parting.set(host.parting.get() + 1);
-    let quiet = if host.is_draining() { PARTING_QUIET_AT_END } else { PARTING_QUIET };
+    host.lingering.set(host.lingering.get() + 1);
+    let idle_timeout = if host.is_draining() { LINGER_IDLE_AT_SHUTDOWN } else { LINGER_IDLE };
     // The connection closes now, whether draining succeeded, failed or timed out.
-    let _ = tokio::time::timeout(PARTING_TIME, stream.part(PARTING_BYTES_MAX, quiet)).await;
-    host.parting.set(host.parting.get() - 1);
+    let _ = tokio::time::timeout(LINGER_TIME_MAX, stream.close_gracefully(LINGER_BYTES_MAX, idle_timeout)).await;
+    host.lingering.set(host.lingering.get() - 1);
 }

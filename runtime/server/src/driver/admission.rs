@@ -9,32 +9,32 @@
 use quorate_core::types::time::Duration;
 
 /// An iteration that takes longer than this had too much work or too little CPU time.
-const TURN_LONG: Duration = Duration::from_millis(50);
+const LONG_ITERATION: Duration = Duration::from_millis(50);
 /// Upper bound on the limit. Larger batches are no more efficient.
 const REQUESTS_MAX: usize = 1_024;
 const REQUESTS_MIN: usize = 16;
 
 #[derive(Debug)]
-pub(super) struct Pace {
-    requests: usize,
+pub(super) struct AdmissionControl {
+    limit: usize,
 }
 
-impl Default for Pace {
+impl Default for AdmissionControl {
     fn default() -> Self {
-        Self { requests: REQUESTS_MAX / 4 }
+        Self { limit: REQUESTS_MAX / 4 }
     }
 }
 
-impl Pace {
+impl AdmissionControl {
     /// Returns the current limit on in-flight requests.
-    pub(super) fn requests(&self) -> usize {
-        self.requests
+    pub(super) fn limit(&self) -> usize {
+        self.limit
     }
 
     /// Adjusts the limit after an iteration that lasted `took`.
-    pub(super) fn on_turn(&mut self, took: Duration) {
-        let wanted = if took > TURN_LONG { self.requests / 2 } else { self.requests + 1 + self.requests / 16 };
-        self.requests = wanted.clamp(REQUESTS_MIN, REQUESTS_MAX);
+    pub(super) fn on_iteration(&mut self, took: Duration) {
+        let wanted = if took > LONG_ITERATION { self.limit / 2 } else { self.limit + 1 + self.limit / 16 };
+        self.limit = wanted.clamp(REQUESTS_MIN, REQUESTS_MAX);
     }
 }
 
@@ -43,15 +43,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_turns_make_room_for_few_and_short_ones_for_many() {
-        let mut pace = Pace::default();
-        let turns = |pace: &mut Pace, count, millis| {
-            (0..count).for_each(|_| pace.on_turn(Duration::from_millis(millis)));
-            pace.requests()
+    fn limit_shrinks_after_long_iterations_and_grows_after_short_ones() {
+        let mut admission = AdmissionControl::default();
+        let iterate = |admission: &mut AdmissionControl, count, millis| {
+            (0..count).for_each(|_| admission.on_iteration(Duration::from_millis(millis)));
+            admission.limit()
         };
-        assert_eq!(turns(&mut pace, 60, 1), REQUESTS_MAX);
-        assert_eq!(turns(&mut pace, 1, 400), REQUESTS_MAX / 2);
-        assert_eq!(turns(&mut pace, 20, 400), REQUESTS_MIN, "the limit never drops to zero");
-        assert!((64..200).contains(&turns(&mut pace, 20, 1)), "the limit grows again");
+        assert_eq!(iterate(&mut admission, 60, 1), REQUESTS_MAX);
+        assert_eq!(iterate(&mut admission, 1, 400), REQUESTS_MAX / 2);
+        assert_eq!(iterate(&mut admission, 20, 400), REQUESTS_MIN, "the limit never drops to zero");
+        assert!((64..200).contains(&iterate(&mut admission, 20, 1)), "the limit grows again");
     }
 }

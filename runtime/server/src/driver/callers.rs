@@ -8,7 +8,7 @@ use quorate_core::types::id::CallId;
 
 /// The origin of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Caller {
+pub(super) enum CallOrigin {
     /// A RESP connection.
     Resp(ConnectionId),
 }
@@ -19,7 +19,7 @@ pub(super) enum Caller {
 pub(super) struct ConnectionId(u64);
 
 /// Bits for the slot. `limits.max_clients` is at most 1,000,000.
-const PLACE_BITS: u32 = 20;
+const SLOT_BITS: u32 = 20;
 /// Bits for slot and generation together. Generations wrap after 6.9e10 connections, while a call lives for a minute at
 /// most.
 const CONNECTION_BITS: u32 = 56;
@@ -28,15 +28,15 @@ const RESP: u64 = 0;
 
 impl ConnectionId {
     /// Creates the id of the `generation`th connection, which occupies `slot`.
-    pub(super) fn new(generation: u64, place: usize) -> Self {
-        assert!(place < 1 << PLACE_BITS, "there are at most limits.max_clients connections");
-        let generation = generation & ((1 << (CONNECTION_BITS - PLACE_BITS)) - 1);
-        Self(generation << PLACE_BITS | place as u64)
+    pub(super) fn new(generation: u64, slot: usize) -> Self {
+        assert!(slot < 1 << SLOT_BITS, "there are at most limits.max_clients connections");
+        let generation = generation & ((1 << (CONNECTION_BITS - SLOT_BITS)) - 1);
+        Self(generation << SLOT_BITS | slot as u64)
     }
 
     /// Returns the connection's slot in the table.
-    pub(super) fn place(self) -> usize {
-        (self.0 & ((1 << PLACE_BITS) - 1)) as usize
+    pub(super) fn slot(self) -> usize {
+        (self.0 & ((1 << SLOT_BITS) - 1)) as usize
     }
 
     /// Returns the connection number that is shown to clients.
@@ -45,9 +45,9 @@ impl ConnectionId {
     }
 }
 
-impl Caller {
+impl CallOrigin {
     /// Returns the id of one of this client's calls. `sequence` is the client's own counter and is never reused.
-    pub(super) fn call(self, sequence: u64) -> CallId {
+    pub(super) fn call_id(self, sequence: u64) -> CallId {
         let Self::Resp(ConnectionId(connection)) = self;
         CallId { connection: RESP << CONNECTION_BITS | connection, sequence }
     }
@@ -56,7 +56,7 @@ impl Caller {
     ///
     /// # Panics
     /// Panics if this driver did not create the id. The node answers only calls that it was given.
-    pub(super) fn of(call: CallId) -> Self {
+    pub(super) fn from_call_id(call: CallId) -> Self {
         let connection = ConnectionId(call.connection & ((1 << CONNECTION_BITS) - 1));
         match call.connection >> CONNECTION_BITS {
             RESP => Self::Resp(connection),
@@ -70,19 +70,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_finds_its_caller() {
-        for (generation, place) in [(0, 0), (1, 999_999), (1 << 36, 5), (u64::MAX, (1 << 20) - 1)] {
-            let connection = ConnectionId::new(generation, place);
-            assert_eq!(connection.place(), place);
-            let call = Caller::Resp(connection).call(77);
-            assert_eq!((Caller::of(call), call.sequence), (Caller::Resp(connection), 77));
+    fn call_id_round_trips_to_its_connection() {
+        for (generation, slot) in [(0, 0), (1, 999_999), (1 << 36, 5), (u64::MAX, (1 << 20) - 1)] {
+            let connection = ConnectionId::new(generation, slot);
+            assert_eq!(connection.slot(), slot);
+            let call = CallOrigin::Resp(connection).call_id(77);
+            assert_eq!((CallOrigin::from_call_id(call), call.sequence), (CallOrigin::Resp(connection), 77));
         }
         assert_ne!(ConnectionId::new(1, 5), ConnectionId::new(2, 5), "a reused slot gets a new id");
     }
 
     #[test]
     #[should_panic(expected = "unknown client kind 200 in call id")]
-    fn an_answer_to_a_call_that_nobody_made_is_a_bug() {
-        Caller::of(CallId { connection: 200 << CONNECTION_BITS, sequence: 1 });
+    fn unknown_client_kind_panics() {
+        CallOrigin::from_call_id(CallId { connection: 200 << CONNECTION_BITS, sequence: 1 });
     }
 }

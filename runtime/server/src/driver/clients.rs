@@ -21,11 +21,11 @@ use quorate_core::types::time::{Instant, Now};
 use slab::Slab;
 
 use super::callers::ConnectionId;
-use crate::resp::{Close, Endpoint, Listed, Session, SessionCall, SessionLimits};
+use crate::resp::{Close, Endpoint, ListingResult, Session, SessionCall, SessionLimits};
 use crate::stream::Stream;
 
 /// Maximum number of buffers in one vectored write.
-const PIECES_MAX: usize = 32;
+const IO_SLICES_MAX: usize = 32;
 
 /// All client connections of a node.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ struct Client {
     is_paused: bool,
     is_dirty: bool,
     /// The client has closed its sending side, but may still read replies.
-    has_ended: bool,
+    is_read_closed: bool,
     /// The socket has failed.
     is_broken: bool,
 }
@@ -71,22 +71,22 @@ impl Clients {
     }
 
     /// Sets how many more requests the node can accept.
-    pub(super) fn set_room(&self, requests: usize) {
+    pub(super) fn set_request_quota(&self, requests: usize) {
         self.endpoint.room.set(requests);
     }
 
     /// Sets this node's incarnation and boot, which form the prefix of the client ids that it assigns.
     pub(super) fn set_sender(&self, sender: Option<Sender>) {
-        let of = |client: ClientId| (client.incarnation, client.boot);
-        let speaks = sender.map(|Sender { incarnation, boot, .. }| (incarnation, boot));
-        if self.endpoint.last_client.get().map(of) != speaks {
-            let none = speaks.map(|(incarnation, boot)| ClientId { incarnation, boot, number: 0 });
-            self.endpoint.last_client.set(none);
+        let identity_of = |client: ClientId| (client.incarnation, client.boot);
+        let identity = sender.map(|Sender { incarnation, boot, .. }| (incarnation, boot));
+        if self.endpoint.last_client.get().map(identity_of) != identity {
+            let initial = identity.map(|(incarnation, boot)| ClientId { incarnation, boot, number: 0 });
+            self.endpoint.last_client.set(initial);
         }
     }
 
     /// Returns whether a client has requested an anti-entropy round since the last call.
-    pub(super) fn take_comparison(&self) -> bool {
+    pub(super) fn take_repair_request(&self) -> bool {
         self.endpoint.wants_comparison.take()
     }
 
@@ -98,10 +98,10 @@ impl Clients {
     /// Registers a new connection.
     pub(super) fn add(&mut self, stream: Stream, peer: String, now: Now) -> ConnectionId {
         self.generation += 1;
-        let place = self.table.vacant_entry();
-        let id = ConnectionId::new(self.generation, place.key());
+        let slot = self.table.vacant_entry();
+        let id = ConnectionId::new(self.generation, slot.key());
         let session = Session::new(Rc::clone(&self.endpoint), id.number(), peer, now);
-        place.insert(Client {
+        slot.insert(Client {
             id,
             session,
             stream,
@@ -109,18 +109,18 @@ impl Clients {
             is_blocked: false,
             is_paused: false,
             is_dirty: false,
-            has_ended: false,
+            is_read_closed: false,
             is_broken: false,
         });
-        self.endpoint.cluster.metrics.client_came();
+        self.endpoint.cluster.metrics.on_client_connected();
         id
     }
 
     /// Removes a finished connection. Returns the calls that it abandoned, and the stream unless it has failed.
     pub(super) fn remove(&mut self, id: ConnectionId) -> (Vec<u64>, Option<Stream>) {
-        let place = self.place(id).expect("a connection is removed only once");
-        let client = self.table.remove(place);
-        self.endpoint.cluster.metrics.client_went();
+        let slot = self.slot(id).expect("a connection is removed only once");
+        let client = self.table.remove(slot);
+        self.endpoint.cluster.metrics.on_client_disconnected();
         (client.session.waiting_calls(), (!client.is_broken).then_some(client.stream))
     }
 
@@ -133,39 +133,39 @@ impl Clients {
         response: ClientResponse,
         calls: &mut Vec<SessionCall>,
     ) {
-        let Some(place) = self.place(id) else { return };
-        self.table[place].session.complete(now, sequence, response, calls);
-        self.mark(place);
+        let Some(slot) = self.slot(id) else { return };
+        self.table[slot].session.complete(now, sequence, response, calls);
+        self.mark_dirty(slot);
     }
 
     /// Passes the result of a key listing to its session.
-    pub(super) fn listed(&mut self, id: ConnectionId, sequence: u64, listed: Result<Listed, String>) {
-        let Some(place) = self.place(id) else { return };
-        self.table[place].session.finish_listing(sequence, listed);
-        self.mark(place);
+    pub(super) fn complete_listing(&mut self, id: ConnectionId, sequence: u64, listed: Result<ListingResult, String>) {
+        let Some(slot) = self.slot(id) else { return };
+        self.table[slot].session.finish_listing(sequence, listed);
+        self.mark_dirty(slot);
     }
 
     /// Retries the requests that were blocked by backpressure. Returns true if any was submitted or answered.
     pub(super) fn advance_blocked(&mut self, now: Now, calls: &mut Vec<(ConnectionId, SessionCall)>) -> bool {
         let mut progress = false;
-        let mut taken = Vec::new();
+        let mut submitted = Vec::new();
         for at in 0..self.dirty.len() {
             let Some(client) = self.table.get_mut(self.dirty[at]) else { continue };
             if !client.session.is_blocked() {
                 continue;
             }
             let before = client.session.output().len();
-            client.session.advance(now, &mut taken);
-            progress |= !taken.is_empty() || client.session.output().len() != before;
-            calls.extend(taken.drain(..).map(|call| (client.id, call)));
+            client.session.advance(now, &mut submitted);
+            progress |= !submitted.is_empty() || client.session.output().len() != before;
+            calls.extend(submitted.drain(..).map(|call| (client.id, call)));
         }
         progress
     }
 
     /// Writes the pending output, with one vectored write for each writable socket.
     pub(super) fn write(&mut self) {
-        for place in std::mem::take(&mut self.dirty) {
-            let Some(client) = self.table.get_mut(place) else { continue };
+        for slot in std::mem::take(&mut self.dirty) {
+            let Some(client) = self.table.get_mut(slot) else { continue };
             client.is_dirty = false;
             let wrote = !client.is_blocked && client.write();
             if wrote {
@@ -173,7 +173,7 @@ impl Clients {
             }
             if client.session.is_blocked() && wrote {
                 // The write freed buffer space, so retry the blocked request in this iteration.
-                self.mark(place);
+                self.mark_dirty(slot);
             } else {
                 client.wake_if_due(self.is_draining);
             }
@@ -210,47 +210,47 @@ impl Clients {
         cx: &mut Context<'_>,
         calls: &mut Vec<SessionCall>,
     ) -> Poll<()> {
-        let place = self.place(id).expect("a connection stays in the table while its task runs");
+        let slot = self.slot(id).expect("a connection stays in the table while its task runs");
         let is_draining = self.is_draining;
-        let client = &mut self.table[place];
+        let client = &mut self.table[slot];
         if client.task.as_ref().is_none_or(|task| !task.will_wake(cx.waker())) {
             client.task = Some(cx.waker().clone());
         }
         let mut step = client.poll_writing(cx);
         let mut has_input = false;
-        if !client.is_over(is_draining) && !client.has_ended && !is_draining {
+        if !client.is_finished(is_draining) && !client.is_read_closed && !is_draining {
             has_input = client.poll_reading(now, cx, calls);
             step |= has_input;
         }
-        if client.is_over(is_draining) && !has_input {
+        if client.is_finished(is_draining) && !has_input {
             return Poll::Ready(());
         }
         if step {
-            self.mark(place);
+            self.mark_dirty(slot);
         }
         Poll::Pending
     }
 
-    fn mark(&mut self, place: usize) {
-        let client = &mut self.table[place];
+    fn mark_dirty(&mut self, slot: usize) {
+        let client = &mut self.table[slot];
         if !client.is_dirty {
             client.is_dirty = true;
-            self.dirty.push(place);
+            self.dirty.push(slot);
         }
     }
 
-    fn place(&self, id: ConnectionId) -> Option<usize> {
-        self.table.get(id.place()).is_some_and(|client| client.id == id).then_some(id.place())
+    fn slot(&self, id: ConnectionId) -> Option<usize> {
+        self.table.get(id.slot()).is_some_and(|client| client.id == id).then_some(id.slot())
     }
 }
 
 impl Client {
     /// Returns whether the connection has nothing left to do.
-    fn is_over(&mut self, is_draining: bool) -> bool {
+    fn is_finished(&mut self, is_draining: bool) -> bool {
         match self.session.close() {
             Close::Now(_) => true,
             Close::AfterOutput => self.is_broken || self.session.owes_nothing(),
-            Close::No => self.is_broken || ((self.has_ended || is_draining) && self.session.owes_nothing()),
+            Close::No => self.is_broken || ((self.is_read_closed || is_draining) && self.session.owes_nothing()),
         }
     }
 
@@ -269,18 +269,18 @@ impl Client {
 
     /// Reads once. Returns true if data arrived, or the client closed the connection or failed.
     fn poll_reading(&mut self, now: Now, cx: &mut Context<'_>, calls: &mut Vec<SessionCall>) -> bool {
-        let mut came = false;
+        let mut received = false;
         loop {
             self.is_paused = !self.session.wants_input();
             if self.is_paused {
-                return came;
+                return received;
             }
             let buffer = self.session.read_buffer();
-            let room = buffer.capacity() - buffer.len();
-            let Poll::Ready(read) = self.stream.poll_read(cx, buffer) else { return came };
+            let capacity = buffer.capacity() - buffer.len();
+            let Poll::Ready(read) = self.stream.poll_read(cx, buffer) else { return received };
             match read {
                 Ok(0) => {
-                    self.has_ended = true;
+                    self.is_read_closed = true;
                     return true;
                 }
                 Err(_) => {
@@ -288,12 +288,12 @@ impl Client {
                     return true;
                 }
                 Ok(bytes) => {
-                    came = true;
+                    received = true;
                     self.session.advance(now, calls);
-                    if bytes == room {
+                    if bytes == capacity {
                         // More data may be waiting, but yield to the other connections first.
                         cx.waker().wake_by_ref();
-                        return came;
+                        return received;
                     }
                     // A short read has emptied the socket; the next read only registers the waker.
                 }
@@ -307,9 +307,9 @@ impl Client {
         self.is_blocked = false;
         let output = self.session.output();
         while !output.is_empty() {
-            let mut pieces = [IoSlice::new(&[]); PIECES_MAX];
-            let filled = output.chunks_vectored(&mut pieces);
-            match self.stream.try_write(&pieces[..filled]) {
+            let mut slices = [IoSlice::new(&[]); IO_SLICES_MAX];
+            let filled = output.chunks_vectored(&mut slices);
+            match self.stream.try_write(&slices[..filled]) {
                 Ok(bytes) => {
                     wrote = true;
                     output.advance(bytes);
@@ -332,7 +332,7 @@ impl Client {
 
     /// Wakes the task if it can read again or the connection is finished.
     fn wake_if_due(&mut self, is_draining: bool) {
-        if (self.is_paused && self.session.wants_input()) || self.is_over(is_draining) {
+        if (self.is_paused && self.session.wants_input()) || self.is_finished(is_draining) {
             self.wake();
         }
     }

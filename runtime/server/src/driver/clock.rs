@@ -28,29 +28,29 @@ const CLOCK: ClockId = ClockId::Monotonic;
 pub(super) struct Clock {
     start_nanos: u64,
     /// The wall-clock time at monotonic time zero, in microseconds, according to the latest reading.
-    wall_at_start: i64,
+    wall_clock_at_start: i64,
 }
 
 impl Clock {
     pub(super) fn start() -> Self {
-        let mut clock = Self { start_nanos: boot_nanos(), wall_at_start: 0 };
-        clock.read_wall();
+        let mut clock = Self { start_nanos: boot_nanos(), wall_clock_at_start: 0 };
+        clock.read_wall_clock();
         clock
     }
 
     /// Reads the wall clock. Called once per iteration. A time before 1970 is treated as the Unix epoch, which is safe
     /// because the wall clock is never trusted beyond the drift bound.
-    pub(super) fn read_wall(&mut self) {
+    pub(super) fn read_wall_clock(&mut self) {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let wall = i64::try_from(since_1970.as_micros()).unwrap_or(i64::MAX);
-        self.wall_at_start = wall - self.monotonic().as_micros() as i64;
+        let wall_clock = i64::try_from(since_1970.as_micros()).unwrap_or(i64::MAX);
+        self.wall_clock_at_start = wall_clock - self.monotonic().as_micros() as i64;
     }
 
     /// Returns the current time on both clocks.
     pub(super) fn now(&self) -> Now {
         let monotonic = self.monotonic();
-        let wall = self.wall_at_start.saturating_add(monotonic.as_micros() as i64);
-        Now { monotonic, wall: WallTime::from_micros(u64::try_from(wall).unwrap_or(0)) }
+        let wall_clock = self.wall_clock_at_start.saturating_add(monotonic.as_micros() as i64);
+        Now { monotonic, wall: WallTime::from_micros(u64::try_from(wall_clock).unwrap_or(0)) }
     }
 
     fn monotonic(&self) -> Instant {
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_goes_on_and_the_calendar_with_it() {
+    fn wall_clock_advances_with_monotonic_clock() {
         let mut clock = Clock::start();
         let before = clock.now();
         std::thread::sleep(std::time::Duration::from_millis(20));
@@ -89,13 +89,13 @@ mod tests {
             passed,
             "the wall clock advances with the monotonic clock"
         );
-        clock.read_wall();
-        let calendar = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64;
-        assert!(calendar.abs_diff(clock.now().wall.as_micros()) < 1_000_000);
+        clock.read_wall_clock();
+        let system_micros = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64;
+        assert!(system_micros.abs_diff(clock.now().wall.as_micros()) < 1_000_000);
     }
 
     #[test]
-    fn an_alarm_lies_as_far_ahead_as_its_moment() {
+    fn to_std_preserves_time_until_deadline() {
         let clock = Clock::start();
         let ahead = |at| clock.to_std(at).duration_since(std::time::Instant::now()).as_millis();
         assert!(

@@ -7,35 +7,36 @@ use quorate_console::info;
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::id::NodeId;
 
-use crate::observe::epoch_history::{EpochChange, MemberChange, Steps, is_moving};
+use crate::observe::epoch_history::{EpochChange, MemberChange, PartitionSteps, is_moving};
 use crate::observe::log_tail::timestamp;
 use crate::observe::metrics::{Metrics, PeerChange};
 use crate::view::{Cluster, MemberView};
 
 /// Compares successive cluster states and reports the differences. See the module documentation.
 #[derive(Debug)]
-pub(super) struct Changes {
+pub(super) struct ChangeReporter {
     /// The cluster state after the last observed change.
     last: Option<ClusterState>,
     /// The changes that have not been logged yet, merged into one.
-    untold: Option<EpochChange>,
+    unlogged: Option<EpochChange>,
 }
 
-impl Changes {
+impl ChangeReporter {
     /// Creates a reporter for a node that starts with the cluster state `start`.
-    pub(super) fn since(start: Option<&ClusterState>) -> Self {
-        Self { last: start.map(ClusterState::settled), untold: None }
+    pub(super) fn starting_from(start: Option<&ClusterState>) -> Self {
+        Self { last: start.map(ClusterState::without_learned), unlogged: None }
     }
 
     /// Reports the node's current cluster `state`. Call this before updating `cluster`, which forgets the names of
     /// members that have left.
     pub(super) fn observe(&mut self, state: &ClusterState, cluster: &Cluster) {
         let metrics = &cluster.metrics;
-        let moving = state.changed_places().filter(|&(group, partition)| is_moving(state.replicas(group, partition)));
+        let moving =
+            state.changed_partitions().filter(|&(group, partition)| is_moving(state.replicas(group, partition)));
         metrics.moves_pending.set(moving.count() as i64);
         let Some(last) = self.last.as_mut().filter(|last| last.epoch() < state.epoch()) else { return };
         // Ignore what peers announced ahead of a commit: it would be attributed to an earlier change.
-        let before = std::mem::replace(last, state.settled());
+        let before = std::mem::replace(last, state.without_learned());
         let name = |node: NodeId| {
             let admitted = state.member_row(node).and_then(|row| MemberView::from_address(node, &row.address));
             admitted.map_or_else(|| cluster.view().name_of(node), |member| member.name)
@@ -43,30 +44,30 @@ impl Changes {
         let change = EpochChange::between(&before, last, timestamp(), name);
         metrics.epochs.push(change.clone());
         if change.concerns_members() {
-            self.tell(metrics);
+            self.flush_log(metrics);
             return log(&change, metrics);
         }
-        self.untold = Some(match self.untold.take() {
-            Some(untold) => untold.followed_by(change),
+        self.unlogged = Some(match self.unlogged.take() {
+            Some(unlogged) => unlogged.followed_by(change),
             None => change,
         });
     }
 
     /// Logs the aggregated changes.
-    pub(super) fn tell(&mut self, metrics: &Metrics) {
-        if let Some(untold) = self.untold.take() {
-            log(&untold, metrics);
+    pub(super) fn flush_log(&mut self, metrics: &Metrics) {
+        if let Some(unlogged) = self.unlogged.take() {
+            log(&unlogged, metrics);
         }
     }
 }
 
 fn log(change: &EpochChange, metrics: &Metrics) {
-    let EpochChange { epoch, members, steps: Steps { moves_begun, moves_done, .. }, .. } = change;
+    let EpochChange { epoch, members, steps: PartitionSteps { moves_begun, moves_done, .. }, .. } = change;
     match change.epoch - change.after {
         1 => info!(ev = "epoch.change", epoch, "{change}"),
         changes => info!(ev = "epoch.change", epoch, changes, "{change}"),
     }
-    for (name, _) in members.iter().filter(|(_, became)| *became == MemberChange::Left) {
+    for (name, _) in members.iter().filter(|(_, member_change)| *member_change == MemberChange::Left) {
         metrics.peer_changes(PeerChange::Left).inc();
         info!(ev = "peer.left", "{name} has left the cluster");
     }

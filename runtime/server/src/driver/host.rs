@@ -21,18 +21,18 @@ use quorate_storage::disk::FileDisk;
 use quorate_storage::{Engine, Failure};
 use tokio::sync::{Notify, watch};
 
-use super::admission::Pace;
-use super::callers::{Caller, ConnectionId};
+use super::admission::AdmissionControl;
+use super::callers::{CallOrigin, ConnectionId};
 use super::clients::Clients;
 use super::clock::Clock;
-use super::epoch_changes::Changes;
-use super::leadership::Leadership;
-use super::notices::Told;
-use super::replica_requests::Questions;
+use super::epoch_changes::ChangeReporter;
+use super::leadership::LeaderTracker;
+use super::notices::NoticeLogger;
+use super::replica_requests::ReplicaRequestTracker;
 use super::scans::Listings;
-use super::stalls::Stalls;
-use super::{Driver, NodeFigures, Pulse};
-use crate::join_request::Applicant;
+use super::stalls::StallMonitor;
+use super::{Driver, LoopProgress, NodeFigures};
+use crate::join_request::JoinRequest;
 use crate::peer::{PeerHost, Peers};
 use crate::recorder::Recorder;
 use crate::resp::{Endpoint, SessionCall, SessionLimits};
@@ -41,7 +41,7 @@ use crate::view::{ClusterView, MemberView};
 
 /// How long a leader that is shutting down waits for leadership transfer. It allows for a few round trips and disk
 /// writes.
-const HAND_OVER_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+const LEADERSHIP_TRANSFER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// The shared handle through which all tasks of one node access the driver.
 pub struct Host {
@@ -50,7 +50,7 @@ pub struct Host {
     draining: Cell<bool>,
     pub(super) clients_max: Cell<usize>,
     /// Number of connections in lingering close: shut down by this node while their clients may still be sending.
-    pub(super) parting: Cell<usize>,
+    pub(super) lingering: Cell<usize>,
 }
 
 impl fmt::Debug for Host {
@@ -72,42 +72,42 @@ impl Host {
         let driver = Driver {
             clock,
             now: clock.now(),
-            in_turn: false,
-            turn_began: Instant::ZERO,
-            pace: Pace::default(),
-            changes: Changes::since(node.cluster()),
-            leadership: Leadership::default(),
+            in_iteration: false,
+            iteration_started_at: Instant::ZERO,
+            admission: AdmissionControl::default(),
+            changes: ChangeReporter::starting_from(node.cluster()),
+            leadership: LeaderTracker::default(),
             node,
             engine,
             peers,
-            questions: Questions::default(),
+            replica_requests: ReplicaRequestTracker::default(),
             listings: Listings::default(),
             cluster: Rc::clone(&endpoint.cluster),
             clients: Clients::new(endpoint),
-            effects: Effects::of_results(),
+            effects: Effects::without_tracing(),
             recorder: None,
-            ended: Vec::new(),
-            ended_at_once: VecDeque::new(),
-            further: VecDeque::new(),
+            completions: Vec::new(),
+            immediate_completions: VecDeque::new(),
+            follow_up_calls: VecDeque::new(),
             scratch: Vec::new(),
             last_commit: Instant::ZERO,
             next_housekeeping: Instant::ZERO,
             log_bytes_seen: 0,
             inputs: 0,
             failed: false,
-            hands_over: false,
+            should_transfer_leadership: false,
             replace_after: Duration::ZERO,
             lease_mismatches: Vec::new(),
-            told: Told::default(),
-            stalls: Stalls::default(),
-            pulse: Arc::default(),
+            notice_logger: NoticeLogger::default(),
+            stalls: StallMonitor::default(),
+            loop_progress: Arc::default(),
         };
         Rc::new(Self {
             driver: RefCell::new(driver),
             wakeup,
             draining: Cell::new(false),
             clients_max: Cell::new(usize::MAX),
-            parting: Cell::new(0),
+            lingering: Cell::new(0),
         })
     }
 
@@ -121,8 +121,8 @@ impl Host {
     }
 
     /// Returns the progress counter, for use by other threads.
-    pub fn pulse(&self) -> Arc<Pulse> {
-        Arc::clone(&self.driver.borrow().pulse)
+    pub fn loop_progress(&self) -> Arc<LoopProgress> {
+        Arc::clone(&self.driver.borrow().loop_progress)
     }
 
     /// Subscribes to this node's view of the cluster, for use by other threads.
@@ -150,15 +150,15 @@ impl Host {
     }
 
     /// Returns the current statistics.
-    pub fn figures(&self) -> NodeFigures {
+    pub fn stats(&self) -> NodeFigures {
         let driver = self.driver.borrow();
         NodeFigures {
             standing: driver.node.standing(),
             peers: driver.peers.counters(),
-            storage: driver.engine.figures(),
+            storage: driver.engine.stats(),
             clients: driver.clients.len(),
             in_flight: driver.node.in_flight(),
-            turns: driver.pulse.turns(),
+            turns: driver.loop_progress.iterations(),
             inputs: driver.inputs,
         }
     }
@@ -170,26 +170,26 @@ impl Host {
     /// Returns the storage [`Failure`]. Nothing has been acknowledged since the failure, and nothing may be.
     pub async fn run(&self) -> Result<(), Failure> {
         let clock = self.driver.borrow().clock;
-        let mut alarm = pin!(tokio::time::sleep_until(tokio::time::Instant::now()));
+        let mut timer = pin!(tokio::time::sleep_until(tokio::time::Instant::now()));
         let mut set_for = Instant::ZERO;
         loop {
             {
                 let mut woken = pin!(self.wakeup.notified());
                 poll_fn(|cx| match woken.as_mut().poll(cx) {
                     Poll::Ready(()) => Poll::Ready(()),
-                    Poll::Pending => alarm.as_mut().poll(cx),
+                    Poll::Pending => timer.as_mut().poll(cx),
                 })
                 .await;
             }
-            if alarm.is_elapsed() {
-                self.driver.borrow_mut().woken_late(set_for);
+            if timer.is_elapsed() {
+                self.driver.borrow_mut().record_timer_lag(set_for);
             }
-            let wake_at = self.driver.borrow_mut().end_turn()?;
+            let wake_at = self.driver.borrow_mut().end_iteration()?;
             // A timer that fires early is harmless, and resetting it in every iteration would cost more than one extra
             // wakeup.
-            if wake_at < set_for || alarm.is_elapsed() {
+            if wake_at < set_for || timer.is_elapsed() {
                 set_for = wake_at;
-                alarm.as_mut().reset(clock.to_std(wake_at).into());
+                timer.as_mut().reset(clock.to_std(wake_at).into());
             }
         }
     }
@@ -201,14 +201,14 @@ impl Host {
     /// until the others detected that it is gone.
     pub async fn drain(&self) {
         self.draining.set(true);
-        let waits_until = {
+        let deadline = {
             let driver = &mut *self.driver.borrow_mut();
             driver.clients.drain();
-            driver.hands_over = driver.node.leads_others();
-            std::time::Instant::now() + HAND_OVER_MAX
+            driver.should_transfer_leadership = driver.node.can_transfer_leadership();
+            std::time::Instant::now() + LEADERSHIP_TRANSFER_TIMEOUT
         };
-        while self.driver.borrow().clients.len() + self.parting.get() > 0
-            || self.driver.borrow().node.leads_others() && std::time::Instant::now() < waits_until
+        while self.driver.borrow().clients.len() + self.lingering.get() > 0
+            || self.driver.borrow().node.can_transfer_leadership() && std::time::Instant::now() < deadline
         {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
@@ -237,18 +237,18 @@ impl Host {
 
     pub(super) fn add_client(&self, stream: Stream, peer: String) -> ConnectionId {
         let driver = &mut *self.driver.borrow_mut();
-        driver.begin_turn(&self.wakeup);
+        driver.begin_iteration(&self.wakeup);
         driver.clients.add(stream, peer, driver.now)
     }
 
     pub(super) fn poll_client(&self, id: ConnectionId, cx: &mut Context<'_>) -> Poll<()> {
         let driver = &mut *self.driver.borrow_mut();
-        driver.begin_turn(&self.wakeup);
-        driver.make_room();
+        driver.begin_iteration(&self.wakeup);
+        driver.update_request_quota();
         let mut calls = std::mem::take(&mut driver.scratch);
         let polled = driver.clients.poll(id, driver.now, cx, &mut calls);
         for SessionCall { sequence, request } in calls.drain(..) {
-            driver.ask(Caller::Resp(id).call(sequence), request);
+            driver.submit_call(CallOrigin::Resp(id).call_id(sequence), request);
         }
         driver.scratch = calls;
         polled
@@ -256,22 +256,22 @@ impl Host {
 
     pub(super) fn remove_client(&self, id: ConnectionId) -> Option<Stream> {
         let driver = &mut *self.driver.borrow_mut();
-        driver.begin_turn(&self.wakeup);
+        driver.begin_iteration(&self.wakeup);
         let (calls, stream) = driver.clients.remove(id);
         for sequence in calls {
-            driver.feed(Input::ClientGone { call: Caller::Resp(id).call(sequence) });
+            driver.feed(Input::ClientGone { call: CallOrigin::Resp(id).call_id(sequence) });
         }
         stream
     }
 
     /// Sets the members listed in this node's configuration. Committed membership changes take precedence over them.
-    /// `applicant` describes this node in case it has to send a join request.
-    pub fn set_members(&self, mut members: Vec<MemberView>, applicant: &Applicant) {
+    /// `join_request` describes this node in case it has to send a join request.
+    pub fn set_members(&self, mut members: Vec<MemberView>, join_request: &JoinRequest) {
         let driver = &mut *self.driver.borrow_mut();
-        driver.begin_turn(&self.wakeup);
+        driver.begin_iteration(&self.wakeup);
         if let Some(cluster) = driver.node.cluster() {
             let me = driver.peers.me();
-            members.retain(|member| member.id == me || cluster.names(member.id));
+            members.retain(|member| member.id == me || cluster.is_member(member.id));
             for member in cluster.members().filter_map(|member| cluster.member_row(member.id)) {
                 if let Some(view) = MemberView::from_address(member.member.id, &member.address) {
                     members.retain(|member| member.id != view.id);
@@ -279,8 +279,8 @@ impl Host {
                 }
             }
         }
-        if driver.node.asks_in() {
-            driver.peers.set_applicant(applicant.to_string());
+        if driver.node.is_awaiting_admission() {
+            driver.peers.set_join_request(join_request.to_string());
         }
         driver.set_members(members);
     }
@@ -293,7 +293,7 @@ impl PeerHost for Host {
 
     fn heard(&self, from: NodeId, messages: &mut Vec<Message>) {
         let driver = &mut *self.driver.borrow_mut();
-        driver.begin_turn(&self.wakeup);
+        driver.begin_iteration(&self.wakeup);
         for message in messages.drain(..) {
             driver.feed(Input::Message { from, message });
         }
@@ -303,25 +303,25 @@ impl PeerHost for Host {
     /// waiting for that peer need not wait for a timeout. A peer that reconnects right away causes no harm.
     fn lost(&self, peer: NodeId) {
         let driver = &mut *self.driver.borrow_mut();
-        driver.begin_turn(&self.wakeup);
-        driver.cluster.asks_no_more(peer);
-        driver.cluster.set_peers(driver.peers.figures());
+        driver.begin_iteration(&self.wakeup);
+        driver.cluster.clear_join_request(peer);
+        driver.cluster.set_peers(driver.peers.link_stats());
         driver.feed(Input::PeerLost { peer });
     }
 
     fn connected(&self, peer: NodeId) {
         let driver = &mut *self.driver.borrow_mut();
-        driver.begin_turn(&self.wakeup);
-        driver.cluster.set_peers(driver.peers.figures());
+        driver.begin_iteration(&self.wakeup);
+        driver.cluster.set_peers(driver.peers.link_stats());
         driver.feed(Input::PeerBack { peer });
     }
 
-    fn on_heartbeat(&self, peer: NodeId, wall: Option<(Duration, WallTime)>) {
+    fn on_heartbeat(&self, peer: NodeId, wall_clock: Option<(Duration, WallTime)>) {
         let driver = &mut *self.driver.borrow_mut();
         // A heartbeat reply may be waiting to be written.
-        driver.begin_turn(&self.wakeup);
-        if let Some((within, wall)) = wall {
-            driver.feed(Input::PeerWall { peer, within, wall });
+        driver.begin_iteration(&self.wakeup);
+        if let Some((within, wall_clock)) = wall_clock {
+            driver.feed(Input::PeerWall { peer, within, wall: wall_clock });
         }
     }
 }

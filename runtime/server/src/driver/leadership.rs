@@ -9,14 +9,14 @@ use crate::view::Cluster;
 
 /// Tracks the leader as seen by this node.
 #[derive(Debug, Default)]
-pub(super) struct Leadership {
+pub(super) struct LeaderTracker {
     /// The current term and its leader, if known.
     known: Option<(Term, NodeId)>,
     /// The latest term whose leader was counted in the leader change metric.
-    counted: Term,
+    counted_term: Term,
 }
 
-impl Leadership {
+impl LeaderTracker {
     /// Reports the term and leader that the node currently knows.
     pub(super) fn observe(&mut self, (term, leader): (Term, Option<NodeId>), cluster: &Cluster) {
         let known = leader.map(|leader| (term, leader));
@@ -30,7 +30,7 @@ impl Leadership {
         if let Some(leader) = leader {
             info!(ev = "leader.elected", %term, "{} is the Raft leader", view.name_of(leader));
             // A leader that was only unreachable for a while is not a new leader.
-            if std::mem::replace(&mut self.counted, term) != term {
+            if std::mem::replace(&mut self.counted_term, term) != term {
                 cluster.metrics.leader_changes.inc();
             }
         }

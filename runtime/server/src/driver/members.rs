@@ -5,12 +5,12 @@ use quorate_console::warn;
 use quorate_core::io::effect::{ConfigurationNotice, IdentityNotice};
 
 use super::Driver;
-use crate::join_request::Applicant;
+use crate::join_request::JoinRequest;
 use crate::view::MemberView;
 
 impl Driver {
     /// Handles a change of the cluster configuration: of the members, or of replica placement.
-    pub(super) fn configured(&mut self, notice: &ConfigurationNotice) {
+    pub(super) fn on_configuration_notice(&mut self, notice: &ConfigurationNotice) {
         if let Some(state) = self.node.cluster() {
             self.changes.observe(state, &self.cluster);
             // Update the state before the members, because the id offered to the next joining node is derived from it.
@@ -21,8 +21,8 @@ impl Driver {
             ConfigurationNotice::Member { node, present: false, .. } if *node == self.peers.me() => {}
             ConfigurationNotice::Member { node, address, present } => {
                 let mut members = self.cluster.view().members().to_vec();
-                let known = members.iter().position(|member| member.id == *node);
-                match (MemberView::from_address(*node, address), known) {
+                let index = members.iter().position(|member| member.id == *node);
+                match (MemberView::from_address(*node, address), index) {
                     (_, Some(at)) if !present => drop(members.remove(at)),
                     (Some(view), Some(at)) => members[at] = view,
                     (Some(view), None) if *present => members.push(view),
@@ -41,33 +41,33 @@ impl Driver {
     pub(super) fn set_members(&mut self, members: Vec<MemberView>) {
         self.peers.set_members(members.iter().map(|member| (member.id, member.peer.as_str())));
         self.cluster.set_members(members);
-        self.questions.on_members();
-        self.cluster.set_peers(self.peers.figures());
+        self.replica_requests.on_members_changed();
+        self.cluster.set_peers(self.peers.link_stats());
         self.peers.set_invitation(self.cluster.view().invitation().encode());
     }
 
     /// Handles an identity notice: another node has sent a join request, or this node has been admitted.
-    pub(super) fn identified(&mut self, notice: IdentityNotice) {
+    pub(super) fn on_identity_notice(&mut self, notice: IdentityNotice) {
         self.cluster.set_standing(self.node.standing());
         match notice {
             IdentityNotice::AsksIn { node, incarnation } => {
-                let card = self.peers.applicant(node).to_owned();
-                if !self.cluster.asks_in(node, incarnation, &card) {
+                let join_request = self.peers.join_request(node).to_owned();
+                if !self.cluster.record_join_request(node, incarnation, &join_request) {
                     return;
                 }
                 let view = self.cluster.view();
-                match (view.member(node), Applicant::read(&card)) {
+                match (view.member(node), JoinRequest::read(&join_request)) {
                     (Some(MemberView { name, .. }), _) => {
                         warn!(ev = "node.asks", peer = %node, life = %incarnation, "a node with no data asks to replace member {name}; to allow it, run quorate cluster \
                              replace {name}");
                     }
-                    (None, Some(Applicant { name, peer: address, .. })) => {
+                    (None, Some(JoinRequest { name, peer: address, .. })) => {
                         warn!(ev = "node.asks", peer = %node, life = %incarnation, address, "{name} asks to join the cluster; to admit it, run quorate cluster add {name}");
                     }
                     (None, None) => {}
                 }
             }
-            IdentityNotice::Ready => self.peers.set_applicant(String::new()),
+            IdentityNotice::Ready => self.peers.set_join_request(String::new()),
             IdentityNotice::Blank(_) | IdentityNotice::PeerRefused { .. } => {}
         }
     }

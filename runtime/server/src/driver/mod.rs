@@ -35,7 +35,7 @@ mod stalls;
 mod traffic;
 mod turn;
 
-pub use accept::{accept_clients, accept_inside};
+pub use accept::{accept_clients, accept_internal};
 pub use host::Host;
 
 use std::collections::VecDeque;
@@ -47,35 +47,35 @@ use quorate_core::io::effect::Effects;
 use quorate_core::io::storage_op::StoreOutcome;
 use quorate_core::types::id::{CallId, NodeId, StoreToken};
 use quorate_core::types::time::{Duration, Instant, Now};
-use quorate_core::{Node, Standing};
+use quorate_core::{IdentityStatus, Node};
 use quorate_storage::disk::FileDisk;
-use quorate_storage::{Engine, StorageFigures};
+use quorate_storage::{Engine, StorageStats};
 
 use crate::peer::{PeerCounters, Peers};
 use crate::recorder::Recorder;
 use crate::resp::{CallRequest, SessionCall};
 use crate::view::Cluster;
-use admission::Pace;
+use admission::AdmissionControl;
 use clients::Clients;
 use clock::Clock;
-use epoch_changes::Changes;
-use leadership::Leadership;
-use notices::Told;
-use replica_requests::Questions;
+use epoch_changes::ChangeReporter;
+use leadership::LeaderTracker;
+use notices::NoticeLogger;
+use replica_requests::ReplicaRequestTracker;
 use scans::Listings;
-use stalls::Stalls;
+use stalls::StallMonitor;
 
 /// The event loop's progress counter, readable from other threads.
 #[derive(Debug, Default)]
-pub struct Pulse {
+pub struct LoopProgress {
     /// Completed iterations. If the count stops increasing for long, the event loop is stuck.
-    turns: AtomicU64,
+    iterations: AtomicU64,
 }
 
-impl Pulse {
+impl LoopProgress {
     /// Returns the number of completed iterations. A running event loop completes at least one per second.
-    pub fn turns(&self) -> u64 {
-        self.turns.load(Ordering::Relaxed)
+    pub fn iterations(&self) -> u64 {
+        self.iterations.load(Ordering::Relaxed)
     }
 }
 
@@ -83,11 +83,11 @@ impl Pulse {
 #[derive(Clone, Debug)]
 pub struct NodeFigures {
     /// The node's membership status.
-    pub standing: Standing,
+    pub standing: IdentityStatus,
     /// Peer traffic counters.
     pub peers: PeerCounters,
     /// WAL and LSM tree statistics.
-    pub storage: StorageFigures,
+    pub storage: StorageStats,
     /// Number of client connections.
     pub clients: usize,
     /// Number of client requests in flight.
@@ -104,23 +104,23 @@ struct Driver {
     /// The latest clock reading.
     now: Now,
     /// Whether an iteration has begun and its end is scheduled.
-    in_turn: bool,
-    turn_began: Instant,
-    pace: Pace,
+    in_iteration: bool,
+    iteration_started_at: Instant,
+    admission: AdmissionControl,
     node: Node,
     engine: Engine<FileDisk>,
     peers: Peers,
-    questions: Questions,
+    replica_requests: ReplicaRequestTracker,
     listings: Listings,
     clients: Clients,
     cluster: Rc<Cluster>,
     effects: Effects,
     recorder: Option<Recorder>,
     /// Completed storage operations that have not been delivered to the node yet.
-    ended: Vec<(StoreToken, StoreOutcome)>,
-    ended_at_once: VecDeque<(StoreToken, StoreOutcome)>,
+    completions: Vec<(StoreToken, StoreOutcome)>,
+    immediate_completions: VecDeque<(StoreToken, StoreOutcome)>,
     /// Follow-up calls that a session made while the node was answering another call.
-    further: VecDeque<(CallId, CallRequest)>,
+    follow_up_calls: VecDeque<(CallId, CallRequest)>,
     scratch: Vec<SessionCall>,
     last_commit: Instant,
     next_housekeeping: Instant,
@@ -128,16 +128,16 @@ struct Driver {
     inputs: u64,
     failed: bool,
     /// Whether to start a leadership transfer, because this node is the leader and is shutting down.
-    hands_over: bool,
+    should_transfer_leadership: bool,
     /// Delay after which a member that lost its disk is readmitted automatically. Zero disables this.
     replace_after: Duration,
     /// The members that were last logged as having different lease settings.
     lease_mismatches: Vec<NodeId>,
-    told: Told,
-    changes: Changes,
-    leadership: Leadership,
-    stalls: Stalls,
-    pulse: Arc<Pulse>,
+    notice_logger: NoticeLogger,
+    changes: ChangeReporter,
+    leadership: LeaderTracker,
+    stalls: StallMonitor,
+    loop_progress: Arc<LoopProgress>,
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! Translates the node's notices into log lines, metrics and the state shown to clients.
 
-use quorate_console::failure_counts::{BadEnd, SIBLINGS_MANY};
+use quorate_console::failure_counts::{FailureKind, SIBLINGS_MANY};
 use quorate_console::{debug, error, info, warn};
-use quorate_core::Standing;
+use quorate_core::IdentityStatus;
 use quorate_core::io::effect::{
-    BlankReason, ClockNotice, ConfigurationNotice, CoordinatorNotice, HintNotice, IdentityNotice, MembershipNotice,
+    ClockNotice, ConfigurationNotice, CoordinatorNotice, FenceReason, HintNotice, IdentityNotice, MembershipNotice,
     Notice, PhaseKind, RepairNotice,
 };
 use quorate_core::types::id::NodeId;
@@ -13,46 +13,46 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::observe::health::Health;
 use crate::observe::metrics::{DropReason, MerkleResult, Metrics, NodeState, PeerChange};
-use crate::view::{Cluster, ClusterView, Figures, MemberView, clock_doubt};
+use crate::view::{Cluster, ClusterView, MemberView, NodeStats, describe_clock_problem};
 
 /// Minimum interval between clock skew warnings for one peer.
-const CLOCK_NOTE_INTERVAL: Duration = Duration::from_secs(10);
+const CLOCK_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Logs notices, and remembers what it has logged so that each condition is reported once.
 #[derive(Debug, Default)]
-pub(super) struct Told {
-    clocks: BTreeMap<NodeId, Instant>,
+pub(super) struct NoticeLogger {
+    last_clock_warning: BTreeMap<NodeId, Instant>,
     state: Option<NodeState>,
     /// The cluster problem that was last logged.
-    trouble: Option<String>,
+    problem: Option<String>,
     awaited: Vec<String>,
     /// Members for which hints are stored.
-    missing: BTreeSet<NodeId>,
+    hinted_peers: BTreeSet<NodeId>,
     /// Members that exceeded the hint limits and need anti-entropy repair.
-    missing_much: BTreeSet<NodeId>,
+    overflowed_peers: BTreeSet<NodeId>,
     /// Members whose replicas differed in the last anti-entropy comparison.
-    differed: BTreeSet<NodeId>,
+    diverged_peers: BTreeSet<NodeId>,
     /// Per kind of problem: the number of affected requests not logged yet, and when that kind was last logged.
-    bad_ends: [(u64, Option<Instant>); BadEnd::ALL.len()],
+    request_failures: [(u64, Option<Instant>); FailureKind::ALL.len()],
 }
 
 /// Minimum interval between the aggregated log lines about failed or slow requests.
-const BAD_ENDS_EVERY: Duration = Duration::from_secs(10);
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-impl Told {
-    pub(super) fn notice(&mut self, notice: Notice, now: Now, cluster: &Cluster) {
+impl NoticeLogger {
+    pub(super) fn on_notice(&mut self, notice: Notice, now: Now, cluster: &Cluster) {
         match notice {
             Notice::Identity(IdentityNotice::Ready) => {
                 info!(ev = "node.ready", "node is ready: every responding member has accepted its identity");
                 self.state(NodeState::Ready, cluster);
-                cluster.set_figures(Figures { is_ready: true, ..cluster.figures() });
+                cluster.set_stats(NodeStats { is_ready: true, ..cluster.stats() });
             }
             Notice::Identity(IdentityNotice::Blank(reason)) => {
-                let why = why_blank(reason, &cluster.view());
+                let why = fenced_reason(reason, &cluster.view());
                 error!(ev = "node.blank", "this node is fenced: {why}");
                 self.state(NodeState::Blank, cluster);
-                cluster.metrics.set_why_blank(why);
-                cluster.set_figures(Figures { is_ready: false, ..cluster.figures() });
+                cluster.metrics.set_fence_reason(why);
+                cluster.set_stats(NodeStats { is_ready: false, ..cluster.stats() });
             }
             // Individual requests are not logged.
             Notice::Chain(_) => {}
@@ -62,9 +62,12 @@ impl Told {
                 warn!(ev = "peer.refused", peer = %peer, ?reason, "refused a peer's identity; the peer must not serve requests");
             }
             Notice::ClockRefused { peer, by_micros } => {
-                let due = self.clocks.get(&peer).is_none_or(|&last| now.monotonic >= last + CLOCK_NOTE_INTERVAL);
+                let due = self
+                    .last_clock_warning
+                    .get(&peer)
+                    .is_none_or(|&last| now.monotonic >= last + CLOCK_WARNING_INTERVAL);
                 if due {
-                    self.clocks.insert(peer, now.monotonic);
+                    self.last_clock_warning.insert(peer, now.monotonic);
                     let ahead_ms = by_micros / 1_000;
                     warn!(ev = "clock.skew", peer = %peer, ahead_ms, "peer's clock is too far ahead; its timestamps are rejected");
                 }
@@ -86,32 +89,32 @@ impl Told {
                 | CoordinatorNotice::PhaseDone { phase: PhaseKind::Query | PhaseKind::Store, .. },
             )
             | Notice::Mark(_) => {}
-            Notice::Configuration(notice) => configured(&notice),
-            Notice::Clock(notice) => clock(&notice, cluster),
-            Notice::Hints(notice) => self.hints(notice, cluster),
-            Notice::Repair(notice) => self.repair(notice, now, &cluster.metrics),
+            Notice::Configuration(notice) => log_configuration_notice(&notice),
+            Notice::Clock(notice) => on_clock_notice(&notice, cluster),
+            Notice::Hints(notice) => self.on_hint_notice(notice, cluster),
+            Notice::Repair(notice) => self.on_repair_notice(notice, now, &cluster.metrics),
             // Every node that knows the leader logs it: see `LeaderTracker`.
             Notice::ConfigLog(_) => {}
-            Notice::Membership(notice) => present(notice, cluster),
+            Notice::Membership(notice) => on_membership_notice(notice, cluster),
         }
     }
 
     /// Logs how many requests failed or were slow since the last such line. During an incident there are too many to
     /// log individually.
-    pub(super) fn bad_ends(&mut self, now: Instant, metrics: &Metrics) {
-        for (kind, (count, said)) in BadEnd::ALL.into_iter().zip(&mut self.bad_ends) {
+    pub(super) fn request_failures(&mut self, now: Instant, metrics: &Metrics) {
+        for (kind, (count, last_logged)) in FailureKind::ALL.into_iter().zip(&mut self.request_failures) {
             *count += metrics.bad_ends.take(kind);
-            if *count == 0 || said.is_some_and(|said| now < said + BAD_ENDS_EVERY) {
+            if *count == 0 || last_logged.is_some_and(|last_logged| now < last_logged + FAILURE_LOG_INTERVAL) {
                 continue;
             }
-            let count = (std::mem::take(count), *said = Some(now)).0;
+            let count = (std::mem::take(count), *last_logged = Some(now)).0;
             match kind {
-                BadEnd::Short => warn!(ev = "quorum.short", count, "requests could not reach a quorum"),
-                BadEnd::Shed => {
+                FailureKind::Short => warn!(ev = "quorum.short", count, "requests could not reach a quorum"),
+                FailureKind::Shed => {
                     warn!(ev = "overload.shed", count, "requests were rejected because this node is overloaded")
                 }
-                BadEnd::Slow => warn!(ev = "request.slow", count, "requests took longer than 1 s"),
-                BadEnd::Crowded => warn!(
+                FailureKind::Slow => warn!(ev = "request.slow", count, "requests took longer than 1 s"),
+                FailureKind::Crowded => warn!(
                     ev = "siblings.many",
                     count, "reads found keys with {SIBLINGS_MANY} or more siblings; clients are not merging them"
                 ),
@@ -119,50 +122,50 @@ impl Told {
         }
     }
 
-    fn hints(&mut self, notice: HintNotice, cluster: &Cluster) {
+    fn on_hint_notice(&mut self, notice: HintNotice, cluster: &Cluster) {
         match notice {
-            HintNotice::Kept { home } => {
+            HintNotice::Kept { home: replica } => {
                 cluster.metrics.hints_stored.inc();
-                if self.missing.insert(home) {
-                    info!(ev = "hint.stored", peer = %home, "peer is missing writes; storing hints for it");
+                if self.hinted_peers.insert(replica) {
+                    info!(ev = "hint.stored", peer = %replica, "peer is missing writes; storing hints for it");
                 }
             }
-            HintNotice::Everything { home, is_late } => {
+            HintNotice::Everything { home: replica, is_late } => {
                 let reason = if is_late { DropReason::Age } else { DropReason::Bytes };
                 cluster.metrics.hints_dropped(reason).inc();
                 // Log once per peer, not once per partition.
-                if self.missing_much.insert(home) {
+                if self.overflowed_peers.insert(replica) {
                     let (ev, why) = match reason {
                         DropReason::Age => ("hint.expired", "unreachable for longer than limits.hints_age"),
                         DropReason::Bytes => ("hint.refused", "limits.hints is exhausted"),
                     };
-                    warn!(ev, peer = %home, why, "hint limit reached for peer; anti-entropy will repair it when it returns");
+                    warn!(ev, peer = %replica, why, "hint limit reached for peer; anti-entropy will repair it when it returns");
                 }
             }
             HintNotice::Taken { .. } => drop(cluster.metrics.hints_replayed.inc()),
-            HintNotice::Drained { home } => {
-                self.missing.remove(&home);
-                self.missing_much.remove(&home);
-                info!(ev = "hint.replayed", peer = %home, "all hints for peer have been replayed");
+            HintNotice::Drained { home: replica } => {
+                self.hinted_peers.remove(&replica);
+                self.overflowed_peers.remove(&replica);
+                info!(ev = "hint.replayed", peer = %replica, "all hints for peer have been replayed");
             }
         }
     }
 
     /// Reports the result of an anti-entropy comparison. Comparisons run continuously, so a repair is logged as started
     /// only when one finds a difference.
-    fn repair(&mut self, notice: RepairNotice, now: Now, metrics: &Metrics) {
+    fn on_repair_notice(&mut self, notice: RepairNotice, now: Now, metrics: &Metrics) {
         match notice {
             RepairNotice::Equal { with } => {
                 metrics.merkle_exchanges(MerkleResult::Equal).inc();
                 metrics.repair_completed.set((now.wall.as_micros() / 1_000_000) as i64);
-                if self.differed.remove(&with) {
+                if self.diverged_peers.remove(&with) {
                     info!(ev = "repair.done", peer = %with, "replicas are in sync again");
                 }
             }
             RepairNotice::Differed { with, keys } => {
                 metrics.merkle_exchanges(MerkleResult::Diff).inc();
                 metrics.repair_keys.inc_by(keys);
-                if self.differed.insert(with) {
+                if self.diverged_peers.insert(with) {
                     info!(ev = "repair.start", peer = %with, "replicas differ; comparing their keys");
                 }
                 info!(ev = "repair.diff", peer = %with, keys, "found keys that differ between the replicas; the missing versions will be sent");
@@ -171,7 +174,7 @@ impl Told {
     }
 
     /// Logs one line whenever the cluster's health changes.
-    pub(super) fn health(&mut self, health: &Health) {
+    pub(super) fn log_health(&mut self, health: &Health) {
         if self.awaited != health.awaited {
             self.awaited.clone_from(&health.awaited);
             if !self.awaited.is_empty() {
@@ -182,27 +185,27 @@ impl Told {
                 );
             }
         }
-        let trouble = health.cluster_trouble();
-        if self.trouble != trouble {
-            match &trouble {
-                Some(trouble) if health.has_quorum() => warn!(ev = "cluster.degraded", "{trouble}"),
-                Some(trouble) => error!(ev = "cluster.fail", "{trouble}"),
+        let problem = health.describe_cluster_problems();
+        if self.problem != problem {
+            match &problem {
+                Some(problem) if health.has_quorum() => warn!(ev = "cluster.degraded", "{problem}"),
+                Some(problem) => error!(ev = "cluster.fail", "{problem}"),
                 None => info!(ev = "cluster.ok", "all members are reachable again"),
             }
-            self.trouble = trouble;
+            self.problem = problem;
         }
     }
 
-    pub(super) fn standing(&mut self, standing: Standing, cluster: &Cluster) {
+    pub(super) fn on_standing(&mut self, standing: IdentityStatus, cluster: &Cluster) {
         let state = match standing {
-            Standing::Member => NodeState::Ready,
-            Standing::Starting | Standing::Founding | Standing::Returning => NodeState::Starting,
-            Standing::Joining | Standing::Blank(_) => NodeState::Blank,
+            IdentityStatus::Member => NodeState::Ready,
+            IdentityStatus::Starting | IdentityStatus::Founding | IdentityStatus::Returning => NodeState::Starting,
+            IdentityStatus::Joining | IdentityStatus::Blank(_) => NodeState::Blank,
         };
-        if standing == Standing::Joining && self.state != Some(NodeState::Blank) {
-            let why = why_joining(&cluster.view());
+        if standing == IdentityStatus::Joining && self.state != Some(NodeState::Blank) {
+            let why = joining_reason(&cluster.view());
             error!(ev = "node.blank", "this node is fenced: {why}");
-            cluster.metrics.set_why_blank(why);
+            cluster.metrics.set_fence_reason(why);
         }
         self.state(state, cluster);
     }
@@ -216,7 +219,7 @@ impl Told {
 }
 
 /// Explains why a node that awaits admission is not serving, and what the operator can do.
-fn why_joining(view: &ClusterView) -> String {
+fn joining_reason(view: &ClusterView) -> String {
     let MemberView { id, name, .. } = &view.members()[view.me()];
     if !view.has_known(*id) {
         return format!("it is new to this cluster and awaits admission; run quorate cluster add {name}");
@@ -229,7 +232,7 @@ fn why_joining(view: &ClusterView) -> String {
 }
 
 /// Reports a failure detector (SWIM) notice to the log and the metrics.
-fn present(notice: MembershipNotice, cluster: &Cluster) {
+fn on_membership_notice(notice: MembershipNotice, cluster: &Cluster) {
     let view = cluster.view();
     // Gossip about a member can outlive its removal, and must not recreate its metric series.
     let Some(MemberView { name, .. }) = view.member(notice.node()) else { return };
@@ -252,7 +255,7 @@ fn present(notice: MembershipNotice, cluster: &Cluster) {
 }
 
 /// Reports a clock notice to the log, the metrics and `/readyz?verbose`.
-fn clock(notice: &ClockNotice, cluster: &Cluster) {
+fn on_clock_notice(notice: &ClockNotice, cluster: &Cluster) {
     match *notice {
         ClockNotice::Offset { peer, ahead_micros } => {
             cluster.metrics.set_clock_offset(cluster.view().name_of(peer), ahead_micros);
@@ -262,12 +265,12 @@ fn clock(notice: &ClockNotice, cluster: &Cluster) {
                 ev = "clock.trusted",
                 "a majority agrees with this node's clock; it assigns timestamps to new writes"
             );
-            cluster.metrics.set_clock_doubt(None);
+            cluster.metrics.set_clock_problem(None);
         }
         ClockNotice::Trust { is_trusted: false, ahead_micros } => {
-            let why = clock_doubt(ahead_micros);
+            let why = describe_clock_problem(ahead_micros);
             error!(ev = "clock.doubted", "{why}; it rejects new writes in lww keyspaces until the clock is corrected");
-            cluster.metrics.set_clock_doubt(Some(why));
+            cluster.metrics.set_clock_problem(Some(why));
         }
         ClockNotice::SetBack { by_micros } => {
             let by_ms = by_micros / 1_000;
@@ -280,7 +283,7 @@ fn clock(notice: &ClockNotice, cluster: &Cluster) {
 }
 
 /// Logs a configuration notice.
-fn configured(notice: &ConfigurationNotice) {
+fn log_configuration_notice(notice: &ConfigurationNotice) {
     match notice {
         // `ChangeReporter` logs what each epoch changed.
         ConfigurationNotice::Configured { .. } | ConfigurationNotice::Member { present: false, .. } => {}
@@ -300,22 +303,22 @@ fn configured(notice: &ConfigurationNotice) {
 }
 
 /// Explains why a node is fenced, and what the operator can do.
-fn why_blank(reason: BlankReason, view: &ClusterView) -> String {
+fn fenced_reason(reason: FenceReason, view: &ClusterView) -> String {
     use quorate_core::io::message::IdentityRefusal as Refusal;
     let name = &view.members()[view.me()].name;
-    let way_back = format!(
+    let remedy = format!(
         "If a newer data directory exists, restart the node on it. Otherwise, to set this one aside and rebuild \
          from the other replicas, run quorate cluster replace {name}"
     );
     match reason {
-        BlankReason::NoIdentity => format!("its disk has lost acknowledged data. {way_back}"),
-        BlankReason::Removed => {
+        FenceReason::NoIdentity => format!("its disk has lost acknowledged data. {remedy}"),
+        FenceReason::Removed => {
             "it was removed from the cluster and its data has moved to other members; stop it".to_owned()
         }
-        BlankReason::Replaced => {
-            format!("its data directory is an old copy from before the member was replaced. {way_back}")
+        FenceReason::Replaced => {
+            format!("its data directory is an old copy from before the member was replaced. {remedy}")
         }
-        BlankReason::Refused { by, reason } => {
+        FenceReason::Refused { by, reason } => {
             let why = match reason {
                 Refusal::OtherIncarnation { .. } => {
                     "the peer knows a different incarnation of this member, so this one was replaced, or was \
@@ -335,7 +338,7 @@ fn why_blank(reason: BlankReason, view: &ClusterView) -> String {
                 }
             };
             format!(
-                "{} refuses it: {why}. If another process is running as {name}, stop this one. {way_back}",
+                "{} refuses it: {why}. If another process is running as {name}, stop this one. {remedy}",
                 view.name_of(by)
             )
         }

@@ -11,35 +11,35 @@ use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest, Round, Route
 use quorate_core::types::id::NodeId;
 use quorate_core::types::time::Instant;
 
-use crate::observe::metrics::{HomeFigures, HomeOp, HomeResult};
+use crate::observe::metrics::{ReplicaOp, ReplicaResult, ReplicaStats};
 use crate::view::Cluster;
 
 /// One phase of a coordinated request.
 #[derive(Debug)]
-struct Question {
+struct PendingPhase {
     round: Round,
-    op: HomeOp,
-    since: Instant,
+    op: ReplicaOp,
+    sent_at: Instant,
     /// The replicas that have not replied yet.
-    open: Vec<NodeId>,
+    awaiting: Vec<NodeId>,
 }
 
 /// Matches replica replies to requests and updates the metrics. See the module documentation.
 #[derive(Debug, Default)]
-pub(super) struct Questions {
+pub(super) struct ReplicaRequestTracker {
     /// The latest phase of each request, indexed by the request's slot.
-    asked: Vec<Option<Question>>,
-    figures: BTreeMap<NodeId, HomeFigures>,
+    phases: Vec<Option<PendingPhase>>,
+    stats: BTreeMap<NodeId, ReplicaStats>,
 }
 
-impl Questions {
+impl ReplicaRequestTracker {
     /// Records an outgoing message.
     pub(super) fn on_send(&mut self, to: NodeId, body: &Body, now: Instant, cluster: &Cluster) {
         let Body::Replica(request) = body else { return };
-        let (op, by_way) = match request {
-            ReplicaRequest::Query { .. } => (HomeOp::Query, &[][..]),
-            ReplicaRequest::Store { route: Route::Direct, .. } => (HomeOp::Store, &[][..]),
-            ReplicaRequest::Store { route: Route::HandOn(homes), .. } => (HomeOp::Store, &homes[..]),
+        let (op, relayed_to) = match request {
+            ReplicaRequest::Query { .. } => (ReplicaOp::Query, &[][..]),
+            ReplicaRequest::Store { route: Route::Direct, .. } => (ReplicaOp::Store, &[][..]),
+            ReplicaRequest::Store { route: Route::HandOn(replicas), .. } => (ReplicaOp::Store, &replicas[..]),
             // A relayed write: the original coordinator waits for the reply, not this node.
             ReplicaRequest::Store { route: Route::HandedOn { .. }, .. } => return,
         };
@@ -49,22 +49,23 @@ impl Questions {
             return;
         }
         let slot = round.request.slot as usize;
-        if self.asked.len() <= slot {
-            self.asked.resize_with(slot + 1, || None);
+        if self.phases.len() <= slot {
+            self.phases.resize_with(slot + 1, || None);
         }
-        let question = self.asked[slot].get_or_insert_with(|| Question { round, op, since: now, open: Vec::new() });
-        if question.round != round {
-            for home in question.open.drain(..) {
-                if let Some(figures) = figures(&mut self.figures, home, cluster) {
-                    figures.ended(question.op, HomeResult::Late);
+        let pending =
+            self.phases[slot].get_or_insert_with(|| PendingPhase { round, op, sent_at: now, awaiting: Vec::new() });
+        if pending.round != round {
+            for replica in pending.awaiting.drain(..) {
+                if let Some(stats) = stats_for(&mut self.stats, replica, cluster) {
+                    stats.count(pending.op, ReplicaResult::Late);
                 }
             }
-            (question.round, question.op, question.since) = (round, op, now);
+            (pending.round, pending.op, pending.sent_at) = (round, op, now);
         }
-        for &home in std::iter::once(&to).chain(by_way) {
+        for &replica in std::iter::once(&to).chain(relayed_to) {
             // A resend does not restart the timer.
-            if !question.open.contains(&home) {
-                question.open.push(home);
+            if !pending.awaiting.contains(&replica) {
+                pending.awaiting.push(replica);
             }
         }
     }
@@ -73,38 +74,38 @@ impl Questions {
     pub(super) fn on_message(&mut self, from: NodeId, body: &Body, now: Instant, cluster: &Cluster) {
         let Body::ReplicaReply(reply) = body else { return };
         let round = reply.round();
-        let question = self.asked.get_mut(round.request.slot as usize).and_then(Option::as_mut);
-        let Some(question) = question.filter(|question| question.round == round) else { return };
-        let Some(at) = question.open.iter().position(|&home| home == from) else { return };
-        question.open.swap_remove(at);
-        let Some(figures) = figures(&mut self.figures, from, cluster) else { return };
-        figures.seconds.observe(now.since(question.since).as_micros() as f64 / 1e6);
-        figures.ended(
-            question.op,
+        let pending = self.phases.get_mut(round.request.slot as usize).and_then(Option::as_mut);
+        let Some(pending) = pending.filter(|pending| pending.round == round) else { return };
+        let Some(at) = pending.awaiting.iter().position(|&replica| replica == from) else { return };
+        pending.awaiting.swap_remove(at);
+        let Some(stats) = stats_for(&mut self.stats, from, cluster) else { return };
+        stats.seconds.observe(now.since(pending.sent_at).as_micros() as f64 / 1e6);
+        stats.count(
+            pending.op,
             match reply {
-                ReplicaReply::Found { .. } | ReplicaReply::Stored { .. } => HomeResult::Ok,
-                ReplicaReply::Refused { .. } => HomeResult::Refused,
+                ReplicaReply::Found { .. } | ReplicaReply::Stored { .. } => ReplicaResult::Ok,
+                ReplicaReply::Refused { .. } => ReplicaResult::Refused,
             },
         );
     }
 
     /// Drops the cached metric handles after a membership change, so that a member that reuses a name gets new series.
-    pub(super) fn on_members(&mut self) {
-        self.figures.clear();
+    pub(super) fn on_members_changed(&mut self) {
+        self.stats.clear();
     }
 }
 
 /// Returns the metric handles of a replica, or `None` if it is no longer a member.
-fn figures<'f>(
-    known: &'f mut BTreeMap<NodeId, HomeFigures>,
-    home: NodeId,
+fn stats_for<'f>(
+    known: &'f mut BTreeMap<NodeId, ReplicaStats>,
+    replica: NodeId,
     cluster: &Cluster,
-) -> Option<&'f HomeFigures> {
-    match known.entry(home) {
+) -> Option<&'f ReplicaStats> {
+    match known.entry(replica) {
         Entry::Occupied(known) => Some(known.into_mut()),
-        Entry::Vacant(place) => {
-            let name = cluster.view().member(home)?.name.clone();
-            Some(place.insert(cluster.metrics.home(&name)))
+        Entry::Vacant(vacant) => {
+            let name = cluster.view().member(replica)?.name.clone();
+            Some(vacant.insert(cluster.metrics.replica_stats(&name)))
         }
     }
 }
@@ -115,8 +116,8 @@ mod tests {
     use crate::observe::metrics::Metrics;
     use crate::view::{ClusterView, MemberView};
     use bytes::Bytes;
-    use quorate_core::io::message::{Found, ReplicaRefusal, Wanted};
-    use quorate_core::types::config::{Founding, Member};
+    use quorate_core::io::message::{Found, QueryDetail, ReplicaRefusal};
+    use quorate_core::types::config::{BootstrapConfig, Member};
     use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, RequestId};
     use quorate_core::types::keyspace::{Keyspace, Mode};
     use quorate_core::types::time::Duration;
@@ -127,7 +128,7 @@ mod tests {
         let ids = [1, 2, 3].map(NodeId);
         let members = ids.map(|id| Member::new(id, "z", format!("r{id}"))).to_vec();
         let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]);
-        let founding = Founding::checked(ClusterId(1), members, 16, 3, vec![keyspace]).unwrap();
+        let bootstrap = BootstrapConfig::checked(ClusterId(1), members, 16, 3, vec![keyspace]).unwrap();
         let view = |id: NodeId| MemberView {
             id,
             name: id.to_string(),
@@ -137,7 +138,7 @@ mod tests {
             peer_port: 8000,
             admin: String::new(),
         };
-        let view = ClusterView::new("test".to_owned(), NodeId(1), founding, ids.map(view).to_vec());
+        let view = ClusterView::new("test".to_owned(), NodeId(1), bootstrap, ids.map(view).to_vec());
         Cluster::new(view, Arc::new(Metrics::new("0", "0", "0")))
     }
 
@@ -147,31 +148,31 @@ mod tests {
     }
 
     #[test]
-    fn each_home_is_counted_by_how_its_answer_came() {
-        let (cluster, mut questions) = (cluster(), Questions::default());
+    fn replica_requests_are_counted_by_outcome() {
+        let (cluster, mut tracker) = (cluster(), ReplicaRequestTracker::default());
         let at = |millis| Instant::ZERO + Duration::from_millis(millis);
-        let ask = |questions: &mut Questions, home: u32, round: Round, millis: u64| {
+        let send = |tracker: &mut ReplicaRequestTracker, replica: u32, round: Round, millis: u64| {
             let (key, within) = (Key::new("k".into()).unwrap(), Duration::ZERO);
-            let query = ReplicaRequest::Query { round, within, key, wanted: Wanted::Record, of_hints: false };
-            questions.on_send(NodeId(home), &Body::Replica(query), at(millis), &cluster);
+            let query = ReplicaRequest::Query { round, within, key, wanted: QueryDetail::Record, of_hints: false };
+            tracker.on_send(NodeId(replica), &Body::Replica(query), at(millis), &cluster);
         };
-        let hear = |questions: &mut Questions, home: u32, reply: ReplicaReply, millis: u64| {
-            questions.on_message(NodeId(home), &Body::ReplicaReply(reply), at(millis), &cluster);
+        let receive = |tracker: &mut ReplicaRequestTracker, replica: u32, reply: ReplicaReply, millis: u64| {
+            tracker.on_message(NodeId(replica), &Body::ReplicaReply(reply), at(millis), &cluster);
         };
         let found = |round| ReplicaReply::Found { round, found: Found::Summary(Summary::ABSENT) };
-        ask(&mut questions, 2, round(1, 1), 0);
-        ask(&mut questions, 3, round(1, 1), 0);
-        hear(&mut questions, 2, found(round(1, 1)), 2);
-        hear(&mut questions, 2, found(round(1, 1)), 3);
+        send(&mut tracker, 2, round(1, 1), 0);
+        send(&mut tracker, 3, round(1, 1), 0);
+        receive(&mut tracker, 2, found(round(1, 1)), 2);
+        receive(&mut tracker, 2, found(round(1, 1)), 3);
         // A resend is the same request and keeps its original start time.
-        ask(&mut questions, 3, round(1, 1), 250);
-        hear(&mut questions, 3, found(round(1, 1)), 300);
-        ask(&mut questions, 2, round(1, 2), 300);
-        ask(&mut questions, 3, round(1, 2), 300);
+        send(&mut tracker, 3, round(1, 1), 250);
+        receive(&mut tracker, 3, found(round(1, 1)), 300);
+        send(&mut tracker, 2, round(1, 2), 300);
+        send(&mut tracker, 3, round(1, 2), 300);
         let refusal = ReplicaRefusal::DiskFull;
-        hear(&mut questions, 2, ReplicaReply::Refused { round: round(1, 2), refusal }, 301);
-        ask(&mut questions, 2, round(2, 1), 400);
-        hear(&mut questions, 3, found(round(1, 2)), 401);
+        receive(&mut tracker, 2, ReplicaReply::Refused { round: round(1, 2), refusal }, 301);
+        send(&mut tracker, 2, round(2, 1), 400);
+        receive(&mut tracker, 3, found(round(1, 2)), 401);
         let text = cluster.metrics.encode();
         for (series, count) in [
             (r#"quorate_replica_requests_total{peer="n2",op="query",result="ok"}"#, "1"),

@@ -7,51 +7,51 @@ use quorate_core::types::time::{Duration, Instant};
 use crate::observe::metrics::{Metrics, StallCause};
 
 /// Minimum delay that counts as a stall. A healthy disk syncs a hundred times faster.
-const STALL: Duration = Duration::from_millis(250);
+const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 /// A sync that has been running for this long is logged before it completes.
-const HANGS: Duration = Duration::from_secs(1);
+const HUNG_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
 /// Minimum interval between log lines for one cause. Every stall is still counted.
-const NOTE_INTERVAL: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Counts stalls and rate-limits their log lines.
 #[derive(Debug, Default)]
-pub(super) struct Stalls {
-    told: [Option<Instant>; StallCause::ALL.len()],
-    /// The longest lag since the last call to [`Self::lag_max`].
+pub(super) struct StallMonitor {
+    last_logged: [Option<Instant>; StallCause::ALL.len()],
+    /// The longest lag since the last call to [`Self::take_max_lag`].
     lag: Duration,
 }
 
-impl Stalls {
+impl StallMonitor {
     /// Records that the node's thread woke up `late` after its deadline.
     pub(super) fn on_lag(&mut self, now: Instant, late: Duration, metrics: &Metrics) {
         self.lag = self.lag.max(late);
-        self.note(now, StallCause::Thread, late, metrics);
+        self.record(now, StallCause::Thread, late, metrics);
     }
 
     /// Records the slowest recently completed WAL sync, and the duration so far of the sync in progress.
-    pub(super) fn on_syncs(&mut self, now: Instant, slowest: Duration, under_way: Duration, metrics: &Metrics) {
-        self.note(now, StallCause::Disk, slowest, metrics);
+    pub(super) fn on_syncs(&mut self, now: Instant, slowest: Duration, in_progress: Duration, metrics: &Metrics) {
+        self.record(now, StallCause::Disk, slowest, metrics);
         // A stall is counted when it ends, but a hung disk must be logged before that.
-        if under_way >= HANGS && self.is_due(now, StallCause::Disk) {
-            let ms = under_way.as_micros() / 1_000;
+        if in_progress >= HUNG_SYNC_THRESHOLD && self.should_log(now, StallCause::Disk) {
+            let ms = in_progress.as_micros() / 1_000;
             warn!(ev = "disk.slow", ms, "a WAL sync has been running for {ms} ms; writes are waiting for it");
         }
     }
 
     /// Returns the longest lag since the last call, and resets it.
-    pub(super) fn lag_max(&mut self) -> Duration {
+    pub(super) fn take_max_lag(&mut self) -> Duration {
         std::mem::take(&mut self.lag)
     }
 
-    fn note(&mut self, now: Instant, cause: StallCause, lasted: Duration, metrics: &Metrics) {
-        if lasted < STALL {
+    fn record(&mut self, now: Instant, cause: StallCause, duration: Duration, metrics: &Metrics) {
+        if duration < STALL_THRESHOLD {
             return;
         }
-        metrics.stalled(cause, lasted.as_micros());
-        if !self.is_due(now, cause) {
+        metrics.record_stall(cause, duration.as_micros());
+        if !self.should_log(now, cause) {
             return;
         }
-        let ms = lasted.as_micros() / 1_000;
+        let ms = duration.as_micros() / 1_000;
         match cause {
             StallCause::Disk => {
                 warn!(ev = "disk.slow", ms, "a WAL sync took {ms} ms; writes were delayed")
@@ -65,11 +65,11 @@ impl Stalls {
         }
     }
 
-    fn is_due(&mut self, now: Instant, cause: StallCause) -> bool {
-        let told = &mut self.told[cause as usize];
-        let is_due = told.is_none_or(|last| now >= last + NOTE_INTERVAL);
+    fn should_log(&mut self, now: Instant, cause: StallCause) -> bool {
+        let last_logged = &mut self.last_logged[cause as usize];
+        let is_due = last_logged.is_none_or(|last| now >= last + LOG_INTERVAL);
         if is_due {
-            *told = Some(now);
+            *last_logged = Some(now);
         }
         is_due
     }
@@ -80,15 +80,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_stall_is_counted_and_the_longest_lag_kept() {
-        let (metrics, mut stalls) = (Metrics::new("0", "0", "0"), Stalls::default());
+    fn every_stall_is_counted_and_max_lag_is_tracked() {
+        let (metrics, mut stalls) = (Metrics::new("0", "0", "0"), StallMonitor::default());
         let at = |millis: u64| Instant::from_micros(millis * 1_000);
         for (moment, late) in [(0, 10), (1_000, 300), (2_000, 700), (3_000, 20)] {
             stalls.on_lag(at(moment), Duration::from_millis(late), &metrics);
         }
         stalls.on_syncs(at(4_000), Duration::from_millis(1_200), Duration::ZERO, &metrics);
-        assert_eq!(stalls.lag_max(), Duration::from_millis(700));
-        assert_eq!(stalls.lag_max(), Duration::ZERO);
+        assert_eq!(stalls.take_max_lag(), Duration::from_millis(700));
+        assert_eq!(stalls.take_max_lag(), Duration::ZERO);
         let text = metrics.encode();
         for line in [
             "quorate_stalls_total{cause=\"thread\"} 2",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::cluster::{Change, ClusterState, PartitionChange, Step};
 use quorate_core::io::effect::{CoordinatorNotice, HintNotice, MembershipNotice, Notice, RepairNotice};
-use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::id::{ClusterId, EntryId, GroupId, PartitionId, Term};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::time::WallTime;
@@ -15,20 +15,21 @@ use crate::observe::log_tail::LogTail;
 use crate::observe::metrics::Metrics;
 use crate::view::{ClusterView, MemberView};
 
-fn founding() -> Founding {
+fn bootstrap() -> BootstrapConfig {
     let members = (1..=4).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
-    Founding::checked(ClusterId(1), members, 16, 3, vec![Keyspace::new("".into(), Mode::Lww, [3, 2, 2])]).unwrap()
+    BootstrapConfig::checked(ClusterId(1), members, 16, 3, vec![Keyspace::new("".into(), Mode::Lww, [3, 2, 2])])
+        .unwrap()
 }
 
 fn cluster() -> Cluster {
     let member = |(id, name)| MemberView::from_address(NodeId(id), &format!("{name} h:1 h:2")).unwrap();
     let members = [(1, "ash"), (2, "birch"), (3, "cedar"), (4, "fir")].map(member).to_vec();
-    let view = ClusterView::new("test".to_owned(), NodeId(1), founding(), members);
+    let view = ClusterView::new("test".to_owned(), NodeId(1), bootstrap(), members);
     Cluster::new(view, Arc::new(Metrics::new("0", "0", "0")))
 }
 
 /// Runs `work` and returns the lines it logged, each as `event: text`.
-fn logged(work: impl FnOnce()) -> Vec<String> {
+fn capture_logs(work: impl FnOnce()) -> Vec<String> {
     let tail: &'static LogTail = Box::leak(Box::default());
     tracing::subscriber::with_default(tracing_subscriber::registry().with(tail), work);
     tail.lines().into_iter().map(|line| format!("{}: {}", line.event, line.text)).collect()
@@ -36,13 +37,13 @@ fn logged(work: impl FnOnce()) -> Vec<String> {
 
 /// Returns the `ev` values of the log lines that `notices` produce.
 fn events_of(notices: impl IntoIterator<Item = Notice>, cluster: &Cluster) -> Vec<String> {
-    let (mut told, now) =
-        (Told::default(), Now { monotonic: Instant::ZERO, wall: WallTime::from_micros(1_700_000_000_000_000) });
-    let lines = logged(|| notices.into_iter().for_each(|notice| told.notice(notice, now, cluster)));
+    let (mut logger, now) =
+        (NoticeLogger::default(), Now { monotonic: Instant::ZERO, wall: WallTime::from_micros(1_700_000_000_000_000) });
+    let lines = capture_logs(|| notices.into_iter().for_each(|notice| logger.on_notice(notice, now, cluster)));
     lines.iter().map(|line| line.split_once(':').unwrap().0.to_owned()).collect()
 }
 
-fn assert_served(cluster: &Cluster, lines: &[&str]) {
+fn assert_metrics_contain(cluster: &Cluster, lines: &[&str]) {
     let page = cluster.metrics.encode();
     for line in lines {
         assert!(page.lines().any(|served| served == *line), "{line}\n{page}");
@@ -50,7 +51,7 @@ fn assert_served(cluster: &Cluster, lines: &[&str]) {
 }
 
 #[test]
-fn a_repair_starts_with_its_first_difference_and_is_done_when_the_copies_are_equal() {
+fn repair_is_logged_from_first_difference_until_replicas_match() {
     let (cluster, with) = (cluster(), NodeId(2));
     let (equal, differed) = (RepairNotice::Equal { with }, RepairNotice::Differed { with, keys: 3 });
     let notices = [equal, differed, differed, equal, equal].map(Notice::from);
@@ -63,28 +64,28 @@ fn a_repair_starts_with_its_first_difference_and_is_done_when_the_copies_are_equ
         "quorate_repair_last_completed_timestamp_seconds 1700000000",
         "quorate_read_repairs_total 1",
     ];
-    assert_served(&cluster, &lines);
+    assert_metrics_contain(&cluster, &lines);
 }
 
 #[test]
-fn hints_that_are_too_old_are_told_from_those_without_room() {
+fn expired_and_refused_hints_are_reported_separately() {
     let cluster = cluster();
-    let dropped = |(home, is_late)| HintNotice::Everything { home: NodeId(home), is_late }.into();
+    let dropped = |(replica, is_late)| HintNotice::Everything { home: NodeId(replica), is_late }.into();
     assert_eq!(events_of([(2, true), (2, true), (3, false)].map(dropped), &cluster), ["hint.expired", "hint.refused"]);
     let lines = [r#"quorate_hints_dropped_total{reason="age"} 2"#, r#"quorate_hints_dropped_total{reason="bytes"} 1"#];
-    assert_served(&cluster, &lines);
+    assert_metrics_contain(&cluster, &lines);
 }
 
 #[test]
-fn suspicion_follows_gossip_about_members_and_nobody_else() {
+fn suspicion_metric_follows_gossip_and_ignores_non_members() {
     use MembershipNotice::{Alive, Down, Suspected};
-    let (cluster, [birch, cedar, stranger]) = (cluster(), [2, 3, 9].map(NodeId));
+    let (cluster, [birch, cedar, non_member]) = (cluster(), [2, 3, 9].map(NodeId));
     let notices = [
         Suspected { node: birch },
         Down { node: birch },
         Suspected { node: cedar },
         Alive { node: cedar },
-        Down { node: stranger },
+        Down { node: non_member },
     ];
     events_of(notices.map(Notice::from), &cluster);
     let lines = [
@@ -95,47 +96,50 @@ fn suspicion_follows_gossip_about_members_and_nobody_else() {
         r#"quorate_peer_state_changes_total{to="down"} 1"#,
         r#"quorate_peer_state_changes_total{to="up"} 1"#,
     ];
-    assert_served(&cluster, &lines);
+    assert_metrics_contain(&cluster, &lines);
 }
 
 #[test]
-fn a_leader_that_is_heard_again_is_no_new_one() {
-    let (cluster, mut leadership) = (cluster(), Leadership::default());
+fn same_leader_reappearing_is_not_counted_as_leader_change() {
+    let (cluster, mut leadership) = (cluster(), LeaderTracker::default());
     let seen = [(0, None), (1, Some(2)), (1, Some(2)), (1, None), (1, Some(2)), (2, Some(3))];
-    let lines = logged(|| {
+    let lines = capture_logs(|| {
         for (term, leader) in seen {
             leadership.observe((Term(term), leader.map(NodeId)), &cluster);
         }
     });
-    let said: Vec<String> = lines.iter().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect();
+    let logged_events: Vec<String> =
+        lines.iter().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect();
     let (elected, lost) = ("leader.elected: birch", "leader.lost: birch");
-    assert_eq!(said, [elected, lost, elected, lost, "leader.elected: cedar"]);
-    assert_served(&cluster, &["quorate_config_leader_changes_total 2"]);
+    assert_eq!(logged_events, [elected, lost, elected, lost, "leader.elected: cedar"]);
+    assert_metrics_contain(&cluster, &["quorate_config_leader_changes_total 2"]);
 }
 
 #[test]
-fn steps_of_partitions_are_logged_together_and_members_at_once() {
-    let (cluster, mut state) = (cluster(), ClusterState::founded(founding()));
-    let mut changes = Changes::since(Some(&state));
+fn move_steps_are_aggregated_and_member_changes_logged_immediately() {
+    let (cluster, mut state) = (cluster(), ClusterState::bootstrapped(bootstrap()));
+    let mut changes = ChangeReporter::starting_from(Some(&state));
     let (group, fir) = (GroupId(0), NodeId(4));
-    let kept: Vec<PartitionId> =
-        (0..16).map(PartitionId).filter(|&partition| state.replicas(group, partition).home(fir).is_some()).collect();
-    let mut decide = |change: Change| {
+    let partitions_on_fir: Vec<PartitionId> = (0..16)
+        .map(PartitionId)
+        .filter(|&partition| state.replicas(group, partition).replica_on(fir).is_some())
+        .collect();
+    let mut commit = |change: Change| {
         let (rows, error) =
             state.rows_of(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), &change);
         assert_eq!(error, None);
         rows.into_iter().for_each(|row| state.learn(row));
         changes.observe(&state, &cluster);
     };
-    let lines = logged(|| {
-        decide(Change::Leave { node: fir, is_lost: false });
+    let lines = capture_logs(|| {
+        commit(Change::Leave { node: fir, is_lost: false });
         for (step, pending) in [(Step::WriteBoth { homes: [1, 2, 3].map(NodeId).to_vec() }, 12), (Step::UseNew, 0)] {
-            for &partition in &kept {
-                decide(Change::Partitions(vec![PartitionChange { group, partition, step: step.clone() }]));
+            for &partition in &partitions_on_fir {
+                commit(Change::Partitions(vec![PartitionChange { group, partition, step: step.clone() }]));
             }
             assert_eq!(cluster.metrics.moves_pending.get(), pending);
         }
-        decide(Change::Remove { node: fir });
+        commit(Change::Remove { node: fir });
     });
     let expected = [
         "epoch.change: fir is to leave  epoch=2",
@@ -147,5 +151,5 @@ fn steps_of_partitions_are_logged_together_and_members_at_once() {
     ];
     assert_eq!(lines, expected);
     assert_eq!(cluster.metrics.epochs.changes().len(), 26, "the history keeps each change separately");
-    assert_served(&cluster, &[r#"quorate_peer_state_changes_total{to="left"} 1"#]);
+    assert_metrics_contain(&cluster, &[r#"quorate_peer_state_changes_total{to="left"} 1"#]);
 }

@@ -19,7 +19,7 @@ pub(super) fn count(
         Body::Membership(message) => drop(metrics.gossip_messages(message.kind(), direction).inc()),
         // The same message also replays hints to in-sync replicas, which is not rebalancing.
         Body::Hint(HintMessage::Bring { key, record, .. })
-            if cluster.is_some_and(|cluster| is_being_filled(cluster, key, receiver)) =>
+            if cluster.is_some_and(|cluster| is_receiving_partition(cluster, key, receiver)) =>
         {
             metrics.rebalance_bytes(direction).inc_by(bytes(key, record));
         }
@@ -30,8 +30,10 @@ pub(super) fn count(
     }
 }
 
-fn is_being_filled(cluster: &ClusterState, key: &Key, home: NodeId) -> bool {
-    cluster.place(key).is_some_and(|place| cluster.replicas(place.group, place.partition).is_filled_later(home))
+fn is_receiving_partition(cluster: &ClusterState, key: &Key, replica: NodeId) -> bool {
+    cluster
+        .locate(key)
+        .is_some_and(|partition| cluster.replicas(partition.group, partition.partition).needs_rebuild(replica))
 }
 
 fn bytes(key: &Key, record: &Record) -> u64 {

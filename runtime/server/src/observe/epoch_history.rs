@@ -9,8 +9,8 @@
 //! State: at most [`CHANGES_MAX`] changes, in memory. Partition steps, which come by the hundred, do not evict
 //! membership changes.
 
-use crate::observe::eviction::most_dispensable;
-use quorate_core::cluster::{ClusterState, Home, Replicas, Stage};
+use crate::observe::eviction::eviction_index;
+use quorate_core::cluster::{ClusterState, ReplicaSlot, Replicas, Stage};
 use quorate_core::types::id::NodeId;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -21,7 +21,7 @@ pub const CHANGES_MAX: usize = 256;
 
 /// The most recent configuration changes, oldest first.
 #[derive(Debug, Default)]
-pub struct Epochs(Mutex<VecDeque<EpochChange>>);
+pub struct EpochHistory(Mutex<VecDeque<EpochChange>>);
 
 /// The effect of one configuration change, or of several consecutive ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct EpochChange {
     /// The new voter set, if it changed.
     pub voters: Option<Vec<String>>,
     /// The partition changes.
-    pub steps: Steps,
+    pub steps: PartitionSteps,
 }
 
 /// A change to one member.
@@ -59,7 +59,7 @@ pub enum MemberChange {
 
 /// Counts of the partition and replica changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Steps {
+pub struct PartitionSteps {
     /// Partitions that started moving to other members.
     pub moves_begun: u64,
     /// Partitions whose move completed.
@@ -74,13 +74,13 @@ pub struct Steps {
     pub copies_counted: u64,
 }
 
-impl Epochs {
+impl EpochHistory {
     /// Records a change, evicting an older one if the history is full.
     pub fn push(&self, change: EpochChange) {
         let mut changes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         changes.push_back(change);
         if changes.len() > CHANGES_MAX {
-            let at = most_dispensable(&changes, EpochChange::concerns_members);
+            let at = eviction_index(&changes, EpochChange::concerns_members);
             changes.remove(at);
         }
     }
@@ -98,19 +98,20 @@ impl EpochChange {
         let nodes: BTreeSet<NodeId> = before.members().chain(after.members()).map(|member| member.id).collect();
         let members = nodes
             .into_iter()
-            .filter_map(|node| MemberChange::of(node, before, after).map(|became| (name(node), became)));
+            .filter_map(|node| MemberChange::of(node, before, after).map(|change| (name(node), change)));
         let voters = || after.voters().iter().map(|voter| name(voter.node)).collect();
-        let steps =
-            after.changed_places().map(|(group, at)| Steps::of(before.replicas(group, at), after.replicas(group, at)));
-        let term = after.last_read().term;
+        let steps = after
+            .changed_partitions()
+            .map(|(group, at)| PartitionSteps::of(before.replicas(group, at), after.replicas(group, at)));
+        let term = after.last_applied().term;
         Self {
             time,
             after: before.epoch().0,
             epoch: after.epoch().0,
-            term: (term != before.last_read().term).then_some(term.0),
+            term: (term != before.last_applied().term).then_some(term.0),
             members: members.collect(),
             voters: (after.voters() != before.voters()).then(voters),
-            steps: steps.fold(Steps::default(), Steps::plus),
+            steps: steps.fold(PartitionSteps::default(), PartitionSteps::plus),
         }
     }
 
@@ -135,9 +136,10 @@ impl EpochChange {
 
 impl fmt::Display for EpochChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Steps { moves_begun, moves_done, moves_aborted, copies_out, copies_joining, copies_counted } = self.steps;
+        let PartitionSteps { moves_begun, moves_done, moves_aborted, copies_out, copies_joining, copies_counted } =
+            self.steps;
         let (partitions, copies) = (["partition", "partitions"], ["replica", "replicas"]);
-        let counted = [
+        let counts = [
             (moves_begun, partitions, "started moving"),
             (moves_done, partitions, "finished moving"),
             (moves_aborted, partitions, "stopped moving (aborted)"),
@@ -145,23 +147,23 @@ impl fmt::Display for EpochChange {
             (copies_joining, copies, "started catching up"),
             (copies_counted, copies, "became in sync"),
         ];
-        let steps = counted.into_iter().filter(|(count, ..)| *count > 0);
+        let steps = counts.into_iter().filter(|(count, ..)| *count > 0);
         let steps =
-            steps.map(|(count, [one, many], what)| format!("{count} {} {what}", if count == 1 { one } else { many }));
-        let members = self.members.iter().map(|(name, became)| format!("{name} {}", became.words()));
+            steps.map(|(count, [one, many], verb)| format!("{count} {} {verb}", if count == 1 { one } else { many }));
+        let members = self.members.iter().map(|(name, change)| format!("{name} {}", change.describe()));
         let voters = self.voters.iter().map(|voters| format!("the voters are {}", voters.join(", ")));
         let term = self.term.iter().map(|term| format!("a new leader started term {term}"));
-        let said: Vec<String> = term.chain(members).chain(voters).chain(steps).collect();
-        if said.is_empty() { f.write_str("nothing changed") } else { f.write_str(&said.join("; ")) }
+        let parts: Vec<String> = term.chain(members).chain(voters).chain(steps).collect();
+        if parts.is_empty() { f.write_str("nothing changed") } else { f.write_str(&parts.join("; ")) }
     }
 }
 
 impl MemberChange {
     fn of(node: NodeId, before: &ClusterState, after: &ClusterState) -> Option<Self> {
-        match (before.names(node), after.names(node)) {
+        match (before.is_member(node), after.is_member(node)) {
             (false, _) => Some(Self::Joined),
             (true, false) => Some(Self::Left),
-            _ if after.life(node) != before.life(node) => Some(Self::Replaced),
+            _ if after.admitted_incarnation(node) != before.admitted_incarnation(node) => Some(Self::Replaced),
             _ if after.is_lost(node) && !before.is_lost(node) => Some(Self::Lost),
             _ if after.is_leaving(node) && !before.is_leaving(node) => Some(Self::Leaving),
             _ => None,
@@ -179,7 +181,7 @@ impl MemberChange {
         }
     }
 
-    fn words(self) -> &'static str {
+    fn describe(self) -> &'static str {
         match self {
             Self::Joined => "joined",
             Self::Replaced => "rejoined",
@@ -190,25 +192,27 @@ impl MemberChange {
     }
 }
 
-impl Steps {
+impl PartitionSteps {
     /// Computes the changes to one partition.
     fn of(before: Replicas<'_>, after: Replicas<'_>) -> Self {
         if before.epoch == after.epoch {
             return Self::default();
         }
-        let was = |home: &Home| before.old_homes().find(|was| was.node == home.node);
-        let has_moved = after.old_homes().any(|home| was(&home).is_none());
-        let is_out = |home: &Home| !home.counted && was(home).is_some_and(|was| was.counted);
-        let is_counted = |home: &Home| home.counted && was(home).is_some_and(|was| !was.counted);
+        let previous = |replica: &ReplicaSlot| before.old_replicas().find(|previous| previous.node == replica.node);
+        let has_moved = after.old_replicas().any(|replica| previous(&replica).is_none());
+        let is_newly_out_of_sync =
+            |replica: &ReplicaSlot| !replica.counted && previous(replica).is_some_and(|previous| previous.counted);
+        let is_newly_in_sync =
+            |replica: &ReplicaSlot| replica.counted && previous(replica).is_some_and(|previous| !previous.counted);
         // A replica rejoins its chain through the same steps as a move, but without a new member.
         let joins = before.stage() == Stage::Settled && after.stage() == Stage::WriteBoth && !is_moving(after);
         Self {
             moves_begun: u64::from(is_moving(after) && (has_moved || !is_moving(before))),
             moves_done: u64::from(has_moved),
             moves_aborted: u64::from(is_moving(before) && !is_moving(after) && !has_moved),
-            copies_out: after.old_homes().filter(is_out).count() as u64,
+            copies_out: after.old_replicas().filter(is_newly_out_of_sync).count() as u64,
             copies_joining: u64::from(joins),
-            copies_counted: after.old_homes().filter(is_counted).count() as u64,
+            copies_counted: after.old_replicas().filter(is_newly_in_sync).count() as u64,
         }
     }
 
@@ -226,29 +230,29 @@ impl Steps {
 
 /// Returns whether a partition is moving to a member that is not yet one of its replicas.
 pub fn is_moving(replicas: Replicas<'_>) -> bool {
-    replicas.newcomers().next().is_some()
+    replicas.move_targets().next().is_some()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use quorate_core::cluster::{Change, PartitionChange, Step};
-    use quorate_core::types::config::{Founding, Member};
+    use quorate_core::types::config::{BootstrapConfig, Member};
     use quorate_core::types::id::{ClusterId, EntryId, Epoch, GroupId, Incarnation, PartitionId, Term};
     use quorate_core::types::keyspace::{Keyspace, Mode};
 
-    const PLAIN: GroupId = GroupId(0);
-    const CHAINS: GroupId = GroupId(1);
+    const LWW_GROUP: GroupId = GroupId(0);
+    const CHAIN_GROUP: GroupId = GroupId(1);
 
     fn member(id: u32) -> Member {
         Member::new(NodeId(id), "z", format!("r{id}"))
     }
 
-    fn founded() -> ClusterState {
+    fn bootstrapped_state() -> ClusterState {
         let keyspaces =
             vec![Keyspace::new("".into(), Mode::Lww, [3, 2, 2]), Keyspace::new("cas:".into(), Mode::Chain, [3, 2, 2])];
-        ClusterState::founded(
-            Founding::checked(ClusterId(1), [1, 2, 3].map(member).to_vec(), 16, 3, keyspaces).unwrap(),
+        ClusterState::bootstrapped(
+            BootstrapConfig::checked(ClusterId(1), [1, 2, 3].map(member).to_vec(), 16, 3, keyspaces).unwrap(),
         )
     }
 
@@ -269,22 +273,22 @@ mod tests {
     }
 
     #[test]
-    fn each_change_says_what_it_did() {
-        let mut state = founded();
-        let to = |homes: [u32; 3]| Step::WriteBoth { homes: homes.map(NodeId).to_vec() };
+    fn each_change_describes_its_effect() {
+        let mut state = bootstrapped_state();
+        let to = |replicas: [u32; 3]| Step::WriteBoth { homes: replicas.map(NodeId).to_vec() };
         let voters = state.voters()[..2].to_vec();
         for (change, expected) in [
             (Change::Nothing, "a new leader started term 1"),
             (Change::Remove { node: NodeId(9) }, "nothing changed"),
             (admit(3), "n3 rejoined; 32 replicas went out of sync"),
-            (steps(PLAIN, 0..16, Step::Count { node: NodeId(3), life: Epoch(4) }), "16 replicas became in sync"),
-            (steps(CHAINS, 0..1, to([1, 2, 3])), "1 replica started catching up"),
-            (steps(CHAINS, 0..1, Step::UseNew), "1 replica became in sync"),
+            (steps(LWW_GROUP, 0..16, Step::Count { node: NodeId(3), life: Epoch(4) }), "16 replicas became in sync"),
+            (steps(CHAIN_GROUP, 0..1, to([1, 2, 3])), "1 replica started catching up"),
+            (steps(CHAIN_GROUP, 0..1, Step::UseNew), "1 replica became in sync"),
             (Change::Voters(voters), "the voters are n1, n2"),
             (admit(4), "n4 joined"),
-            (steps(PLAIN, 0..3, to([1, 2, 4])), "3 partitions started moving"),
-            (steps(PLAIN, 0..2, Step::UseNew), "2 partitions finished moving"),
-            (steps(PLAIN, 2..3, Step::Abort), "1 partition stopped moving (aborted)"),
+            (steps(LWW_GROUP, 0..3, to([1, 2, 4])), "3 partitions started moving"),
+            (steps(LWW_GROUP, 0..2, Step::UseNew), "2 partitions finished moving"),
+            (steps(LWW_GROUP, 2..3, Step::Abort), "1 partition stopped moving (aborted)"),
             (admit(5), "n5 joined"),
             (Change::Leave { node: NodeId(5), is_lost: false }, "n5 is leaving"),
             (Change::Remove { node: NodeId(5) }, "n5 left"),
@@ -295,8 +299,8 @@ mod tests {
     }
 
     #[test]
-    fn who_came_is_remembered_however_many_steps_follow() {
-        let (mut state, epochs) = (founded(), Epochs::default());
+    fn membership_change_is_not_evicted_by_other_changes() {
+        let (mut state, epochs) = (bootstrapped_state(), EpochHistory::default());
         epochs.push(apply(&mut state, &admit(4)));
         (0..2 * CHANGES_MAX).for_each(|_| epochs.push(apply(&mut state, &Change::Nothing)));
         let changes = epochs.changes();

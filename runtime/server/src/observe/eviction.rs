@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 /// Returns the index of the entry to evict. `entries` must be non-empty and ordered oldest first.
-pub(crate) fn most_dispensable<'e, E, K: Ord>(entries: &'e VecDeque<E>, kind: impl Fn(&'e E) -> K) -> usize {
+pub(crate) fn eviction_index<'e, E, K: Ord>(entries: &'e VecDeque<E>, kind: impl Fn(&'e E) -> K) -> usize {
     let mut counts: BTreeMap<K, usize> = BTreeMap::new();
     for entry in entries {
         *counts.entry(kind(entry)).or_default() += 1;
     }
-    let most = counts.values().max();
-    entries.iter().position(|entry| counts.get(&kind(entry)) == most).expect("the history is not empty")
+    let max_count = counts.values().max();
+    entries.iter().position(|entry| counts.get(&kind(entry)) == max_count).expect("the history is not empty")
 }
 
 #[cfg(test)]
@@ -19,9 +19,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_of_the_most_frequent_kind_goes() {
+    fn oldest_entry_of_most_frequent_kind_is_evicted() {
         for (kinds, expected) in [("a", 0), ("abc", 0), ("abb", 1), ("abcbc", 1), ("abcbcc", 2)] {
-            assert_eq!(most_dispensable(&kinds.chars().collect(), |kind| *kind), expected, "{kinds}");
+            assert_eq!(eviction_index(&kinds.chars().collect(), |kind| *kind), expected, "{kinds}");
         }
     }
 }

@@ -3,10 +3,10 @@
 //! Health checks, `INFO`, metrics and the log all read this report, so they agree. The driver rewrites it on every
 //! change, and other threads take a copy. It is informational only: no decision depends on it.
 
-use crate::join_request::Applicant;
-use crate::peer::{PeerFigures, PeerState};
-use quorate_console::format::lasted;
-use quorate_storage::alarms::Trouble;
+use crate::join_request::JoinRequest;
+use crate::peer::{PeerLinkStats, PeerState};
+use quorate_console::format::format_elapsed;
+use quorate_storage::alarms::Alarm;
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -18,13 +18,13 @@ pub struct Health {
     /// The members that bootstrap is waiting for, each as `name at address`. Empty once the cluster is bootstrapped.
     pub awaited: Vec<String>,
     /// Nodes that ask to be admitted and have never been members.
-    pub newcomers: Vec<Applicant>,
+    pub newcomers: Vec<JoinRequest>,
     /// Partition health.
     pub partitions: PartitionHealth,
     /// This node is permanently fenced: it cannot serve with its current data and does not talk to other members.
     pub is_refused: bool,
     /// This node's disk alarms, most severe first. Filled in when the report is read.
-    pub disk: Vec<Trouble>,
+    pub disk: Vec<Alarm>,
     /// The reason why this node's clock is not trusted to timestamp new writes. Filled in when the report is read.
     pub clock: Option<String>,
 }
@@ -46,7 +46,7 @@ pub struct PartitionHealth {
 
 /// The state of this node's replicas relative to those of other members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Copies {
+pub struct ReplicationStatus {
     /// The members for which this node holds hints, each with the number of affected partitions.
     pub kept_for: Vec<(String, usize)>,
     /// The members whose data matched this node's, each with the time of the last match.
@@ -61,7 +61,7 @@ pub struct MemberHealth {
     /// The member's name.
     pub name: String,
     /// The stats of the connection to the member.
-    pub way: PeerFigures,
+    pub way: PeerLinkStats,
     /// The time at which the member last became reachable or unreachable. Filled in when the report is written.
     pub since: Option<Instant>,
 }
@@ -97,13 +97,13 @@ impl Health {
     /// Lists the unreachable members with their states, such as `n2 (silent), n3 (down)`. Returns an empty string if
     /// all are reachable.
     pub fn unreachable(&self) -> String {
-        let away = self.members.iter().filter(|member| member.way.state != PeerState::Up);
-        let named = away.map(|member| format!("{} ({})", member.name, member.way.state.label()));
-        named.collect::<Vec<_>>().join(", ")
+        let unreachable = self.members.iter().filter(|member| member.way.state != PeerState::Up);
+        let labels = unreachable.map(|member| format!("{} ({})", member.name, member.way.state.label()));
+        labels.collect::<Vec<_>>().join(", ")
     }
 
     /// Sets each member's `since`, keeping the value from `before` if its reachability has not changed.
-    pub fn remember_since(&mut self, before: &Self, now: Instant) {
+    pub fn update_since(&mut self, before: &Self, now: Instant) {
         let is_up = |member: &MemberHealth| member.way.state == PeerState::Up;
         for member in &mut self.members {
             let known = before.members.iter().find(|known| known.name == member.name && is_up(known) == is_up(member));
@@ -116,82 +116,82 @@ impl Health {
     pub fn summary(&self, now: Instant) -> (Verdict, String) {
         let PartitionHealth { ok, quorum, lost, failures_tolerated, weakest } = self.partitions;
         let all = ok + quorum + lost;
-        let away = self.members.iter().filter(|member| member.way.state != PeerState::Up).map(|member| {
+        let unreachable = self.members.iter().filter(|member| member.way.state != PeerState::Up).map(|member| {
             let time = member.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
-            format!("{} {} for {}", member.name, member.way.state.label(), lasted(time))
+            format!("{} {} for {}", member.name, member.way.state.label(), format_elapsed(time))
         });
-        let mut said: Vec<String> = away.collect();
-        if said.is_empty() && quorum > 0 {
-            said.push(format!("replicas in {quorum} of {all} partitions are not in sync yet"));
+        let mut parts: Vec<String> = unreachable.collect();
+        if parts.is_empty() && quorum > 0 {
+            parts.push(format!("replicas in {quorum} of {all} partitions are not in sync yet"));
         }
-        let is_whole = said.is_empty() && lost == 0;
-        if is_whole {
-            said.push(match self.members.len() {
+        let is_healthy = parts.is_empty() && lost == 0;
+        if is_healthy {
+            parts.push(match self.members.len() {
                 0 => "the only member is up".to_owned(),
                 others => format!("all {} members are up", others + 1),
             });
         }
-        let mut words = said.join(", ");
-        let mut add = |more: String| words = if words.is_empty() { more } else { format!("{words}; {more}") };
+        let mut text = parts.join(", ");
+        let mut add = |more: String| text = if text.is_empty() { more } else { format!("{text}; {more}") };
         if lost == 0 {
-            if !is_whole {
+            if !is_healthy {
                 add("every key can be read and written".to_owned());
             }
-            let others = if is_whole { "" } else { "other " };
-            let who = match failures_tolerated {
+            let others = if is_healthy { "" } else { "other " };
+            let tolerated = match failures_tolerated {
                 0 => format!("no {others}member"),
                 1 => format!("any one {others}member"),
                 more => format!("any {more} {others}members"),
             };
             let share = if weakest == all { format!("all {all}") } else { format!("{weakest} of {all}") };
-            add(format!("in {share} partitions {who} may fail"));
+            add(format!("in {share} partitions {tolerated} may fail"));
         } else if lost == all {
             add("no quorum: only requests at consistency level one succeed".to_owned());
         } else {
             add(format!("the keys in {lost} of {all} partitions have no quorum, all other keys are available"));
         }
-        let verdict = match (is_whole, lost) {
+        let verdict = match (is_healthy, lost) {
             (true, _) => Verdict::Ok,
             (false, 0) => Verdict::Degraded,
             (false, _) => Verdict::Fail,
         };
-        (verdict, words)
+        (verdict, text)
     }
 
     /// Describes all current problems on one line, or returns `None` if there are none.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn describe_problems(&self) -> Option<String> {
         let disk = (!self.disk.is_empty()).then(|| format!("this node's disk: {}", self.disk_state()));
         let clock =
-            self.clock.as_ref().map(|why| format!("{why}, so it does not timestamp new writes in lww keyspaces"));
-        let all: Vec<String> = self.cluster_trouble().into_iter().chain(disk).chain(clock).collect();
+            self.clock.as_ref().map(|reason| format!("{reason}, so it does not timestamp new writes in lww keyspaces"));
+        let all: Vec<String> = self.describe_cluster_problems().into_iter().chain(disk).chain(clock).collect();
         (!all.is_empty()).then(|| all.join("; "))
     }
 
     /// Lists the distinct kinds of disk alarm, such as `disk-full, damaged`. Returns `ok` if there are none.
     pub fn disk_state(&self) -> String {
-        let mut kinds: Vec<&str> = self.disk.iter().map(|trouble| trouble.kind.label()).collect();
+        let mut kinds: Vec<&str> = self.disk.iter().map(|alarm| alarm.kind.label()).collect();
         kinds.dedup();
         if kinds.is_empty() { "ok".to_owned() } else { kinds.join(", ") }
     }
 
     /// Describes the problems with other members on one line. Disk alarms are omitted because they are logged
     /// separately.
-    pub fn cluster_trouble(&self) -> Option<String> {
-        let away = self.unreachable();
+    pub fn describe_cluster_problems(&self) -> Option<String> {
+        let unreachable = self.unreachable();
         let PartitionHealth { ok, quorum, lost, .. } = self.partitions;
         let all = ok + quorum + lost;
-        match (away.is_empty(), lost) {
+        match (unreachable.is_empty(), lost) {
             (true, 0) if quorum == 0 => None,
             (true, _) => Some(format!("{} of {all} partitions have an unavailable replica", quorum + lost)),
-            (false, 0) => Some(format!("cannot reach {away}; every partition has its quorum")),
-            (false, _) => Some(format!("cannot reach {away}; {lost} of {all} partitions have no quorum")),
+            (false, 0) => Some(format!("cannot reach {unreachable}; every partition has its quorum")),
+            (false, _) => Some(format!("cannot reach {unreachable}; {lost} of {all} partitions have no quorum")),
         }
     }
 }
 
 impl fmt::Display for MemberHealth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let PeerFigures { state, round_trip, queued_bytes, dropped } = self.way;
+        let PeerLinkStats { state, round_trip, queued_bytes, dropped } = self.way;
         write!(f, "{} {}", self.name, state.label())?;
         if let Some(round_trip) = round_trip {
             write!(f, ", round trip {} us", round_trip.as_micros())?;
@@ -203,62 +203,62 @@ impl fmt::Display for MemberHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_storage::alarms::TroubleKind;
+    use quorate_storage::alarms::AlarmKind;
 
     #[test]
-    fn trouble_names_members_and_what_they_cost() {
+    fn problems_name_unreachable_members_and_affected_partitions() {
         let member = |name: &str, state| {
-            let way = PeerFigures { state, ..PeerFigures::default() };
-            MemberHealth { name: name.to_owned(), way, since: None }
+            let stats = PeerLinkStats { state, ..PeerLinkStats::default() };
+            MemberHealth { name: name.to_owned(), way: stats, since: None }
         };
         let health = |second, third, partitions| {
             let members = vec![member("n2", second), member("n3", third)];
             Health { members, partitions, ..Health::default() }
         };
-        let counted = |ok, quorum, lost| PartitionHealth { ok, quorum, lost, ..PartitionHealth::default() };
+        let partition_health = |ok, quorum, lost| PartitionHealth { ok, quorum, lost, ..PartitionHealth::default() };
         for (health, expected) in [
-            (health(PeerState::Up, PeerState::Up, counted(16, 0, 0)), None),
+            (health(PeerState::Up, PeerState::Up, partition_health(16, 0, 0)), None),
             (
-                health(PeerState::Silent, PeerState::Up, counted(0, 16, 0)),
+                health(PeerState::Silent, PeerState::Up, partition_health(0, 16, 0)),
                 Some("cannot reach n2 (silent); every partition has its quorum"),
             ),
             (
-                health(PeerState::Silent, PeerState::Down, counted(4, 0, 12)),
+                health(PeerState::Silent, PeerState::Down, partition_health(4, 0, 12)),
                 Some("cannot reach n2 (silent), n3 (down); 12 of 16 partitions have no quorum"),
             ),
         ] {
-            assert_eq!(health.trouble().as_deref(), expected);
+            assert_eq!(health.describe_problems().as_deref(), expected);
         }
-        let full = Trouble {
-            kind: TroubleKind::DiskFull,
+        let full = Alarm {
+            kind: AlarmKind::DiskFull,
             path: "log".into(),
             offset: None,
             reason: "No space left on device".to_owned(),
             since: std::time::SystemTime::UNIX_EPOCH,
         };
-        let mut health = health(PeerState::Up, PeerState::Up, counted(16, 0, 0));
+        let mut health = health(PeerState::Up, PeerState::Up, partition_health(16, 0, 0));
         health.disk = vec![full.clone(), full];
-        assert_eq!(health.trouble().as_deref(), Some("this node's disk: disk-full"));
-        assert_eq!(health.cluster_trouble(), None);
+        assert_eq!(health.describe_problems().as_deref(), Some("this node's disk: disk-full"));
+        assert_eq!(health.describe_cluster_problems(), None);
         health.clock = Some("this node's clock is 9.000 s behind most other members".to_owned());
         let expected = "this node's disk: disk-full; this node's clock is 9.000 s behind most other members, so it does not \
              timestamp new writes in lww keyspaces";
-        assert_eq!(health.trouble().as_deref(), Some(expected));
-        let near = PeerFigures {
+        assert_eq!(health.describe_problems().as_deref(), Some(expected));
+        let stats = PeerLinkStats {
             round_trip: Some(quorate_core::types::time::Duration::from_micros(80)),
             ..Default::default()
         };
-        let line = MemberHealth { name: "n2".to_owned(), way: near, since: None }.to_string();
+        let line = MemberHealth { name: "n2".to_owned(), way: stats, since: None }.to_string();
         assert_eq!(line, "n2 down, round trip 80 us, 0 bytes queued, 0 messages dropped");
     }
     #[test]
-    fn the_summary_says_who_is_away_and_what_still_works() {
+    fn summary_reports_unreachable_members_and_availability() {
         let begin = Instant::now();
         let after = |seconds| begin + Duration::from_secs(seconds);
         let health = |states: &[PeerState], ok, quorum, lost, failures_tolerated| {
             let members = states.iter().zip(["n2", "n3"]).map(|(&state, name)| {
-                let way = PeerFigures { state, ..PeerFigures::default() };
-                MemberHealth { name: name.to_owned(), way, since: None }
+                let stats = PeerLinkStats { state, ..PeerLinkStats::default() };
+                MemberHealth { name: name.to_owned(), way: stats, since: None }
             });
             let weakest = if quorum > 0 { quorum } else { ok };
             let partitions = PartitionHealth { ok, quorum, lost, failures_tolerated, weakest };
@@ -318,7 +318,7 @@ mod tests {
             ),
         ] {
             let mut health = health(&states, ok, quorum, lost, tolerated);
-            health.remember_since(&before, after(at));
+            health.update_since(&before, after(at));
             assert_eq!(health.summary(after(at)), (verdict, expected.to_owned()));
             before = health;
         }

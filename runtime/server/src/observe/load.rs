@@ -17,9 +17,9 @@ const BUCKETS: usize = 4 * 26;
 
 /// Request counts by latency bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Times([u32; BUCKETS]);
+struct LatencyHistogram([u32; BUCKETS]);
 
-impl Default for Times {
+impl Default for LatencyHistogram {
     fn default() -> Self {
         Self([0; BUCKETS])
     }
@@ -27,16 +27,16 @@ impl Default for Times {
 
 /// The requests completed in an interval of one or more seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Busy {
-    reads: Times,
-    writes: Times,
+pub struct LoadSample {
+    reads: LatencyHistogram,
+    writes: LatencyHistogram,
     /// The number of requests that failed, for any reason.
     pub failed: u64,
 }
 
 /// The count and latency percentiles of one kind of request in an interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Served {
+pub struct LatencySummary {
     /// The number of requests.
     pub count: u64,
     /// Median latency, in microseconds.
@@ -45,15 +45,15 @@ pub struct Served {
     pub p99_micros: u64,
 }
 
-impl Busy {
+impl LoadSample {
     /// Returns the summary of the reads.
-    pub fn reads(&self) -> Served {
-        self.reads.served()
+    pub fn reads(&self) -> LatencySummary {
+        self.reads.summary()
     }
 
     /// Returns the summary of the writes, including deletes.
-    pub fn writes(&self) -> Served {
-        self.writes.served()
+    pub fn writes(&self) -> LatencySummary {
+        self.writes.summary()
     }
 
     fn add(&mut self, other: &Self) {
@@ -64,21 +64,21 @@ impl Busy {
     }
 }
 
-impl Times {
-    fn served(&self) -> Served {
+impl LatencyHistogram {
+    fn summary(&self) -> LatencySummary {
         let count = self.0.iter().map(|&count| u64::from(count)).sum();
-        Served { count, p50_micros: self.at(count, 50), p99_micros: self.at(count, 99) }
+        LatencySummary { count, p50_micros: self.percentile(count, 50), p99_micros: self.percentile(count, 99) }
     }
 
     /// Returns the upper bound of the bucket that contains the given percentile of `count` requests.
-    fn at(&self, count: u64, percent: u64) -> u64 {
-        let wanted = (count * percent).div_ceil(100);
+    fn percentile(&self, count: u64, percent: u64) -> u64 {
+        let rank = (count * percent).div_ceil(100);
         let mut seen = 0;
         let reached = self.0.iter().position(|&requests| {
             seen += u64::from(requests);
-            requests > 0 && seen >= wanted
+            requests > 0 && seen >= rank
         });
-        reached.map_or(0, longest)
+        reached.map_or(0, upper_bound)
     }
 }
 
@@ -94,7 +94,7 @@ fn bucket(micros: u64) -> usize {
 }
 
 /// Returns the highest latency in a bucket, in microseconds.
-fn longest(bucket: usize) -> u64 {
+fn upper_bound(bucket: usize) -> u64 {
     if bucket < 4 {
         return bucket as u64;
     }
@@ -109,21 +109,21 @@ pub struct Load {
     writes: [AtomicU32; BUCKETS],
     failed: AtomicU32,
     /// The completed seconds, oldest first.
-    ended: Mutex<VecDeque<Busy>>,
+    history: Mutex<VecDeque<LoadSample>>,
 }
 
 impl Default for Load {
     fn default() -> Self {
         let zeros = || std::array::from_fn(|_| AtomicU32::new(0));
-        Self { reads: zeros(), writes: zeros(), failed: AtomicU32::new(0), ended: Mutex::default() }
+        Self { reads: zeros(), writes: zeros(), failed: AtomicU32::new(0), history: Mutex::default() }
     }
 }
 
 impl Load {
     /// Records a completed request.
     pub fn count(&self, is_read: bool, is_failed: bool, micros: u64) {
-        let times = if is_read { &self.reads } else { &self.writes };
-        times[bucket(micros)].fetch_add(1, Ordering::Relaxed);
+        let buckets = if is_read { &self.reads } else { &self.writes };
+        buckets[bucket(micros)].fetch_add(1, Ordering::Relaxed);
         if is_failed {
             self.failed.fetch_add(1, Ordering::Relaxed);
         }
@@ -131,25 +131,27 @@ impl Load {
 
     /// Moves the current second into the history and starts the next.
     pub fn end_second(&self) {
-        let take = |times: &[AtomicU32; BUCKETS]| Times(times.each_ref().map(|count| count.swap(0, Ordering::Relaxed)));
+        let take = |buckets: &[AtomicU32; BUCKETS]| {
+            LatencyHistogram(buckets.each_ref().map(|count| count.swap(0, Ordering::Relaxed)))
+        };
         let failed = self.failed.swap(0, Ordering::Relaxed).into();
-        let second = Busy { reads: take(&self.reads), writes: take(&self.writes), failed };
-        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
-        if ended.len() == SECONDS {
-            ended.pop_front();
+        let second = LoadSample { reads: take(&self.reads), writes: take(&self.writes), failed };
+        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        if history.len() == SECONDS {
+            history.pop_front();
         }
-        ended.push_back(second);
+        history.push_back(second);
     }
 
     /// Returns the completed seconds, oldest first.
-    pub fn seconds(&self) -> Vec<Busy> {
-        self.ended.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+    pub fn seconds(&self) -> Vec<LoadSample> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 }
 
 /// Merges several intervals into one.
-pub fn together<'a>(seconds: impl IntoIterator<Item = &'a Busy>) -> Busy {
-    seconds.into_iter().fold(Busy::default(), |mut sum, second| {
+pub fn merge_samples<'a>(seconds: impl IntoIterator<Item = &'a LoadSample>) -> LoadSample {
+    seconds.into_iter().fold(LoadSample::default(), |mut sum, second| {
         sum.add(second);
         sum
     })
@@ -160,17 +162,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_holds_what_is_at_most_a_quarter_shorter() {
+    fn bucket_bound_overestimates_by_at_most_a_quarter() {
         for micros in (0..5_000).chain([77_777, 1_000_000, 59_999_999]) {
-            let longest = longest(bucket(micros));
-            assert!(longest >= micros && longest <= micros + micros / 4, "{micros} us is reported as {longest} us");
+            let bound = upper_bound(bucket(micros));
+            assert!(bound >= micros && bound <= micros + micros / 4, "{micros} us is reported as {bound} us");
             assert!(bucket(micros) <= bucket(micros + 1));
         }
         assert_eq!(bucket(u64::MAX), BUCKETS - 1);
     }
 
     #[test]
-    fn seconds_are_kept_apart_and_can_be_put_together() {
+    fn seconds_are_recorded_separately_and_can_be_merged() {
         let load = Load::default();
         (0..98).for_each(|_| load.count(true, false, 3));
         (0..2).for_each(|_| load.count(true, true, 1_000));
@@ -178,11 +180,11 @@ mod tests {
         load.count(false, false, 3);
         load.end_second();
         let seconds = load.seconds();
-        assert_eq!(seconds[0].reads(), Served { count: 100, p50_micros: 3, p99_micros: 1_023 });
-        assert_eq!((seconds[0].failed, seconds[0].writes()), (2, Served::default()));
-        let all = together(&seconds);
+        assert_eq!(seconds[0].reads(), LatencySummary { count: 100, p50_micros: 3, p99_micros: 1_023 });
+        assert_eq!((seconds[0].failed, seconds[0].writes()), (2, LatencySummary::default()));
+        let all = merge_samples(&seconds);
         assert_eq!((all.reads().count, all.writes().count, all.failed), (100, 1, 2));
         (0..2 * SECONDS).for_each(|_| load.end_second());
-        assert_eq!(load.seconds(), vec![Busy::default(); SECONDS], "the history holds one minute");
+        assert_eq!(load.seconds(), vec![LoadSample::default(); SECONDS], "the history holds one minute");
     }
 }

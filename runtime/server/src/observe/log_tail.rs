@@ -15,7 +15,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::Context;
 
-use crate::observe::eviction::most_dispensable;
+use crate::observe::eviction::eviction_index;
 
 /// Maximum number of lines kept: enough for a few of each event that a serious incident produces.
 const LINES_MAX: usize = 100;
@@ -56,7 +56,7 @@ impl LogTail {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         lines.push_back(line);
         if lines.len() > LINES_MAX {
-            let at = most_dispensable(&lines, |line| &line.event);
+            let at = eviction_index(&lines, |line| &line.event);
             lines.remove(at);
         }
     }
@@ -69,11 +69,11 @@ impl LogTail {
 
 impl<S: Subscriber> Layer<S> for &'static LogTail {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut words = Words::default();
-        event.record(&mut words);
-        let Words { event: name, text, figures } = words;
+        let mut visitor = EventVisitor::default();
+        event.record(&mut visitor);
+        let EventVisitor { event: name, text, fields } = visitor;
         let level = *event.metadata().level();
-        self.push(LogLine { time: timestamp(), level, event: name, text: text + &figures });
+        self.push(LogLine { time: timestamp(), level, event: name, text: text + &fields });
     }
 }
 
@@ -87,13 +87,13 @@ pub(crate) fn timestamp() -> String {
 
 /// Collects the name, message and fields of a `tracing` event.
 #[derive(Default)]
-struct Words {
+struct EventVisitor {
     event: String,
     text: String,
-    figures: String,
+    fields: String,
 }
 
-impl Visit for Words {
+impl Visit for EventVisitor {
     fn record_str(&mut self, field: &Field, value: &str) {
         match field.name() {
             "ev" => value.clone_into(&mut self.event),
@@ -104,7 +104,7 @@ impl Visit for Words {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let written = match field.name() {
             "message" => write!(self.text, "{value:?}"),
-            name => write!(self.figures, "  {name}={value:?}"),
+            name => write!(self.fields, "  {name}={value:?}"),
         };
         written.expect("writing to a String cannot fail");
     }
@@ -116,7 +116,7 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt;
 
     #[test]
-    fn the_newest_lines_stay_with_their_figures() {
+    fn most_recent_lines_are_kept_with_their_fields() {
         static TAIL: LogTail = LogTail(Mutex::new(VecDeque::new()));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(&TAIL), || {
             for number in 0..=LINES_MAX {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_of_one_event_pushes_out_no_other() {
+    fn burst_of_one_event_does_not_evict_other_events() {
         let tail = LogTail::default();
         let line = |event: &str, text: usize| LogLine {
             time: String::new(),

@@ -13,41 +13,41 @@ use quorate_core::types::id::NodeId;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 
-use super::discovery::{addressed_to, is_wanted};
+use super::discovery::{addressed_to, is_invitation_request};
 use super::link::{PeerHost, serve};
-use super::{GreetingError, prepare, read_hello};
+use super::{HandshakeError, configure_socket, read_hello};
 use crate::stream::Stream;
 
 /// Maximum number of connections that have not sent a hello yet. Further ones are closed; if a cluster of 4,096 members
 /// starts at once, the rejected members retry.
-const STRANGERS_MAX: usize = 256;
+const UNIDENTIFIED_MAX: usize = 256;
 /// Pause after a failed accept. The usual cause is a lack of file descriptors, so retrying at once would only waste
 /// CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The reason why an incoming connection is rejected.
 #[derive(Debug, thiserror::Error)]
-enum AnswerError {
+enum AcceptError {
     #[error(transparent)]
-    Greeting(#[from] GreetingError),
-    #[error("rejected {who}: {error}")]
-    Refused { who: Names, error: HelloError },
-    #[error("{who} connected as {theirs}, but {theirs} must not dial this node: the member with the lower id dials")]
-    NotItsTurn { who: Names, theirs: NodeId },
-    #[error("{who} asks to replace {theirs}, which is still connected")]
-    TakenPlace { who: Names, theirs: NodeId },
+    Handshake(#[from] HandshakeError),
+    #[error("rejected {names}: {error}")]
+    Refused { names: Names, error: HelloError },
+    #[error("{names} connected as {remote}, but {remote} must not dial this node: the member with the lower id dials")]
+    WrongDirection { names: Names, remote: NodeId },
+    #[error("{names} asks to replace {remote}, which is still connected")]
+    IdInUse { names: Names, remote: NodeId },
 }
 
-impl From<io::Error> for AnswerError {
+impl From<io::Error> for AcceptError {
     fn from(error: io::Error) -> Self {
-        Self::Greeting(error.into())
+        Self::Handshake(error.into())
     }
 }
 
 /// Accepts peer connections forever, and serves each one that passes the handshake.
 pub async fn listen<H: PeerHost>(host: Rc<H>, listener: TcpListener) {
-    let strangers = Rc::new(Cell::new(0));
-    let told = Rc::new(RefCell::new(Told::default()));
+    let unidentified = Rc::new(Cell::new(0));
+    let log_limiter = Rc::new(RefCell::new(LogLimiter::default()));
     loop {
         let socket = match listener.accept().await {
             Ok((socket, _)) => socket,
@@ -57,27 +57,27 @@ pub async fn listen<H: PeerHost>(host: Rc<H>, listener: TcpListener) {
                 continue;
             }
         };
-        if strangers.get() >= STRANGERS_MAX {
+        if unidentified.get() >= UNIDENTIFIED_MAX {
             host.peers(|peers| peers.count(|counters| counters.silent += 1));
             continue;
         }
-        strangers.set(strangers.get() + 1);
-        let (host, strangers, told) = (Rc::clone(&host), Rc::clone(&strangers), Rc::clone(&told));
+        unidentified.set(unidentified.get() + 1);
+        let (host, unidentified, log_limiter) = (Rc::clone(&host), Rc::clone(&unidentified), Rc::clone(&log_limiter));
         spawn_local(async move {
             let caller = socket.peer_addr().map_or_else(|_| "unknown".to_owned(), |address| address.to_string());
-            let greeted = greet(&*host, socket).await;
-            strangers.set(strangers.get() - 1);
-            match greeted {
+            let handshake_result = handshake(&*host, socket).await;
+            unidentified.set(unidentified.get() - 1);
+            match handshake_result {
                 Ok(Some((peer, stream, buffer))) => serve(&*host, peer, stream, buffer).await,
                 // A joining node asks every second until it is admitted.
-                Ok(None) if !told.borrow_mut().is_news("invited", Instant::now()) => {
+                Ok(None) if !log_limiter.borrow_mut().should_log("invited", Instant::now()) => {
                     debug!(caller, "sent the member list")
                 }
                 Ok(None) => info!(ev = "peer.invited", caller, "sent the member list to a joining node"),
                 Err(error) => {
-                    note(&*host, &error);
+                    count_error(&*host, &error);
                     let reason = error.to_string();
-                    if told.borrow_mut().is_news(&reason, Instant::now()) {
+                    if log_limiter.borrow_mut().should_log(&reason, Instant::now()) {
                         warn!(ev = "peer.refused", caller, "closed a connection: {reason}");
                     } else {
                         debug!(caller, "closed another connection: {reason}");
@@ -90,20 +90,20 @@ pub async fn listen<H: PeerHost>(host: Rc<H>, listener: TcpListener) {
 
 /// Rate limiter for log lines about incoming connections, so that a peer that retries all day does not flood the log.
 #[derive(Debug, Default)]
-struct Told(BTreeMap<String, Instant>);
+struct LogLimiter(BTreeMap<String, Instant>);
 
-impl Told {
+impl LogLimiter {
     /// Minimum interval between two log lines with the same reason.
-    const AGAIN_AFTER: Duration = Duration::from_secs(600);
+    const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
     /// Maximum number of remembered reasons. Beyond it the oldest is forgotten and may be logged again.
     const REASONS_MAX: usize = 64;
 
-    fn is_news(&mut self, reason: &str, now: Instant) -> bool {
-        if self.0.get(reason).is_some_and(|&told| now.duration_since(told) < Self::AGAIN_AFTER) {
+    fn should_log(&mut self, reason: &str, now: Instant) -> bool {
+        if self.0.get(reason).is_some_and(|&logged_at| now.duration_since(logged_at) < Self::REPEAT_INTERVAL) {
             return false;
         }
         if self.0.len() >= Self::REASONS_MAX {
-            let oldest = self.0.iter().min_by_key(|(_, told)| **told).map(|(reason, _)| reason.clone());
+            let oldest = self.0.iter().min_by_key(|(_, logged_at)| **logged_at).map(|(reason, _)| reason.clone());
             oldest.and_then(|oldest| self.0.remove(&oldest));
         }
         self.0.insert(reason.to_owned(), now);
@@ -111,45 +111,48 @@ impl Told {
     }
 }
 
-fn note<H: PeerHost>(host: &H, error: &AnswerError) {
+fn count_error<H: PeerHost>(host: &H, error: &AcceptError) {
     host.peers(|peers| {
         peers.count(|counters| match error {
-            AnswerError::Refused { .. } | AnswerError::NotItsTurn { .. } | AnswerError::TakenPlace { .. } => {
+            AcceptError::Refused { .. } | AcceptError::WrongDirection { .. } | AcceptError::IdInUse { .. } => {
                 counters.refused += 1;
             }
-            AnswerError::Greeting(GreetingError::Malformed(_)) => counters.malformed += 1,
-            AnswerError::Greeting(GreetingError::Silent | GreetingError::Io(_)) => counters.silent += 1,
+            AcceptError::Handshake(HandshakeError::Malformed(_)) => counters.malformed += 1,
+            AcceptError::Handshake(HandshakeError::Timeout | HandshakeError::Io(_)) => counters.silent += 1,
         });
     });
 }
 
 /// Performs the handshake and returns the peer. Returns `None` if the other side only requested the member list.
-async fn greet<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Option<(NodeId, Stream, BytesMut)>, AnswerError> {
-    prepare(&socket)?;
+async fn handshake<H: PeerHost>(
+    host: &H,
+    socket: TcpStream,
+) -> Result<Option<(NodeId, Stream, BytesMut)>, AcceptError> {
+    configure_socket(&socket)?;
     let mut stream = Stream::plain(socket)?;
     let mut buffer = BytesMut::new();
-    let (theirs, who) = read_hello(&mut stream, &mut buffer).await?;
-    let is_applicant = !who.applicant.is_empty();
-    let (ours, invited, judged) = host.peers(|peers| {
-        let ours = Hello::new(peers.founding(), peers.me(), theirs.from);
-        let is_peer = |id| is_applicant || peers.knows(id);
-        let judged = theirs.accept(peers.founding(), peers.me(), is_peer, None);
-        (ours, is_wanted(&theirs, peers.founding()), judged)
+    let (remote, names) = read_hello(&mut stream, &mut buffer).await?;
+    let is_joining = !names.applicant.is_empty();
+    let (local_hello, wants_invitation, accepted) = host.peers(|peers| {
+        let local_hello = Hello::new(peers.bootstrap(), peers.me(), remote.from);
+        let is_peer = |id| is_joining || peers.is_known_member(id);
+        let accepted = remote.accept(peers.bootstrap(), peers.me(), is_peer, None);
+        (local_hello, is_invitation_request(&remote, peers.bootstrap()), accepted)
     });
     // Send our hello even to a peer that we will reject, so that both logs can name the mismatch.
-    stream.write_all(&host.peers(|peers| ours.encode_with(peers.names()))).await?;
-    if matches!(invited, Ok(true)) {
-        let invitation = host.peers(|peers| addressed_to(&who.node, peers.invitation(), &peers.newcomers()));
+    stream.write_all(&host.peers(|peers| local_hello.encode_with(peers.names()))).await?;
+    if matches!(wants_invitation, Ok(true)) {
+        let invitation = host.peers(|peers| addressed_to(&names.node, peers.invitation(), &peers.newcomers()));
         stream.write_all(&invitation).await?;
         return Ok(None);
     }
-    match invited.and(judged) {
-        Ok(theirs) if is_applicant && !host.peers(|peers| peers.let_apply(theirs, &who.applicant)) => {
-            Err(AnswerError::TakenPlace { who, theirs })
+    match wants_invitation.and(accepted) {
+        Ok(remote) if is_joining && !host.peers(|peers| peers.register_join_request(remote, &names.applicant)) => {
+            Err(AcceptError::IdInUse { names, remote })
         }
-        Ok(peer) if peer > ours.from && !is_applicant => Err(AnswerError::NotItsTurn { who, theirs: peer }),
+        Ok(peer) if peer > local_hello.from && !is_joining => Err(AcceptError::WrongDirection { names, remote: peer }),
         Ok(peer) => Ok(Some((peer, stream, buffer))),
-        Err(error) => Err(AnswerError::Refused { who, error }),
+        Err(error) => Err(AcceptError::Refused { names, error }),
     }
 }
 
@@ -158,12 +161,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_is_told_once_in_a_while() {
-        let (mut told, begun) = (Told::default(), Instant::now());
-        assert!(told.is_news("a", begun) && told.is_news("b", begun));
-        assert!(!told.is_news("a", begun + Duration::from_secs(599)));
-        assert!(told.is_news("a", begun + Duration::from_secs(600)));
-        (0..1_000).for_each(|at| assert!(told.is_news(&format!("noise {at}"), begun + Duration::from_secs(601))));
-        assert!(told.0.len() <= Told::REASONS_MAX);
+    fn repeated_reason_is_logged_once_per_interval() {
+        let (mut log_limiter, begun) = (LogLimiter::default(), Instant::now());
+        assert!(log_limiter.should_log("a", begun) && log_limiter.should_log("b", begun));
+        assert!(!log_limiter.should_log("a", begun + Duration::from_secs(599)));
+        assert!(log_limiter.should_log("a", begun + Duration::from_secs(600)));
+        (0..1_000)
+            .for_each(|at| assert!(log_limiter.should_log(&format!("noise {at}"), begun + Duration::from_secs(601))));
+        assert!(log_limiter.0.len() <= LogLimiter::REASONS_MAX);
     }
 }

@@ -14,13 +14,13 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::link::{PeerHost, serve};
-use super::{GreetingError, prepare, read_hello};
+use super::{HandshakeError, configure_socket, read_hello};
 use crate::stream::Stream;
 
 /// Backoff before the second attempt. It doubles with each further attempt.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Maximum backoff, and so the longest that a returning peer waits to be dialed.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
 /// The reason why a connection attempt failed.
 #[derive(Debug, thiserror::Error)]
@@ -28,45 +28,45 @@ enum DialError {
     #[error("timed out after {0:?}")]
     Timeout(Duration),
     #[error(transparent)]
-    Greeting(#[from] GreetingError),
+    Handshake(#[from] HandshakeError),
     /// Release 303aaef closes the connection, without sending its own hello, when it receives one with a later frame
     /// version.
     #[error(
         "the peer closed the connection without a hello; if it runs release 303aaef, which has no rolling upgrade, \
          stop all nodes, then start all of them with the new release"
     )]
-    HungUp,
-    #[error("handshake with {who} failed: {error}")]
-    Refused { who: Names, error: HelloError },
+    ClosedWithoutHello,
+    #[error("handshake with {names} failed: {error}")]
+    Refused { names: Names, error: HelloError },
 }
 
 impl From<io::Error> for DialError {
     fn from(error: io::Error) -> Self {
-        Self::Greeting(error.into())
+        Self::Handshake(error.into())
     }
 }
 
 /// Keeps one dial task running for every peer that this node must dial, including peers added later. Never returns.
 pub async fn call<H: PeerHost>(host: Rc<H>, connect_timeout: Duration) {
     let changed = host.peers(|peers| peers.changed());
-    let mut calls = JoinSet::new();
-    let mut underway = BTreeMap::new();
+    let mut tasks = JoinSet::new();
+    let mut running = BTreeMap::new();
     loop {
-        let wanted = host.peers(|peers| peers.called());
-        underway.retain(|peer, (number, call): &mut (u64, tokio::task::AbortHandle)| {
-            let stays = wanted.get(peer) == Some(number);
-            if !stays {
-                call.abort();
+        let wanted = host.peers(|peers| peers.dial_targets());
+        running.retain(|peer, (number, task): &mut (u64, tokio::task::AbortHandle)| {
+            let is_still_wanted = wanted.get(peer) == Some(number);
+            if !is_still_wanted {
+                task.abort();
             }
-            stays
+            is_still_wanted
         });
         for (peer, number) in wanted {
-            underway
+            running
                 .entry(peer)
-                .or_insert_with(|| (number, calls.spawn_local(dial(Rc::clone(&host), peer, connect_timeout))));
+                .or_insert_with(|| (number, tasks.spawn_local(dial(Rc::clone(&host), peer, connect_timeout))));
         }
         // Reap the aborted tasks. Those that have not ended yet are reaped next time.
-        while calls.try_join_next().is_some() {}
+        while tasks.try_join_next().is_some() {}
         changed.notified().await;
     }
 }
@@ -75,9 +75,9 @@ pub async fn call<H: PeerHost>(host: Rc<H>, connect_timeout: Duration) {
 async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration) {
     let jitter = RandomState::new();
     let mut attempts = 0u32;
-    let mut told = String::new();
+    let mut last_reason = String::new();
     while let Some(address) = host.peers(|peers| peers.address(peer)) {
-        if host.peers(|peers| peer < peers.me()) && is_called_back(&*host, peer).await {
+        if host.peers(|peers| peer < peers.me()) && is_dialed_by_peer(&*host, peer).await {
             continue;
         }
         match attempt(&*host, peer, &address, connect_timeout).await {
@@ -85,40 +85,40 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
             Ok(_) if host.peers(|peers| peers.address(peer)) != Some(address.clone()) => continue,
             Ok((stream, buffer)) => {
                 attempts = 0;
-                told.clear();
+                last_reason.clear();
                 serve(&*host, peer, stream, buffer).await;
             }
             Err(error) => {
-                note(&*host, &error);
+                count_error(&*host, &error);
                 // Warn only when the reason changes, so that a peer that is down all day does not flood the log.
                 let reason = error.to_string();
-                if reason == told {
+                if reason == last_reason {
                     debug!(peer = %peer, address, "still cannot connect: {reason}");
                 } else {
                     warn!(ev = "peer.unreachable", peer = %peer, address, "cannot connect: {reason}");
-                    told = reason;
+                    last_reason = reason;
                 }
             }
         }
-        tokio::time::sleep(pause(attempts, jitter.hash_one(attempts))).await;
+        tokio::time::sleep(backoff(attempts, jitter.hash_one(attempts))).await;
         attempts = attempts.saturating_add(1);
     }
 }
 
 /// Waits for a peer with a lower id to dial this node, and returns whether it did. This node dials such a peer only if
 /// it does not, for example because it does not know this node's address.
-async fn is_called_back<H: PeerHost>(host: &H, peer: NodeId) -> bool {
-    tokio::time::sleep(2 * PAUSE_MAX).await;
-    host.peers(|peers| peers.has_called(peer))
+async fn is_dialed_by_peer<H: PeerHost>(host: &H, peer: NodeId) -> bool {
+    tokio::time::sleep(2 * BACKOFF_MAX).await;
+    host.peers(|peers| peers.has_dialed_in(peer))
 }
 
-fn note<H: PeerHost>(host: &H, error: &DialError) {
+fn count_error<H: PeerHost>(host: &H, error: &DialError) {
     host.peers(|peers| {
         peers.count(|counters| match error {
             DialError::Refused { .. } => counters.refused += 1,
-            DialError::Greeting(GreetingError::Malformed(_)) => counters.malformed += 1,
-            DialError::Greeting(GreetingError::Silent) => counters.silent += 1,
-            DialError::Greeting(GreetingError::Io(_)) | DialError::Timeout(_) | DialError::HungUp => {}
+            DialError::Handshake(HandshakeError::Malformed(_)) => counters.malformed += 1,
+            DialError::Handshake(HandshakeError::Timeout) => counters.silent += 1,
+            DialError::Handshake(HandshakeError::Io(_)) | DialError::Timeout(_) | DialError::ClosedWithoutHello => {}
         });
     });
 }
@@ -131,30 +131,31 @@ async fn attempt<H: PeerHost>(
 ) -> Result<(Stream, BytesMut), DialError> {
     let connecting = tokio::time::timeout(connect_timeout, TcpStream::connect(address));
     let socket = connecting.await.map_err(|_| DialError::Timeout(connect_timeout))??;
-    prepare(&socket)?;
+    configure_socket(&socket)?;
     let mut stream = Stream::plain(socket)?;
-    let ours = host.peers(|peers| Hello::new(peers.founding(), peers.me(), peer));
-    stream.write_all(&host.peers(|peers| ours.encode_with(peers.names()))).await?;
+    let local_hello = host.peers(|peers| Hello::new(peers.bootstrap(), peers.me(), peer));
+    stream.write_all(&host.peers(|peers| local_hello.encode_with(peers.names()))).await?;
     let mut buffer = BytesMut::new();
-    let (theirs, who) = read_hello(&mut stream, &mut buffer).await.map_err(|error| match error {
-        GreetingError::Io(error)
+    let (remote_hello, names) = read_hello(&mut stream, &mut buffer).await.map_err(|error| match error {
+        HandshakeError::Io(error)
             if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) =>
         {
-            DialError::HungUp
+            DialError::ClosedWithoutHello
         }
         other => other.into(),
     })?;
-    let judged = host.peers(|peers| theirs.accept(peers.founding(), peers.me(), |id| peers.knows(id), Some(peer)));
-    judged.map_err(|error| DialError::Refused { who, error })?;
+    let accepted = host
+        .peers(|peers| remote_hello.accept(peers.bootstrap(), peers.me(), |id| peers.is_known_member(id), Some(peer)));
+    accepted.map_err(|error| DialError::Refused { names, error })?;
     Ok((stream, buffer))
 }
 
 /// Returns the backoff, which doubles with each attempt. Half of it is random jitter, so that a peer's dialers do not
 /// all retry at once.
-fn pause(attempts: u32, chance: u64) -> Duration {
-    let whole = PAUSE_MIN.saturating_mul(1 << attempts.min(16)).min(PAUSE_MAX);
-    let micros = whole.as_micros() as u64;
-    Duration::from_micros(micros / 2 + chance % (micros / 2 + 1))
+fn backoff(attempts: u32, random: u64) -> Duration {
+    let ceiling = BACKOFF_MIN.saturating_mul(1 << attempts.min(16)).min(BACKOFF_MAX);
+    let micros = ceiling.as_micros() as u64;
+    Duration::from_micros(micros / 2 + random % (micros / 2 + 1))
 }
 
 #[cfg(test)]
@@ -162,14 +163,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_a_quarter_of_a_second_and_differ() {
-        assert_eq!(pause(0, 0), Duration::from_millis(10));
-        assert_eq!(pause(0, 10_000), Duration::from_millis(20));
-        assert_eq!(pause(1, 0), Duration::from_millis(20));
+    fn backoff_doubles_up_to_maximum_with_jitter() {
+        assert_eq!(backoff(0, 0), Duration::from_millis(10));
+        assert_eq!(backoff(0, 10_000), Duration::from_millis(20));
+        assert_eq!(backoff(1, 0), Duration::from_millis(20));
         for attempts in [6, 30, u32::MAX] {
-            for chance in [0, 1, u64::MAX / 3, u64::MAX] {
-                let pause = pause(attempts, chance);
-                assert!((PAUSE_MAX / 2..=PAUSE_MAX).contains(&pause), "{attempts} {chance} {pause:?}");
+            for random in [0, 1, u64::MAX / 3, u64::MAX] {
+                let backoff = backoff(attempts, random);
+                assert!((BACKOFF_MAX / 2..=BACKOFF_MAX).contains(&backoff), "{attempts} {random} {backoff:?}");
             }
         }
     }

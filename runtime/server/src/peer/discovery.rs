@@ -11,23 +11,23 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use quorate_core::io::wire::{Hello, HelloError, Names};
-use quorate_core::types::config::Founding;
+use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::ClusterId;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::{GreetingError, prepare, read_hello};
+use super::{HandshakeError, configure_socket, read_hello};
 use crate::stream::Stream;
 
 /// Maximum size of an invitation; enough for 4,096 members with long names.
 const BYTES_MAX: usize = 4 << 20;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The cluster description that a seed sends to a joining node. See the module documentation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Invitation {
     /// The cluster's bootstrap configuration: initial members and keyspaces.
-    pub founding: Founding,
+    pub founding: BootstrapConfig,
     /// The current members, each as its id and its address in the format that `MemberView::from_address` parses.
     pub members: Vec<(u32, String)>,
     /// A node id that has never been used.
@@ -38,7 +38,7 @@ pub struct Invitation {
 #[derive(Debug, thiserror::Error)]
 pub enum InvitationError {
     /// The seed did not respond in time.
-    #[error("no response within {} s", PATIENCE.as_secs())]
+    #[error("no response within {} s", TIMEOUT.as_secs())]
     Timeout,
     /// The connection or the handshake failed.
     #[error("{0}")]
@@ -56,8 +56,8 @@ pub enum InvitationError {
     Malformed(String),
 }
 
-impl From<GreetingError> for InvitationError {
-    fn from(error: GreetingError) -> Self {
+impl From<HandshakeError> for InvitationError {
+    fn from(error: HandshakeError) -> Self {
         Self::Greeting(error.to_string())
     }
 }
@@ -71,13 +71,13 @@ impl From<std::io::Error> for InvitationError {
 impl Invitation {
     /// Encodes the invitation in its wire format.
     pub fn encode(&self) -> Vec<u8> {
-        let Self { founding, members, free } = self;
-        let text = json!({ "founding": founding, "members": members, "free": free }).to_string();
+        let Self { founding: bootstrap, members, free } = self;
+        let text = json!({ "founding": bootstrap, "members": members, "free": free }).to_string();
         let length = u32::try_from(text.len()).expect("a bootstrap configuration is at most a few hundred kilobytes");
         [&length.to_le_bytes()[..], text.as_bytes()].concat()
     }
 
-    fn take(buffer: &mut BytesMut) -> Result<Option<Self>, InvitationError> {
+    fn decode(buffer: &mut BytesMut) -> Result<Option<Self>, InvitationError> {
         let Some(length) = buffer.first_chunk().map(|bytes| u32::from_le_bytes(*bytes) as usize) else {
             return Ok(None);
         };
@@ -89,16 +89,17 @@ impl Invitation {
         }
         buffer.advance(4);
         let malformed = |error: serde_json::Error| InvitationError::Malformed(error.to_string());
-        let mut read: Value = serde_json::from_slice(&buffer.split_to(length)).map_err(malformed)?;
-        let founding: Founding = serde_json::from_value(read["founding"].take()).map_err(malformed)?;
-        let members = serde_json::from_value(read["members"].take()).map_err(malformed)?;
-        let free = serde_json::from_value(read["free"].take()).map_err(malformed)?;
+        let mut fields: Value = serde_json::from_slice(&buffer.split_to(length)).map_err(malformed)?;
+        let bootstrap: BootstrapConfig = serde_json::from_value(fields["founding"].take()).map_err(malformed)?;
+        let members = serde_json::from_value(fields["members"].take()).map_err(malformed)?;
+        let free = serde_json::from_value(fields["free"].take()).map_err(malformed)?;
         // Deserialization bypasses validation, so check the bootstrap configuration again.
-        let (cluster, all, keyspaces) =
-            (founding.cluster(), founding.members().to_vec(), founding.keyspaces().to_vec());
-        let founding = Founding::checked(cluster, all, founding.partitions(), founding.rf(), keyspaces)
-            .map_err(|error| InvitationError::Malformed(error.to_string()))?;
-        Ok(Some(Self { founding, members, free }))
+        let (cluster, initial_members, keyspaces) =
+            (bootstrap.cluster(), bootstrap.members().to_vec(), bootstrap.keyspaces().to_vec());
+        let bootstrap =
+            BootstrapConfig::checked(cluster, initial_members, bootstrap.partitions(), bootstrap.rf(), keyspaces)
+                .map_err(|error| InvitationError::Malformed(error.to_string()))?;
+        Ok(Some(Self { founding: bootstrap, members, free }))
     }
 
     /// Fetches an invitation from the node at `address`.
@@ -106,18 +107,18 @@ impl Invitation {
     /// # Errors
     /// Returns [`InvitationError`] if the node is unreachable, belongs to a different cluster or sends invalid data.
     pub async fn ask(address: &str, cluster: ClusterId, names: &Names) -> Result<Self, InvitationError> {
-        let asking = async {
+        let fetch = async {
             let socket = TcpStream::connect(address).await?;
-            prepare(&socket)?;
+            configure_socket(&socket)?;
             let mut stream = Stream::plain(socket)?;
-            stream.write_all(&Hello::of_nobody(cluster).encode_with(names)).await?;
+            stream.write_all(&Hello::anonymous(cluster).encode_with(names)).await?;
             let mut buffer = BytesMut::new();
-            let (theirs, who) = read_hello(&mut stream, &mut buffer).await?;
-            if theirs.cluster != cluster {
+            let (remote_hello, who) = read_hello(&mut stream, &mut buffer).await?;
+            if remote_hello.cluster != cluster {
                 return Err(InvitationError::OtherCluster { who, wanted: names.cluster.clone() });
             }
             loop {
-                if let Some(invitation) = Self::take(&mut buffer)? {
+                if let Some(invitation) = Self::decode(&mut buffer)? {
                     return Ok(invitation);
                 }
                 buffer.reserve(64 << 10);
@@ -126,26 +127,26 @@ impl Invitation {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, asking).await.unwrap_or(Err(InvitationError::Timeout))
+        tokio::time::timeout(TIMEOUT, fetch).await.unwrap_or(Err(InvitationError::Timeout))
     }
 }
 
 /// Returns the encoded invitation for the node named `name`. A node that is already waiting for admission keeps its id,
 /// and is never offered the id of another node in `newcomers`.
 pub(super) fn addressed_to(name: &str, invitation: &[u8], newcomers: &BTreeMap<u32, &str>) -> Vec<u8> {
-    let Ok(Some(general)) = Invitation::take(&mut BytesMut::from(invitation)) else { return invitation.to_vec() };
-    let own = newcomers.iter().find(|(_, waiting)| **waiting == name).map(|(id, _)| *id);
-    let unused = (general.free..).find(|id| !newcomers.contains_key(id));
-    Invitation { free: own.or(unused).expect("there are more ids than nodes"), ..general }.encode()
+    let Ok(Some(generic)) = Invitation::decode(&mut BytesMut::from(invitation)) else { return invitation.to_vec() };
+    let existing_id = newcomers.iter().find(|(_, waiting)| **waiting == name).map(|(id, _)| *id);
+    let unused = (generic.free..).find(|id| !newcomers.contains_key(id));
+    Invitation { free: existing_id.or(unused).expect("there are more ids than nodes"), ..generic }.encode()
 }
 
 /// Returns whether a hello only requests an invitation, or an error if it requests one for a different cluster.
-pub(super) fn is_wanted(theirs: &Hello, founding: &Founding) -> Result<bool, HelloError> {
-    match theirs.is_of_nobody() {
-        true if theirs.cluster != founding.cluster() => {
-            Err(HelloError::OtherCluster { ours: founding.cluster(), theirs: theirs.cluster })
+pub(super) fn is_invitation_request(hello: &Hello, bootstrap: &BootstrapConfig) -> Result<bool, HelloError> {
+    match hello.is_anonymous() {
+        true if hello.cluster != bootstrap.cluster() => {
+            Err(HelloError::OtherCluster { ours: bootstrap.cluster(), theirs: hello.cluster })
         }
-        is_wanted => Ok(is_wanted),
+        is_request => Ok(is_request),
     }
 }
 
@@ -158,23 +159,23 @@ mod tests {
     use quorate_core::types::keyspace::{Keyspace, Mode};
 
     #[test]
-    fn an_invitation_is_read_once_it_is_whole_and_refused_if_it_cannot_be() {
+    fn invitation_decodes_only_when_complete_and_valid() {
         let members = vec![Member::new(NodeId(1), "z", "r")];
         let keyspace = Keyspace::new(Bytes::from_static(&[0, 255]), Mode::Lww, [1, 1, 1]);
-        let founding = Founding::checked(ClusterId(7), members, 16, 1, vec![keyspace]).unwrap();
-        let invitation = Invitation { founding, members: vec![(1, "n1 a:1 b:2 -".to_owned())], free: 2 };
+        let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 16, 1, vec![keyspace]).unwrap();
+        let invitation = Invitation { founding: bootstrap, members: vec![(1, "n1 a:1 b:2 -".to_owned())], free: 2 };
         let bytes = invitation.encode();
         let mut buffer = BytesMut::new();
         for byte in &bytes[..bytes.len() - 1] {
             buffer.extend_from_slice(&[*byte]);
-            assert!(Invitation::take(&mut buffer).unwrap().is_none());
+            assert!(Invitation::decode(&mut buffer).unwrap().is_none());
         }
         buffer.extend_from_slice(&bytes[bytes.len() - 1..]);
-        assert_eq!(Invitation::take(&mut buffer).unwrap(), Some(invitation));
+        assert_eq!(Invitation::decode(&mut buffer).unwrap(), Some(invitation));
         let text = String::from_utf8(bytes[4..].to_vec()).unwrap().replace("\"partitions\":16", "\"partitions\":17");
         let wrong = [&(text.len() as u32).to_le_bytes()[..], text.as_bytes()].concat();
         for wrong in [wrong, u32::MAX.to_le_bytes().to_vec(), [&4u32.to_le_bytes()[..], b"nope"].concat()] {
-            assert!(Invitation::take(&mut BytesMut::from(&wrong[..])).is_err());
+            assert!(Invitation::decode(&mut BytesMut::from(&wrong[..])).is_err());
         }
     }
 }

@@ -19,12 +19,12 @@ use bytes::BytesMut;
 use quorate_console::{info, warn};
 use quorate_core::io::message::{Body, HintMessage, Message};
 use quorate_core::io::wire::{Decoder, FrameError, Heartbeat, Limits, Names};
-use quorate_core::types::config::Founding;
+use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::time::{Duration, Instant, WallTime};
 use tokio::sync::Notify;
 
-use super::liveness::{PeerFigures, PeerState, Pulse, SILENT_AFTER};
+use super::liveness::{ConnectionLiveness, PeerLinkStats, PeerState, SILENT_AFTER};
 use super::{Outbox, PeerCounters};
 use crate::stream::Stream;
 
@@ -40,21 +40,21 @@ pub trait PeerHost: 'static {
     fn connected(&self, peer: NodeId);
     /// Reports a heartbeat. If the age of the peer's wall-clock reading can be bounded, also passes that bound and the
     /// reading.
-    fn on_heartbeat(&self, peer: NodeId, wall: Option<(Duration, WallTime)>);
+    fn on_heartbeat(&self, peer: NodeId, wall_clock: Option<(Duration, WallTime)>);
 }
 
 /// The links from one node to all of its peers.
 #[derive(Debug)]
 pub struct Peers {
     me: NodeId,
-    founding: Founding,
+    bootstrap: BootstrapConfig,
     names: Names,
     outbox_bytes_max: usize,
     links: BTreeMap<NodeId, Link>,
     /// Peers with newly queued output.
     dirty: Vec<NodeId>,
     /// The last number assigned to a link or connection. The numbers distinguish a new one from its predecessor.
-    numbers: u64,
+    last_number: u64,
     counters: PeerCounters,
     /// The encoded invitation sent to nodes that request the member list.
     invitation: Vec<u8>,
@@ -62,7 +62,7 @@ pub struct Peers {
     /// Whether new connections are refused.
     is_closed: bool,
     /// Origin of the heartbeat clock.
-    begun: std::time::Instant,
+    started_at: std::time::Instant,
 }
 
 /// The link to one peer.
@@ -74,18 +74,27 @@ struct Link {
     outbox: Outbox,
     connection: Option<Connection>,
     /// Heartbeat intervals without a connection.
-    away: u8,
+    disconnected_ticks: u8,
     is_dirty: bool,
     /// The peer's description of itself, if it is requesting admission.
-    applicant: String,
+    join_request: String,
     /// Whether the peer is a non-member. Its link exists only while it is connected.
-    is_guest: bool,
+    is_non_member: bool,
 }
 
 impl Link {
     fn new(number: u64, address: &str, outbox: Outbox) -> Self {
-        let (address, applicant) = (address.to_owned(), String::new());
-        Self { number, address, outbox, connection: None, away: 0, is_dirty: false, applicant, is_guest: false }
+        let (address, join_request) = (address.to_owned(), String::new());
+        Self {
+            number,
+            address,
+            outbox,
+            connection: None,
+            disconnected_ticks: 0,
+            is_dirty: false,
+            join_request,
+            is_non_member: false,
+        }
     }
 }
 
@@ -97,25 +106,25 @@ struct Connection {
     /// The socket's send buffer is full; the reading task waits for it to become writable.
     is_blocked: bool,
     reader: Option<Waker>,
-    pulse: Pulse,
+    liveness: ConnectionLiveness,
 }
 
 impl Peers {
     /// Creates an empty set of links. Each link will queue at most `outbox_bytes_max` bytes.
-    pub fn new(me: NodeId, founding: Founding, outbox_bytes_max: usize) -> Self {
+    pub fn new(me: NodeId, bootstrap: BootstrapConfig, outbox_bytes_max: usize) -> Self {
         Self {
             me,
-            founding,
+            bootstrap,
             names: Names::default(),
             outbox_bytes_max,
             links: BTreeMap::new(),
             dirty: Vec::new(),
-            numbers: 0,
+            last_number: 0,
             counters: PeerCounters::default(),
             invitation: Vec::new(),
             changed: Rc::default(),
             is_closed: false,
-            begun: std::time::Instant::now(),
+            started_at: std::time::Instant::now(),
         }
     }
 
@@ -143,31 +152,31 @@ impl Peers {
         let me = self.me;
         let members: BTreeMap<NodeId, &str> = members.into_iter().filter(|&(id, _)| id != me).collect();
         let mut lost = Vec::new();
-        let mut hang_up = |peer, connection: Connection| {
+        let mut disconnect = |peer, connection: Connection| {
             connection.wake();
             lost.push(peer);
         };
         self.links.retain(|peer, link| {
             let Some(&address) = members.get(peer) else {
-                if link.is_guest {
+                if link.is_non_member {
                     return true;
                 }
-                link.connection.take().into_iter().for_each(|connection| hang_up(*peer, connection));
+                link.connection.take().into_iter().for_each(|connection| disconnect(*peer, connection));
                 return false;
             };
-            link.is_guest = false;
+            link.is_non_member = false;
             if link.address != address {
                 address.clone_into(&mut link.address);
                 link.outbox.clear();
-                link.connection.take().into_iter().for_each(|connection| hang_up(*peer, connection));
+                link.connection.take().into_iter().for_each(|connection| disconnect(*peer, connection));
             }
             true
         });
         self.counters.lost += lost.len() as u64;
         for (peer, address) in members {
-            let (cluster, bytes_max, number) = (self.founding.cluster(), self.outbox_bytes_max, self.numbers + 1);
+            let (cluster, bytes_max, number) = (self.bootstrap.cluster(), self.outbox_bytes_max, self.last_number + 1);
             self.links.entry(peer).or_insert_with(|| {
-                self.numbers = number;
+                self.last_number = number;
                 Link::new(number, address, Outbox::new(cluster, bytes_max))
             });
         }
@@ -185,37 +194,37 @@ impl Peers {
     }
 
     /// Returns whether `peer` is a known member.
-    pub fn knows(&self, peer: NodeId) -> bool {
-        self.links.get(&peer).is_some_and(|link| !link.is_guest)
+    pub fn is_known_member(&self, peer: NodeId) -> bool {
+        self.links.get(&peer).is_some_and(|link| !link.is_non_member)
     }
 
     /// Sets the description that this node sends to request admission; an empty string ends the request. No member
     /// dials a node that has not been admitted, so such a node dials all members itself.
-    pub fn set_applicant(&mut self, applicant: String) {
-        if self.names.applicant != applicant {
-            self.names.applicant = applicant;
+    pub fn set_join_request(&mut self, join_request: String) {
+        if self.names.applicant != join_request {
+            self.names.applicant = join_request;
             self.changed.notify_one();
         }
     }
 
     /// Registers a connecting node that requests admission or readmission. Returns false if a node with that id is
     /// already connected.
-    pub(super) fn let_apply(&mut self, peer: NodeId, applicant: &str) -> bool {
+    pub(super) fn register_join_request(&mut self, peer: NodeId, join_request: &str) -> bool {
         if self.is_connected(peer) {
             return false;
         }
-        let (cluster, bytes_max, number) = (self.founding.cluster(), self.outbox_bytes_max, self.numbers + 1);
+        let (cluster, bytes_max, number) = (self.bootstrap.cluster(), self.outbox_bytes_max, self.last_number + 1);
         let link = self.links.entry(peer).or_insert_with(|| {
-            self.numbers = number;
-            Link { is_guest: true, ..Link::new(number, "", Outbox::new(cluster, bytes_max)) }
+            self.last_number = number;
+            Link { is_non_member: true, ..Link::new(number, "", Outbox::new(cluster, bytes_max)) }
         });
-        applicant.clone_into(&mut link.applicant);
+        join_request.clone_into(&mut link.join_request);
         true
     }
 
     /// Returns the description that `peer` sent with its join request, or an empty string if it sent none.
-    pub fn applicant(&self, peer: NodeId) -> &str {
-        self.links.get(&peer).map_or("", |link| &link.applicant)
+    pub fn join_request(&self, peer: NodeId) -> &str {
+        self.links.get(&peer).map_or("", |link| &link.join_request)
     }
 
     /// The encoded invitation sent to nodes that request the member list.
@@ -225,8 +234,8 @@ impl Peers {
 
     /// Returns the names of the connected nodes that await admission, keyed by the id that each requests.
     pub(super) fn newcomers(&self) -> BTreeMap<u32, &str> {
-        let guests = self.links.iter().filter(|(_, link)| link.is_guest);
-        guests.filter_map(|(id, link)| Some((id.0, link.applicant.split(' ').next()?))).collect()
+        let non_members = self.links.iter().filter(|(_, link)| link.is_non_member);
+        non_members.filter_map(|(id, link)| Some((id.0, link.join_request.split(' ').next()?))).collect()
     }
 
     pub(super) fn invitation(&self) -> &[u8] {
@@ -240,14 +249,14 @@ impl Peers {
 
     /// Returns the peers that this node dials, each with its link number. In each pair, the node with the lower id
     /// dials.
-    pub(super) fn called(&self) -> BTreeMap<NodeId, u64> {
+    pub(super) fn dial_targets(&self) -> BTreeMap<NodeId, u64> {
         let from = if self.names.applicant.is_empty() { self.me } else { NodeId(0) };
-        let members = self.links.range(from..).filter(|(_, link)| !link.is_guest);
+        let members = self.links.range(from..).filter(|(_, link)| !link.is_non_member);
         members.map(|(&peer, link)| (peer, link.number)).collect()
     }
 
     /// Returns whether `peer` is the one that normally dials this node, and is connected.
-    pub(super) fn has_called(&self, peer: NodeId) -> bool {
+    pub(super) fn has_dialed_in(&self, peer: NodeId) -> bool {
         peer < self.me && self.links.get(&peer).is_some_and(|link| link.connection.is_some())
     }
 
@@ -262,8 +271,8 @@ impl Peers {
     }
 
     /// Returns the bootstrap configuration against which peers' hellos are checked.
-    pub fn founding(&self) -> &Founding {
-        &self.founding
+    pub fn bootstrap(&self) -> &BootstrapConfig {
+        &self.bootstrap
     }
 
     /// Queues a message for the next [`Self::flush`]. It is dropped if the peer is disconnected or its outbox is full.
@@ -304,17 +313,17 @@ impl Peers {
     ///
     /// Returns the peers that have just reached [`SILENT_AFTER`] intervals without sending a byte, each with its
     /// connection state.
-    pub fn beat(&mut self) -> Vec<(NodeId, PeerState)> {
+    pub fn send_heartbeats(&mut self) -> Vec<(NodeId, PeerState)> {
         let connected = self.links.iter().filter(|(_, link)| link.connection.is_some()).map(|(&peer, _)| peer);
         let connected: Vec<NodeId> = connected.collect();
         connected.iter().for_each(|&peer| self.send_heartbeat(peer));
         let mut silent = Vec::new();
         for (&peer, link) in &mut self.links {
             let has_fallen_silent = if let Some(connection) = &mut link.connection {
-                connection.pulse.beat()
+                connection.liveness.tick()
             } else {
-                link.away = link.away.saturating_add(1);
-                link.away == SILENT_AFTER
+                link.disconnected_ticks = link.disconnected_ticks.saturating_add(1);
+                link.disconnected_ticks == SILENT_AFTER
             };
             if has_fallen_silent {
                 silent.push((peer, link.state()));
@@ -324,11 +333,11 @@ impl Peers {
     }
 
     fn send_heartbeat(&mut self, peer: NodeId) {
-        let (now, wall) = (self.now(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+        let (now, wall_clock) = (self.now(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
         let Some(link) = self.links.get_mut(&peer) else { return };
         let Some(connection) = &link.connection else { return };
-        let wall = WallTime::from_micros(wall.as_micros() as u64);
-        link.outbox.push_heartbeat(&connection.pulse.heartbeat(now, wall));
+        let wall_clock = WallTime::from_micros(wall_clock.as_micros() as u64);
+        link.outbox.push_heartbeat(&connection.liveness.heartbeat(now, wall_clock));
         if !link.is_dirty {
             link.is_dirty = true;
             self.dirty.push(peer);
@@ -336,23 +345,23 @@ impl Peers {
     }
 
     /// Returns the statistics of the link to each member, ordered by id.
-    pub fn figures(&self) -> impl Iterator<Item = (NodeId, PeerFigures)> + '_ {
-        self.links.iter().filter(|(_, link)| !link.is_guest).map(|(&peer, link)| {
-            let round_trip = link.connection.as_ref().and_then(|connection| connection.pulse.round_trip());
+    pub fn link_stats(&self) -> impl Iterator<Item = (NodeId, PeerLinkStats)> + '_ {
+        self.links.iter().filter(|(_, link)| !link.is_non_member).map(|(&peer, link)| {
+            let round_trip = link.connection.as_ref().and_then(|connection| connection.liveness.round_trip());
             let (queued_bytes, dropped) = (link.outbox.len() as u64, link.outbox.dropped());
-            (peer, PeerFigures { state: link.state(), round_trip, queued_bytes, dropped })
+            (peer, PeerLinkStats { state: link.state(), round_trip, queued_bytes, dropped })
         })
     }
 
     fn now(&self) -> Instant {
-        Instant::from_micros(self.begun.elapsed().as_micros() as u64)
+        Instant::from_micros(self.started_at.elapsed().as_micros() as u64)
     }
 
     /// Records that bytes arrived, containing `messages` complete messages. Returns true if the peer was silent before.
-    fn heard(&mut self, peer: NodeId, number: u64, messages: usize) -> bool {
+    fn on_bytes_received(&mut self, peer: NodeId, number: u64, messages: usize) -> bool {
         self.counters.received += messages as u64;
         let connection = self.link(peer, number).and_then(|link| link.connection.as_mut());
-        connection.is_some_and(|connection| connection.pulse.heard())
+        connection.is_some_and(|connection| connection.liveness.on_bytes_received())
     }
 
     /// Records a heartbeat. Returns an upper bound on the age of the peer's wall-clock reading, and the reading, if the
@@ -360,7 +369,7 @@ impl Peers {
     fn on_heartbeat(&mut self, peer: NodeId, number: u64, heartbeat: &Heartbeat) -> Option<(Duration, WallTime)> {
         let now = self.now();
         let connection = self.link(peer, number)?.connection.as_mut()?;
-        if connection.pulse.on_heartbeat(now, heartbeat) {
+        if connection.liveness.on_heartbeat(now, heartbeat) {
             self.send_heartbeat(peer);
         }
         Some((heartbeat.round_trip(now)?, heartbeat.wall))
@@ -385,19 +394,24 @@ impl Peers {
     /// node is no longer a peer.
     fn attach(&mut self, peer: NodeId, stream: Stream) -> Option<(u64, bool)> {
         let link = self.links.get_mut(&peer).filter(|_| !self.is_closed)?;
-        self.numbers += 1;
+        self.last_number += 1;
         self.counters.connected += 1;
         link.outbox.clear();
-        link.away = 0;
-        let connection =
-            Connection { number: self.numbers, stream, is_blocked: false, reader: None, pulse: Pulse::default() };
+        link.disconnected_ticks = 0;
+        let connection = Connection {
+            number: self.last_number,
+            stream,
+            is_blocked: false,
+            reader: None,
+            liveness: ConnectionLiveness::default(),
+        };
         let replaced = link.connection.replace(connection);
         if let Some(replaced) = &replaced {
             replaced.wake();
             self.counters.lost += 1;
         }
         self.send_heartbeat(peer);
-        Some((self.numbers, replaced.is_some()))
+        Some((self.last_number, replaced.is_some()))
     }
 
     /// Removes the connection with this number. Returns false if it was already gone, because it was replaced or its
@@ -406,7 +420,7 @@ impl Peers {
         let Some(link) = self.link(peer, number) else { return false };
         link.connection = None;
         link.outbox.clear();
-        if link.is_guest {
+        if link.is_non_member {
             self.links.remove(&peer);
         }
         self.counters.lost += 1;
@@ -414,9 +428,9 @@ impl Peers {
     }
 
     /// Registers the connection task's waker, and resumes a blocked write if the socket is writable.
-    fn poll_writing(&mut self, peer: NodeId, number: u64, cx: &mut Context<'_>) -> Result<(), End> {
-        let Link { outbox, connection, .. } = self.link(peer, number).ok_or(End::Replaced)?;
-        let Some(connection) = connection else { return Err(End::Replaced) };
+    fn poll_writing(&mut self, peer: NodeId, number: u64, cx: &mut Context<'_>) -> Result<(), CloseCause> {
+        let Link { outbox, connection, .. } = self.link(peer, number).ok_or(CloseCause::Replaced)?;
+        let Some(connection) = connection else { return Err(CloseCause::Replaced) };
         if connection.reader.as_ref().is_none_or(|reader| !reader.will_wake(cx.waker())) {
             connection.reader = Some(cx.waker().clone());
         }
@@ -435,12 +449,12 @@ impl Peers {
         number: u64,
         cx: &mut Context<'_>,
         buffer: &mut BytesMut,
-    ) -> Result<Poll<usize>, End> {
-        let link = self.link(peer, number).ok_or(End::Replaced)?;
-        let connection = link.connection.as_mut().ok_or(End::Replaced)?;
+    ) -> Result<Poll<usize>, CloseCause> {
+        let link = self.link(peer, number).ok_or(CloseCause::Replaced)?;
+        let connection = link.connection.as_mut().ok_or(CloseCause::Replaced)?;
         match connection.stream.poll_read(cx, buffer) {
             Poll::Pending => Ok(Poll::Pending),
-            Poll::Ready(Ok(0)) => Err(End::Closed),
+            Poll::Ready(Ok(0)) => Err(CloseCause::Closed),
             Poll::Ready(Ok(bytes)) => Ok(Poll::Ready(bytes)),
             Poll::Ready(Err(error)) => Err(error.into()),
         }
@@ -457,7 +471,7 @@ impl Link {
     fn state(&self) -> PeerState {
         match &self.connection {
             None => PeerState::Down,
-            Some(connection) if connection.pulse.is_silent() => PeerState::Silent,
+            Some(connection) if connection.liveness.is_silent() => PeerState::Silent,
             Some(_) => PeerState::Up,
         }
     }
@@ -486,7 +500,7 @@ impl Connection {
 
 /// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
-enum End {
+enum CloseCause {
     #[error("closed by the peer")]
     Closed,
     #[error("replaced by a newer connection, or the peer is no longer a member")]
@@ -509,8 +523,8 @@ pub(super) async fn serve<H: PeerHost>(host: &H, peer: NodeId, stream: Stream, b
     }
     info!(ev = "peer.up", peer = %peer, "connected");
     host.connected(peer);
-    let end = read(host, peer, number, buffer).await;
-    if matches!(end, End::Malformed(_)) {
+    let end = read_loop(host, peer, number, buffer).await;
+    if matches!(end, CloseCause::Malformed(_)) {
         host.peers(|peers| peers.count(|counters| counters.malformed += 1));
         warn!(ev = "peer.malformed", peer = %peer, "closed the connection: {end}");
     }
@@ -520,25 +534,25 @@ pub(super) async fn serve<H: PeerHost>(host: &H, peer: NodeId, stream: Stream, b
     }
 }
 
-async fn read<H: PeerHost>(host: &H, peer: NodeId, number: u64, mut buffer: BytesMut) -> End {
-    let cluster = host.peers(|peers| peers.founding.cluster());
+async fn read_loop<H: PeerHost>(host: &H, peer: NodeId, number: u64, mut buffer: BytesMut) -> CloseCause {
+    let cluster = host.peers(|peers| peers.bootstrap.cluster());
     let mut decoder = Decoder::new(cluster, Limits::default());
     let mut messages = Vec::new();
     // Bytes that arrived together with the hello must be decoded before the first read.
     let first = Cell::new(!buffer.is_empty());
-    let mut step = |cx: &mut Context<'_>| -> Result<(), End> {
+    let mut step = |cx: &mut Context<'_>| -> Result<(), CloseCause> {
         host.peers(|peers| peers.poll_writing(peer, number, cx))?;
         if first.replace(false) {
-            take(host, (peer, number), &mut decoder, &mut buffer, &mut messages)?;
+            decode_and_deliver(host, (peer, number), &mut decoder, &mut buffer, &mut messages)?;
         }
         loop {
             // This reuses the same allocation once the previously read bytes have been dropped.
             buffer.reserve(READ_BYTES);
-            let room = buffer.capacity() - buffer.len();
-            let read = host.peers(|peers| peers.poll_reading(peer, number, cx, &mut buffer))?;
-            let Poll::Ready(bytes) = read else { return Ok(()) };
-            take(host, (peer, number), &mut decoder, &mut buffer, &mut messages)?;
-            if bytes == room {
+            let capacity = buffer.capacity() - buffer.len();
+            let polled = host.peers(|peers| peers.poll_reading(peer, number, cx, &mut buffer))?;
+            let Poll::Ready(bytes) = polled else { return Ok(()) };
+            decode_and_deliver(host, (peer, number), &mut decoder, &mut buffer, &mut messages)?;
+            if bytes == capacity {
                 // More data may be waiting, but yield to the other connections first.
                 cx.waker().wake_by_ref();
                 return Ok(());
@@ -553,21 +567,21 @@ async fn read<H: PeerHost>(host: &H, peer: NodeId, number: u64, mut buffer: Byte
     .await
 }
 
-fn take<H: PeerHost>(
+fn decode_and_deliver<H: PeerHost>(
     host: &H,
     (peer, number): (NodeId, u64),
     decoder: &mut Decoder,
     buffer: &mut BytesMut,
     messages: &mut Vec<Message>,
-) -> Result<(), End> {
+) -> Result<(), CloseCause> {
     let malformed = loop {
         match decoder.next(buffer) {
             Ok(Some(message)) => messages.push(message),
             Ok(None) => break None,
-            Err(error) => break Some(End::Malformed(error)),
+            Err(error) => break Some(CloseCause::Malformed(error)),
         }
     };
-    if host.peers(|peers| peers.heard(peer, number, messages.len())) {
+    if host.peers(|peers| peers.on_bytes_received(peer, number, messages.len())) {
         info!(ev = "peer.up", peer = %peer, "peer is responding again");
         host.connected(peer);
     }

@@ -1,6 +1,6 @@
 //! Connection liveness: detects a silent peer by heartbeats, and measures the round-trip time.
 //!
-//! The host calls [`Pulse::beat`] once per second, when it sends a heartbeat. This counts the intervals in which no
+//! The host calls [`ConnectionLiveness::tick`] once per second, when it sends a heartbeat. This counts the intervals in which no
 //! byte arrived, and after [`SILENT_AFTER`] of them the peer is silent. TCP alone cannot detect this, because the
 //! kernel keeps acknowledging data for a stopped process. Any received byte ends the silence.
 //!
@@ -20,7 +20,7 @@ pub enum PeerState {
     Up,
     /// Connected but not responding.
     Silent,
-    /// Responding, but not an active member because it lost its data. See `Cluster::admitting`.
+    /// Responding, but not an active member because it lost its data. See `Cluster::admit_change`.
     Blank,
     /// Not connected.
     #[default]
@@ -44,7 +44,7 @@ impl PeerState {
 
 /// Statistics of the link to one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PeerFigures {
+pub struct PeerLinkStats {
     /// The peer's state.
     pub state: PeerState,
     /// Round-trip time measured by the latest heartbeat. `None` before the first reply and while disconnected.
@@ -57,48 +57,51 @@ pub struct PeerFigures {
 
 /// Liveness state of the remote end of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Pulse {
+pub(super) struct ConnectionLiveness {
     /// Whether any byte has arrived since the last tick.
-    has_spoken: bool,
+    has_received: bool,
     /// Consecutive ticks without a received byte.
-    quiet: u8,
+    silent_ticks: u8,
     /// The send time in the peer's latest heartbeat (on the peer's clock), and its local arrival time.
-    newest: Option<(Instant, Instant)>,
+    last_heartbeat: Option<(Instant, Instant)>,
     round_trip: Option<Duration>,
 }
 
-impl Pulse {
+impl ConnectionLiveness {
     /// Returns the heartbeat to send now.
-    pub(super) fn heartbeat(&self, now: Instant, wall: WallTime) -> Heartbeat {
-        let (heard, kept) = self.newest.map_or_else(Default::default, |(said, came)| (said, now.since(came)));
-        Heartbeat { sent: now, heard, kept, wall }
+    pub(super) fn heartbeat(&self, now: Instant, wall_clock: WallTime) -> Heartbeat {
+        let (echoed, held_for) = self
+            .last_heartbeat
+            .map_or_else(Default::default, |(peer_sent_at, received_at)| (peer_sent_at, now.since(received_at)));
+        Heartbeat { sent: now, heard: echoed, kept: held_for, wall: wall_clock }
     }
 
     /// Advances by one second. Returns true if the peer has just become silent.
-    pub(super) fn beat(&mut self) -> bool {
+    pub(super) fn tick(&mut self) -> bool {
         let was_silent = self.is_silent();
-        self.quiet = if std::mem::take(&mut self.has_spoken) { 0 } else { self.quiet.saturating_add(1) };
+        self.silent_ticks =
+            if std::mem::take(&mut self.has_received) { 0 } else { self.silent_ticks.saturating_add(1) };
         self.is_silent() && !was_silent
     }
 
     /// Records that bytes arrived. Returns true if the peer was silent before.
-    pub(super) fn heard(&mut self) -> bool {
+    pub(super) fn on_bytes_received(&mut self) -> bool {
         let was_silent = self.is_silent();
-        (self.has_spoken, self.quiet) = (true, 0);
+        (self.has_received, self.silent_ticks) = (true, 0);
         was_silent
     }
 
     /// Records a heartbeat. Returns true for the first one, which should be answered at once so that the peer learns
     /// the round-trip time a second earlier.
     pub(super) fn on_heartbeat(&mut self, now: Instant, heartbeat: &Heartbeat) -> bool {
-        let is_first = self.newest.is_none();
-        self.newest = Some((heartbeat.sent, now));
+        let is_first = self.last_heartbeat.is_none();
+        self.last_heartbeat = Some((heartbeat.sent, now));
         self.round_trip = heartbeat.round_trip(now).or(self.round_trip);
         is_first
     }
 
     pub(super) fn is_silent(&self) -> bool {
-        self.quiet >= SILENT_AFTER
+        self.silent_ticks >= SILENT_AFTER
     }
 
     pub(super) fn round_trip(&self) -> Option<Duration> {
@@ -111,27 +114,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_is_told_once_and_ended_by_any_byte() {
-        let mut pulse = Pulse::default();
-        pulse.heard();
-        assert_eq!([(); 6].map(|()| pulse.beat()), [false, false, false, true, false, false]);
-        assert!(pulse.heard(), "one byte ends the silence");
-        assert!(!pulse.heard());
-        assert!(!pulse.is_silent() && !pulse.beat());
+    fn silence_is_reported_once_and_ended_by_any_byte() {
+        let mut liveness = ConnectionLiveness::default();
+        liveness.on_bytes_received();
+        assert_eq!([(); 6].map(|()| liveness.tick()), [false, false, false, true, false, false]);
+        assert!(liveness.on_bytes_received(), "one byte ends the silence");
+        assert!(!liveness.on_bytes_received());
+        assert!(!liveness.is_silent() && !liveness.tick());
     }
 
     #[test]
-    fn two_sides_learn_the_round_trip_from_each_other() {
-        let (mut here, mut there) = (Pulse::default(), Pulse::default());
+    fn heartbeat_exchange_measures_round_trip() {
+        let (mut local, mut remote) = (ConnectionLiveness::default(), ConnectionLiveness::default());
         let at = Instant::from_micros;
         // The two clocks are unrelated. The round trip takes 100 us.
-        let wall = WallTime::default();
+        let wall_clock = WallTime::default();
         assert!(
-            there.on_heartbeat(at(900_100), &here.heartbeat(at(1_000), wall)),
+            remote.on_heartbeat(at(900_100), &local.heartbeat(at(1_000), wall_clock)),
             "the first heartbeat is answered at once"
         );
-        here.on_heartbeat(at(501_200), &there.heartbeat(at(1_400_200), wall));
-        assert_eq!(here.round_trip(), Some(Duration::from_micros(100)));
-        assert_eq!(there.round_trip(), None, "its first heartbeat has not been answered yet");
+        local.on_heartbeat(at(501_200), &remote.heartbeat(at(1_400_200), wall_clock));
+        assert_eq!(local.round_trip(), Some(Duration::from_micros(100)));
+        assert_eq!(remote.round_trip(), None, "its first heartbeat has not been answered yet");
     }
 }

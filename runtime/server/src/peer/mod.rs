@@ -36,7 +36,7 @@ pub use counters::PeerCounters;
 pub use dial::call;
 pub use discovery::{Invitation, InvitationError};
 pub use link::{PeerHost, Peers};
-pub use liveness::{PeerFigures, PeerState, SILENT_AFTER};
+pub use liveness::{PeerLinkStats, PeerState, SILENT_AFTER};
 use outbox::Outbox;
 
 use std::io;
@@ -52,14 +52,14 @@ use crate::stream::Stream;
 /// Approximate time until a peer that vanished without closing its connection is detected.
 pub const HALF_OPEN_AFTER: Duration = Duration::from_secs(5);
 /// Timeout for receiving the peer's hello.
-const HELLO_PATIENCE: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Read size during the handshake; larger than a hello.
 const HELLO_READ_BYTES: usize = 512;
 /// Maximum unsent bytes in the kernel's socket buffer. This bounds how much an urgent frame may have to queue behind.
-const KERNEL_BYTES_MAX: u32 = 128 << 10;
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// Applies the socket options for peer connections.
-fn prepare(socket: &TcpStream) -> io::Result<()> {
+fn configure_socket(socket: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(socket);
     let keepalive =
         TcpKeepalive::new().with_time(Duration::from_secs(2)).with_interval(Duration::from_secs(1)).with_retries(3);
@@ -67,27 +67,27 @@ fn prepare(socket: &TcpStream) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
         socket.set_tcp_user_timeout(Some(HALF_OPEN_AFTER))?;
-        socket.set_tcp_notsent_lowat(KERNEL_BYTES_MAX)?;
+        socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     }
     Ok(())
 }
 
 /// A handshake failure.
 #[derive(Debug, thiserror::Error)]
-enum GreetingError {
+enum HandshakeError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("no hello received within {} s", HELLO_PATIENCE.as_secs())]
-    Silent,
+    #[error("no hello received within {} s", HELLO_TIMEOUT.as_secs())]
+    Timeout,
     #[error("received an invalid hello: {0}")]
     Malformed(FrameError),
 }
 
 /// Reads the peer's hello. Any bytes that follow it remain in `buffer`.
-async fn read_hello(stream: &mut Stream, buffer: &mut BytesMut) -> Result<(Hello, Names), GreetingError> {
-    let greeting = async {
+async fn read_hello(stream: &mut Stream, buffer: &mut BytesMut) -> Result<(Hello, Names), HandshakeError> {
+    let handshake = async {
         loop {
-            if let Some(hello) = Hello::take_with_names(buffer).map_err(GreetingError::Malformed)? {
+            if let Some(hello) = Hello::take_with_names(buffer).map_err(HandshakeError::Malformed)? {
                 return Ok(hello);
             }
             buffer.reserve(HELLO_READ_BYTES);
@@ -96,7 +96,7 @@ async fn read_hello(stream: &mut Stream, buffer: &mut BytesMut) -> Result<(Hello
             }
         }
     };
-    tokio::time::timeout(HELLO_PATIENCE, greeting).await.unwrap_or(Err(GreetingError::Silent))
+    tokio::time::timeout(HELLO_TIMEOUT, handshake).await.unwrap_or(Err(HandshakeError::Timeout))
 }
 
 #[cfg(test)]

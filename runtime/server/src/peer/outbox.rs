@@ -20,7 +20,7 @@ const AHEAD_BYTES_MAX: usize = FRAME_BYTES_MAX;
 
 /// A batch of this size accepts no more small messages, so that with its last message it stays within the maximum frame
 /// size.
-const TRAY_BYTES: usize = AHEAD_BYTES_MAX - Priority::SMALL_BYTES_MAX - (1 << 10);
+const BATCH_BYTES: usize = AHEAD_BYTES_MAX - Priority::SMALL_BYTES_MAX - (1 << 10);
 
 /// The send queue for one peer. See the module documentation.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl Outbox {
             Priority::Control => append(&mut self.control, encoded.chunks()),
             Priority::Small => {
                 self.queued_bytes += bytes;
-                if self.small.back().is_none_or(|tray| tray.len() >= TRAY_BYTES) {
+                if self.small.back().is_none_or(|batch| batch.len() >= BATCH_BYTES) {
                     self.small.push_back(std::mem::take(&mut self.spare));
                 }
                 // Copying a small value is cheaper than passing two more buffers to the kernel.
@@ -130,7 +130,7 @@ impl Outbox {
     /// retried.
     pub(super) fn write(&mut self, mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>) -> io::Result<bool> {
         loop {
-            self.load();
+            self.refill_active();
             let frame = self.active_frame.as_ref();
             let pieces =
                 [&self.active[..], frame.map_or(&[], |frame| &frame.head), frame.map_or(&[], |frame| &frame.value)];
@@ -155,24 +155,24 @@ impl Outbox {
 
     /// Selects the next data to write once the active buffers are empty: all control messages, followed by a batch of
     /// small messages, a frame of a large one, or both.
-    fn load(&mut self) {
+    fn refill_active(&mut self) {
         if !self.active.is_empty() || self.active_frame.is_some() {
             return;
         }
-        let tray = if self.frame_is_next { None } else { self.small.pop_front() };
-        if let Some(tray) = tray {
-            self.queued_bytes -= tray.len();
-            let emptied = std::mem::replace(&mut self.active, tray);
+        let batch = if self.frame_is_next { None } else { self.small.pop_front() };
+        if let Some(batch) = batch {
+            self.queued_bytes -= batch.len();
+            let emptied = std::mem::replace(&mut self.active, batch);
             self.spare = emptied;
         }
-        let tray_bytes = self.active.len();
-        let has_room = self.bulk.front().is_some_and(|frame| tray_bytes + frame.len() <= AHEAD_BYTES_MAX);
-        self.active_frame = if has_room { self.bulk.pop_front() } else { None };
+        let batch_bytes = self.active.len();
+        let frame_fits = self.bulk.front().is_some_and(|frame| batch_bytes + frame.len() <= AHEAD_BYTES_MAX);
+        self.active_frame = if frame_fits { self.bulk.pop_front() } else { None };
         let frame_bytes = self.active_frame.as_ref().map_or(0, Frame::len);
         self.queued_bytes -= frame_bytes;
         self.frame_is_next = self.active_frame.is_none() && !self.bulk.is_empty();
         assert!(
-            tray_bytes + frame_bytes <= AHEAD_BYTES_MAX,
+            batch_bytes + frame_bytes <= AHEAD_BYTES_MAX,
             "the data ahead of a control message must not exceed AHEAD_BYTES_MAX"
         );
         if !self.control.is_empty() {
@@ -210,7 +210,7 @@ fn append<'a>(buffer: &mut BytesMut, chunks: impl Iterator<Item = &'a Bytes>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::io::message::{Body, IdentityMessage, ReplicaRequest, Round, Route, Sender, StampRule};
+    use quorate_core::io::message::{Body, IdentityMessage, ReplicaRequest, Round, Route, Sender, TimestampRule};
     use quorate_core::io::wire::{Decoder, Limits};
     use quorate_core::types::id::{Boot, Epoch, Incarnation, Key, LogPosition, RequestId};
     use quorate_core::types::time::Duration;
@@ -224,36 +224,36 @@ mod tests {
     }
     fn store(counter: u64, bytes: usize) -> Message {
         let version = Version { hlc: Hlc::from_ticks(counter).unwrap(), ..Version::ABSENT };
-        let record = Record::stamped(version, Content::Value(vec![7; bytes].into()));
+        let record = Record::versioned(version, Content::Value(vec![7; bytes].into()));
         let request = RequestId { incarnation: Incarnation(1), boot: Boot(1), counter, slot: 0 };
         message(Body::Replica(ReplicaRequest::Store {
             round: Round { request, phase: 1, epoch: Epoch(1) },
             within: Duration::from_millis(900),
             key: Key::new(Bytes::from_static(b"key")).unwrap(),
             record,
-            stamp: StampRule::Fresh,
+            stamp: TimestampRule::Fresh,
             keep_for: Vec::new(),
             route: Route::Direct,
         }))
     }
-    fn stranger() -> Message {
+    fn control_message() -> Message {
         message(Body::Identity(IdentityMessage::Stranger { boot: Boot(9) }))
     }
     /// Returns a mock socket that accepts `per_call` bytes per call until `budget` is exhausted.
     fn socket<'a>(
-        taken: &'a mut Vec<u8>,
+        written: &'a mut Vec<u8>,
         per_call: usize,
-        room: &'a mut usize,
+        budget: &'a mut usize,
     ) -> impl FnMut(&[IoSlice<'_>]) -> io::Result<usize> + 'a {
         move |slices| {
-            if *room == 0 {
+            if *budget == 0 {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
             let offered = slices.iter().flat_map(|slice| slice.iter().copied());
-            let before = taken.len();
-            taken.extend(offered.take(per_call.min(*room)));
-            let count = taken.len() - before;
-            *room -= count;
+            let before = written.len();
+            written.extend(offered.take(per_call.min(*budget)));
+            let count = written.len() - before;
+            *budget -= count;
             Ok(count)
         }
     }
@@ -269,39 +269,42 @@ mod tests {
     }
 
     #[test]
-    fn everything_arrives_whole_however_the_socket_cuts_it() {
+    fn messages_arrive_intact_despite_partial_writes() {
         for per_call in [7, 5_000, 1 << 20] {
             let mut outbox = Outbox::new(CLUSTER, 16 << 20);
-            let sent = [store(1, 10), store(2, 200_000), stranger(), store(3, 20_000), store(4, 0)];
+            let sent = [store(1, 10), store(2, 200_000), control_message(), store(3, 20_000), store(4, 0)];
             assert!(sent.iter().all(|message| outbox.push(message) > 0));
-            let mut taken = Vec::new();
-            while !outbox.write(socket(&mut taken, per_call, &mut 100_000)).unwrap() {}
+            let mut written = Vec::new();
+            while !outbox.write(socket(&mut written, per_call, &mut 100_000)).unwrap() {}
             assert_eq!(outbox.len(), 0);
-            let arrived = decoded(&taken);
-            assert_eq!(arrived[0], stranger(), "the control message arrives first");
+            let arrived = decoded(&written);
+            assert_eq!(arrived[0], control_message(), "the control message arrives first");
             assert_eq!(arrived.len(), sent.len());
             assert!(sent.iter().all(|message| arrived.contains(message)));
         }
     }
 
     #[test]
-    fn what_is_urgent_waits_for_one_frame_of_a_long_value_at_most() {
+    fn control_message_waits_for_at_most_one_frame() {
         let mut outbox = Outbox::new(CLUSTER, 16 << 20);
         outbox.push(&store(1, 1 << 20));
-        let (mut taken, mut first) = (Vec::new(), 10);
-        assert!(!outbox.write(socket(&mut taken, usize::MAX, &mut first)).unwrap(), "the socket fills up immediately");
-        outbox.push(&stranger());
+        let (mut written, mut first) = (Vec::new(), 10);
+        assert!(
+            !outbox.write(socket(&mut written, usize::MAX, &mut first)).unwrap(),
+            "the socket fills up immediately"
+        );
+        outbox.push(&control_message());
         outbox.push(&store(2, 100));
-        while !outbox.write(socket(&mut taken, usize::MAX, &mut 1_000)).unwrap() {}
-        let arrived = decoded(&taken);
-        assert_eq!(arrived, [stranger(), store(2, 100), store(1, 1 << 20)]);
-        let small_at = taken.windows(100).position(|window| window == [7; 100]);
+        while !outbox.write(socket(&mut written, usize::MAX, &mut 1_000)).unwrap() {}
+        let arrived = decoded(&written);
+        assert_eq!(arrived, [control_message(), store(2, 100), store(1, 1 << 20)]);
+        let small_at = written.windows(100).position(|window| window == [7; 100]);
         assert!(small_at.is_some(), "the value was written");
         let mut decoder = Decoder::new(CLUSTER, Limits::default());
-        let mut early = BytesMut::from(&taken[..FRAME_BYTES_MAX + 1_000]);
+        let mut early = BytesMut::from(&written[..FRAME_BYTES_MAX + 1_000]);
         assert_eq!(
             decoder.next(&mut early),
-            Ok(Some(stranger())),
+            Ok(Some(control_message())),
             "the control message is delayed by at most one frame"
         );
     }
@@ -312,28 +315,28 @@ mod tests {
         /// For any queue contents and read speed, at most 64 KiB are written between queuing a control message and
         /// sending it, and all other messages arrive too.
         #[test]
-        fn what_is_urgent_waits_behind_64_kib_at_most(
+        fn control_message_waits_behind_at_most_64_kib(
             sizes in proptest::collection::vec(proptest::prop_oneof![0usize..300, 300usize..17_000, 17_000usize..200_000], 1..60),
-            taken_before in 0usize..400_000,
+            written_before in 0usize..400_000,
         ) {
             let mut outbox = Outbox::new(CLUSTER, 64 << 20);
             for (counter, bytes) in sizes.iter().enumerate() {
                 outbox.push(&store(counter as u64 + 1, *bytes));
             }
-            let (mut taken, mut room) = (Vec::new(), taken_before);
-            let _ = outbox.write(socket(&mut taken, usize::MAX, &mut room)).unwrap();
-            let before = taken.len();
-            let encoded = wire::encode(CLUSTER, outbox.stream + 1, &stranger()).into_bytes();
-            let urgent = outbox.push(&stranger());
-            while !outbox.write(socket(&mut taken, usize::MAX, &mut 50_000)).unwrap() {}
-            let at = taken.windows(urgent).position(|window| *window == encoded[..]).expect("the control message was written");
+            let (mut written, mut budget) = (Vec::new(), written_before);
+            let _ = outbox.write(socket(&mut written, usize::MAX, &mut budget)).unwrap();
+            let before = written.len();
+            let encoded = wire::encode(CLUSTER, outbox.stream + 1, &control_message()).into_bytes();
+            let urgent = outbox.push(&control_message());
+            while !outbox.write(socket(&mut written, usize::MAX, &mut 50_000)).unwrap() {}
+            let at = written.windows(urgent).position(|window| *window == encoded[..]).expect("the control message was written");
             proptest::prop_assert!(at <= before + AHEAD_BYTES_MAX, "{} bytes were written ahead of the control message", at - before);
-            proptest::prop_assert_eq!(decoded(&taken).len(), sizes.len() + 1);
+            proptest::prop_assert_eq!(decoded(&written).len(), sizes.len() + 1);
         }
     }
 
     #[test]
-    fn a_full_outbox_drops_and_counts() {
+    fn full_outbox_drops_and_counts_messages() {
         let mut outbox = Outbox::new(CLUSTER, 100_000);
         for counter in 0..10 {
             outbox.push(&store(counter, 30_000));
@@ -343,9 +346,9 @@ mod tests {
         outbox.clear();
         assert_eq!(outbox.len(), 0);
         assert_eq!(outbox.dropped(), 7, "clearing keeps the drop count");
-        outbox.push(&stranger());
-        let mut taken = Vec::new();
-        assert!(outbox.write(socket(&mut taken, usize::MAX, &mut 1_000)).unwrap());
-        assert_eq!(decoded(&taken), [stranger()], "nothing queued before the clear is sent");
+        outbox.push(&control_message());
+        let mut written = Vec::new();
+        assert!(outbox.write(socket(&mut written, usize::MAX, &mut 1_000)).unwrap());
+        assert_eq!(decoded(&written), [control_message()], "nothing queued before the clear is sent");
     }
 }

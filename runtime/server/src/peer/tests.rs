@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_core::io::message::{Body, IdentityMessage, Message, Sender};
 use quorate_core::io::wire::Hello;
-use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::time::{self, WallTime};
@@ -21,7 +21,7 @@ use tokio::task::{LocalSet, spawn_local};
 use super::{PeerHost, Peers, call, listen};
 use crate::stream::Stream;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A test host that records what it receives.
 struct Host {
@@ -31,7 +31,7 @@ struct Host {
     heard: RefCell<Vec<(NodeId, Message)>>,
     connected: RefCell<BTreeSet<NodeId>>,
     /// The peers that reported a wall-clock reading, each with the bound on the reading's age.
-    walls: RefCell<Vec<(NodeId, time::Duration)>>,
+    clock_readings: RefCell<Vec<(NodeId, time::Duration)>>,
 }
 
 impl PeerHost for Host {
@@ -48,25 +48,25 @@ impl PeerHost for Host {
         self.connected.borrow_mut().insert(peer);
         self.peers.borrow_mut().flush();
     }
-    fn on_heartbeat(&self, peer: NodeId, wall: Option<(time::Duration, WallTime)>) {
-        self.walls.borrow_mut().extend(wall.map(|(within, _)| (peer, within)));
+    fn on_heartbeat(&self, peer: NodeId, wall_clock: Option<(time::Duration, WallTime)>) {
+        self.clock_readings.borrow_mut().extend(wall_clock.map(|(within, _)| (peer, within)));
         self.peers.borrow_mut().flush();
     }
 }
 
 /// Returns a bootstrap configuration with only nodes 1 and 2. Any other node joins later.
-fn founding() -> Founding {
+fn bootstrap_config() -> BootstrapConfig {
     let member = |id| Member::new(NodeId(id), "z", format!("r{id}"));
     let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [2, 1, 2]);
-    Founding::checked(ClusterId(7), vec![member(1), member(2)], 16, 2, vec![keyspace]).unwrap()
+    BootstrapConfig::checked(ClusterId(7), vec![member(1), member(2)], 16, 2, vec![keyspace]).unwrap()
 }
 
 async fn start(id: u32) -> Rc<Host> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let peers = RefCell::new(Peers::new(NodeId(id), founding(), 1 << 20));
-    let (heard, connected, walls) = Default::default();
-    let host = Rc::new(Host { id: NodeId(id), address, peers, heard, connected, walls });
+    let peers = RefCell::new(Peers::new(NodeId(id), bootstrap_config(), 1 << 20));
+    let (received, connected, clock_readings) = Default::default();
+    let host = Rc::new(Host { id: NodeId(id), address, peers, heard: received, connected, clock_readings });
     spawn_local(listen(Rc::clone(&host), listener));
     spawn_local(call(Rc::clone(&host), Duration::from_secs(1)));
     host
@@ -74,13 +74,13 @@ async fn start(id: u32) -> Rc<Host> {
 
 impl Host {
     /// Sets the member list, as a node does from its configuration or a notice.
-    fn learns(&self, members: &[&Host]) {
+    fn set_members(&self, members: &[&Host]) {
         let members = members.iter().map(|member| (member.id, member.address.as_str()));
         let lost = self.peers.borrow_mut().set_members(members);
         lost.into_iter().for_each(|peer| self.lost(peer));
     }
 
-    fn says(&self, to: NodeId, boot: u64) {
+    fn send(&self, to: NodeId, boot: u64) {
         let mut peers = self.peers.borrow_mut();
         peers.send(to, &message(boot));
         peers.flush();
@@ -97,9 +97,9 @@ fn message(boot: u64) -> Message {
     Message { sender, clock: Hlc::ZERO, epoch: Epoch(1), body }
 }
 
-async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !is_so() {
+async fn until(what: &str, condition: impl Fn() -> bool) {
+    let end = Instant::now() + TIMEOUT;
+    while !condition() {
         assert!(Instant::now() < end, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
@@ -111,52 +111,52 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 #[test]
-fn a_peer_that_was_not_at_the_founding_joins_speaks_and_goes() {
+fn member_added_after_bootstrap_connects_and_can_be_removed() {
     run(async {
         let (one, two, nine) = (start(1).await, start(2).await, start(9).await);
-        one.learns(&[&one, &two]);
-        two.learns(&[&one, &two]);
-        nine.learns(&[&one, &two, &nine]);
+        one.set_members(&[&one, &two]);
+        two.set_members(&[&one, &two]);
+        nine.set_members(&[&one, &two, &nine]);
         until("the initial members are connected", || one.is_connected(&two) && two.is_connected(&one)).await;
-        one.says(NodeId(9), 1);
+        one.send(NodeId(9), 1);
         assert_eq!(one.peers.borrow().counters().unreachable, 1, "a message to an unknown node is counted and dropped");
         // Node 1 now dials node 9, which accepts.
-        one.learns(&[&one, &two, &nine]);
+        one.set_members(&[&one, &two, &nine]);
         until("the new member is connected", || one.is_connected(&nine) && nine.is_connected(&one)).await;
-        one.says(NodeId(9), 2);
-        nine.says(NodeId(1), 3);
+        one.send(NodeId(9), 2);
+        nine.send(NodeId(1), 3);
         until("both messages have arrived", || !nine.heard.borrow().is_empty() && !one.heard.borrow().is_empty()).await;
         assert_eq!(nine.heard.borrow()[..], [(NodeId(1), message(2))]);
         assert_eq!(one.heard.borrow()[..], [(NodeId(9), message(3))]);
         assert!(one.is_connected(&two), "other connections are unaffected");
         // Removing a member closes its connection. Later messages to it are dropped, and its own are refused.
-        one.learns(&[&one, &two]);
+        one.set_members(&[&one, &two]);
         assert!(!one.is_connected(&nine));
         until("the removed member sees the disconnect", || !nine.is_connected(&one)).await;
-        one.says(NodeId(9), 4);
+        one.send(NodeId(9), 4);
         assert_eq!(one.peers.borrow().counters().unreachable, 2);
-        one.learns(&[&one, &two, &nine]);
+        one.set_members(&[&one, &two, &nine]);
         until("the member has reconnected", || one.is_connected(&nine) && nine.is_connected(&one)).await;
-        one.says(NodeId(9), 5);
+        one.send(NodeId(9), 5);
         until("the member receives messages again", || nine.heard.borrow().contains(&(NodeId(1), message(5)))).await;
         assert!(!nine.heard.borrow().contains(&(NodeId(1), message(4))));
     });
 }
 
 #[test]
-fn a_peer_that_moves_is_called_where_it_is() {
+fn peer_is_dialed_at_its_new_address() {
     run(async {
         let (one, two) = (start(1).await, start(2).await);
-        one.learns(&[&one, &two]);
-        two.learns(&[&one, &two]);
+        one.set_members(&[&one, &two]);
+        two.set_members(&[&one, &two]);
         until("the two nodes are connected", || one.is_connected(&two)).await;
         // The same member at a new address: another process that took over its disk.
         let moved = start(2).await;
-        moved.learns(&[&one, &moved]);
-        one.learns(&[&one, &moved]);
+        moved.set_members(&[&one, &moved]);
+        one.set_members(&[&one, &moved]);
         until("the new address is connected", || moved.is_connected(&one) && one.is_connected(&moved)).await;
         until("the old connection is closed", || !two.is_connected(&one)).await;
-        one.says(NodeId(2), 1);
+        one.send(NodeId(2), 1);
         until("the message has arrived at the new address", || moved.heard.borrow().contains(&(NodeId(1), message(1))))
             .await;
         assert!(two.heard.borrow().is_empty());
@@ -164,15 +164,15 @@ fn a_peer_that_moves_is_called_where_it_is() {
 }
 
 #[test]
-fn who_is_no_peer_is_refused_by_name() {
+fn non_member_is_refused_after_hello() {
     run(async {
         let two = start(2).await;
         let one = start(1).await;
-        two.learns(&[&one, &two]);
+        two.set_members(&[&one, &two]);
         // Unlike node 1, these ids are not in the bootstrap configuration or the member list.
-        for stranger in [9, 3] {
+        for unknown_id in [9, 3] {
             let mut stream = Stream::plain(TcpStream::connect(&two.address).await.unwrap()).unwrap();
-            let hello = Hello::new(&founding(), NodeId(stranger), NodeId(2));
+            let hello = Hello::new(&bootstrap_config(), NodeId(unknown_id), NodeId(2));
             stream.write_all(&hello.encode()).await.unwrap();
             let mut answer = bytes::BytesMut::with_capacity(1_024);
             while stream.read(&mut answer).await.unwrap() > 0 {}
@@ -180,8 +180,8 @@ fn who_is_no_peer_is_refused_by_name() {
         }
         until("both refusals are counted", || two.peers.borrow().counters().refused == 2).await;
         // A removed bootstrap member is refused like any unknown node.
-        two.learns(&[&two]);
-        one.learns(&[&one, &two]);
+        two.set_members(&[&two]);
+        one.set_members(&[&one, &two]);
         until("node 1 is refused", || two.peers.borrow().counters().refused >= 3).await;
         assert!(!one.is_connected(&two));
     });

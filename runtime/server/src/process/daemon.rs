@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use quorate_console::stderr::{READER_PATIENCE, stderr};
+use quorate_console::stderr::{READER_TIMEOUT, stderr};
 use quorate_console::{error, info, warn};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::spawn_local;
 
-use super::signals::{self, Asked, Ended};
+use super::signals::{self, ShutdownSignal, SignalRequest};
 use super::{ServeError, Serving, Stopped, logging, reload, serve};
-use crate::admin::{self, Data, Status};
+use crate::admin::{self, KeyAccess, Status};
 use crate::config::{Problems, Settings};
-use crate::driver::{Pulse, accept_inside};
+use crate::driver::{LoopProgress, accept_internal};
 use crate::observe::metrics::Metrics;
 
 /// Runs a node as this process, until a signal stops it or it must rejoin.
@@ -31,57 +31,59 @@ use crate::observe::metrics::Metrics;
 pub fn run(
     config: Settings,
     load: impl Fn() -> Result<Settings, Problems> + Send + 'static,
-) -> Result<Stopped<Ended>, ServeError> {
+) -> Result<Stopped<ShutdownSignal>, ServeError> {
     logging::start(&config.sections.log);
     logging::abort_on_panic();
     for warning in &config.warnings {
         warn!(ev = "config", "{warning}");
     }
     let is_serving = Arc::new(AtomicBool::new(false));
-    let mut asked = signals::listen(load, Arc::clone(&is_serving))
+    let mut receiver = signals::listen(load, Arc::clone(&is_serving))
         .map_err(|source| ServeError::System { what: "cannot install signal handlers", source })?;
     let metrics = Arc::new(Metrics::new(env!("CARGO_PKG_VERSION"), build_commit(), "1"));
-    let (begun, pulse) = (Instant::now(), Arc::new(OnceLock::<Arc<Pulse>>::new()));
-    let seen = Arc::clone(&pulse);
+    let (started_at, progress) = (Instant::now(), Arc::new(OnceLock::<Arc<LoopProgress>>::new()));
+    let shared_progress = Arc::clone(&progress);
     // Report progress before the event loop runs, so that a node replaying a long WAL counts as alive.
-    let turns = move || seen.get().map_or_else(|| begun.elapsed().as_millis() as u64, |pulse| pulse.turns());
-    let status = Status::new(Arc::clone(&metrics), config.view(), config.admin_token.clone(), turns);
+    let iterations = move || {
+        shared_progress.get().map_or_else(|| started_at.elapsed().as_millis() as u64, |progress| progress.iterations())
+    };
+    let status = Status::new(Arc::clone(&metrics), config.view(), config.admin_token.clone(), iterations);
     let status = Arc::new(status);
     let has_password = config.password.is_some();
     let address = config.sections.admin.enabled.then_some(config.sections.listen.admin.as_str());
     let admin = address.map(|address| serve_admin(address, Arc::clone(&status))).transpose()?;
-    let opened = Arc::clone(&status);
+    let admin_status = Arc::clone(&status);
     let (name, cluster) = (config.name.clone(), config.sections.cluster.name.clone());
     let (mut running, host) = (config.clone(), OnceCell::new());
     let started = |serving: &Serving| {
         // The node starts only once per process, so these cells are still empty.
-        let _ = pulse.set(serving.host.pulse());
+        let _ = progress.set(serving.host.loop_progress());
         let _ = host.set(Rc::clone(&serving.host));
-        opened.follow(serving.host.watch_cluster());
-        opened.storage_is_open();
-        let (door, asked) = unbounded_channel();
-        spawn_local(accept_inside(Rc::clone(&serving.host), asked, "http"));
-        opened.open_data(Data { door, has_password });
+        admin_status.follow(serving.host.watch_cluster());
+        admin_status.set_storage_open();
+        let (connections, receiver) = unbounded_channel();
+        spawn_local(accept_internal(Rc::clone(&serving.host), receiver, "http"));
+        admin_status.open_data(KeyAccess { door: connections, has_password });
         is_serving.store(true, Ordering::Relaxed);
         announce(&name, &cluster, serving, admin);
     };
     let stop = async {
         loop {
-            match asked.recv().await.expect("the signal thread never exits") {
-                Asked::Settings(new) => {
+            match receiver.recv().await.expect("the signal thread never exits") {
+                SignalRequest::Reload(new) => {
                     let host = host.get().expect("the stop future is polled only after the node has started");
                     reload::apply(&mut running, *new, host);
                 }
-                Asked::End(ended) => {
-                    status.is_draining();
-                    return ended;
+                SignalRequest::Shutdown(result) => {
+                    status.set_draining();
+                    return result;
                 }
             }
         }
     };
-    let ended = serve(config, metrics, started, stop);
-    stderr().flush(READER_PATIENCE);
-    ended
+    let result = serve(config, metrics, started, stop);
+    stderr().flush(READER_TIMEOUT);
+    result
 }
 
 fn build_commit() -> &'static str {
@@ -96,8 +98,8 @@ fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<SocketAd
     // absent reader cannot block the node.
     let line =
         format!("quorate {name} of {cluster} serves clients on {client}, peers on {peer}{admin} (after {took} ms)");
-    let say = move || drop(writeln!(std::io::stdout(), "{line}"));
-    drop(std::thread::Builder::new().name("announce".to_owned()).spawn(say));
+    let print = move || drop(writeln!(std::io::stdout(), "{line}"));
+    drop(std::thread::Builder::new().name("announce".to_owned()).spawn(print));
     info!(ev = "node.start", name, cluster, %client, %peer, replayed, keyspaces, "serving");
 }
 

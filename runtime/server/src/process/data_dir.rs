@@ -15,7 +15,7 @@ use std::fs::canonicalize;
 use std::path::{Path, PathBuf, absolute};
 
 use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
-use quorate_storage::inspect::{Contents, Task, has_store, inspect};
+use quorate_storage::inspect::{Contents, StartupTask, has_store, inspect};
 use quorate_storage::{DiskOptions, StartError, marker};
 
 use crate::config::{Config, EngineSettings, Problems, Settings};
@@ -37,15 +37,15 @@ pub fn locate_data_dir(config: &mut Config) -> Result<(), Problems> {
     if !settings.seeds.is_empty() || is_same || !has_store(old) {
         return Ok(());
     }
-    let in_old = read(old, options);
+    let in_old = inspect_data_dir(old, options);
     if in_old.as_ref().is_ok_and(|contents| !belongs_to(contents, &settings)) {
         return Ok(());
     }
-    let (old_path, new_path) = (whole(old), whole(new));
+    let (old_path, new_path) = (absolute_or_same(old), absolute_or_same(new));
     let (old_path, new_path) = (old_path.display(), new_path.display());
     let both = format!("node.data_dir {written:?} means {new_path}, but release 303aaef took it to mean {old_path}");
     let advice = "set node.data_dir to the absolute path of the correct one";
-    let in_new = read(new, options).ok().filter(|contents| !contents.has_keys);
+    let in_new = inspect_data_dir(new, options).ok().filter(|contents| !contents.has_keys);
     match (in_old, in_new) {
         (_, None) => config.warn(format!("{both}; both hold data, and the first is used; {advice}")),
         (Ok(_), Some(contents)) if !contents.identity.as_ref().is_some_and(was_member) => {
@@ -64,14 +64,14 @@ pub fn locate_data_dir(config: &mut Config) -> Result<(), Problems> {
     Ok(())
 }
 
-fn read(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
+fn inspect_data_dir(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
     marker::check(data_dir)?;
     inspect(data_dir, options)
 }
 
 fn belongs_to(contents: &Contents, settings: &Settings) -> bool {
     // The identity cannot be read yet. Startup checks it after finishing the migration.
-    let is_being_installed = matches!(contents.task, Some(Task::FinishMigration));
+    let is_being_installed = matches!(contents.task, Some(StartupTask::FinishMigration));
     let is_ours = |identity: &IdentityRecord| {
         identity.me == settings.me && identity.founding.cluster() == settings.founding.cluster()
     };
@@ -85,6 +85,6 @@ fn was_member(identity: &IdentityRecord) -> bool {
     }
 }
 
-fn whole(path: &Path) -> PathBuf {
+fn absolute_or_same(path: &Path) -> PathBuf {
     absolute(path).unwrap_or_else(|_| path.to_owned())
 }

@@ -2,7 +2,7 @@
 //!
 //! A node whose configuration lists no members asks a seed for the bootstrap configuration, the member list and a free
 //! id. If a member has the node's name, the node takes that member's id. On an empty disk it then requests admission
-//! ([`quorate_core::Node::blank`]). A free id is not reserved, so the node keeps asking the seeds until it is admitted,
+//! ([`quorate_core::Node::join`]). A free id is not reserved, so the node keeps asking the seeds until it is admitted,
 //! and restarts if another node got its id.
 //!
 //! A member stores the member list in its data directory and starts from it without a seed. The list is needed because
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_console::{info, warn};
-use quorate_core::Standing;
+use quorate_core::IdentityStatus;
 use quorate_core::io::wire::Names;
 use quorate_core::types::id::NodeId;
 use quorate_storage::atomic_file::{self, Magic};
@@ -27,35 +27,35 @@ use crate::peer::Invitation;
 use crate::view::{Cluster, ClusterView, MemberView};
 
 /// Pause after no seed has responded.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a node that awaits admission checks that its id is still free.
-const RECHECK_AFTER: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAGIC: Magic = *b"QMEMBER1";
 
 /// Returns `settings` completed with the cluster's description, from the data directory or else from a seed. Waits as
 /// long as necessary for a seed, and meanwhile answers `clients` with a `LOADING` error.
 pub(super) async fn join(settings: Settings, clients: &TcpListener) -> Settings {
-    let invitation = match remembered(&settings) {
+    let invitation = match saved_member_list(&settings) {
         Some(invitation) => invitation,
         None => tokio::select! {
             invitation = ask_seeds(&settings) => invitation,
-            never = turn_away(clients) => match never {},
+            never = reject_clients(clients) => match never {},
         },
     };
-    invited(settings, invitation)
+    with_invitation(settings, invitation)
 }
 
 /// Saves the member list to the data directory whenever it changes. Starts only once this node is a member, because
 /// until then its id may still go to another node.
-pub(super) async fn remember(data_dir: PathBuf, name: String, mut views: watch::Receiver<Arc<ClusterView>>) {
+pub(super) async fn save_member_list(data_dir: PathBuf, name: String, mut views: watch::Receiver<Arc<ClusterView>>) {
     let (path, mut written) = (path(&data_dir), Vec::new());
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let me = &view.members()[view.me()];
         if view.has_known(me.id) && me.name == name && view.members() != written {
-            let Invitation { founding, members, free } = view.invitation();
-            match atomic_file::replace(&path, &MAGIC, &(founding, members, free))
-                .and_then(|()| atomic_file::sync_folder(&path))
+            let Invitation { founding: bootstrap, members, free } = view.invitation();
+            match atomic_file::replace(&path, &MAGIC, &(bootstrap, members, free))
+                .and_then(|()| atomic_file::sync_parent_dir(&path))
             {
                 Ok(()) => written = view.members().to_vec(),
                 Err(error) => {
@@ -71,10 +71,10 @@ pub(super) async fn remember(data_dir: PathBuf, name: String, mut views: watch::
 
 /// Resolves if the seeds offer this node a different id while it awaits admission; otherwise never.
 pub(super) async fn until_id_is_taken(settings: &Settings, cluster: &Cluster) {
-    let is_waiting = || matches!(cluster.standing(), Standing::Starting | Standing::Joining);
+    let is_waiting = || matches!(cluster.standing(), IdentityStatus::Starting | IdentityStatus::Joining);
     while !settings.seeds.is_empty() && is_waiting() {
-        tokio::time::sleep(RECHECK_AFTER).await;
-        if cluster.standing() != Standing::Joining || remembered(settings).is_some() {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        if cluster.standing() != IdentityStatus::Joining || saved_member_list(settings).is_some() {
             continue;
         }
         let offered = offered_id(&ask_seeds(settings).await, &settings.name);
@@ -100,7 +100,7 @@ fn offered_id(Invitation { members, free, .. }: &Invitation, name: &str) -> Node
 
 /// Returns the settings that [`join`] would return without asking a seed, if the data directory has the member list.
 pub(super) fn without_seeds(settings: &Settings) -> Option<Settings> {
-    remembered(settings).map(|invitation| invited(settings.clone(), invitation))
+    saved_member_list(settings).map(|invitation| with_invitation(settings.clone(), invitation))
 }
 
 fn path(data_dir: &Path) -> PathBuf {
@@ -108,9 +108,10 @@ fn path(data_dir: &Path) -> PathBuf {
 }
 
 /// Returns the saved member list, if it belongs to the configured cluster.
-fn remembered(settings: &Settings) -> Option<Invitation> {
-    let (founding, members, free) = atomic_file::read(&path(settings.data_dir()), &MAGIC)?;
-    Some(Invitation { founding, members, free }).filter(|known| known.founding.cluster() == settings.founding.cluster())
+fn saved_member_list(settings: &Settings) -> Option<Invitation> {
+    let (bootstrap, members, free) = atomic_file::read(&path(settings.data_dir()), &MAGIC)?;
+    Some(Invitation { founding: bootstrap, members, free })
+        .filter(|known| known.founding.cluster() == settings.founding.cluster())
 }
 
 async fn ask_seeds(settings: &Settings) -> Invitation {
@@ -119,25 +120,25 @@ async fn ask_seeds(settings: &Settings) -> Invitation {
         node: settings.name.clone(),
         applicant: String::new(),
     };
-    let mut told = String::new();
+    let mut logged_reasons = String::new();
     loop {
         for seed in &settings.seeds {
             match Invitation::ask(seed, settings.founding.cluster(), &names).await {
                 Ok(invitation) => return invitation,
                 Err(error) => {
                     let reason = format!("{seed}: {error}");
-                    if !told.contains(&reason) {
+                    if !logged_reasons.contains(&reason) {
                         warn!(ev = "node.join", seed, "cannot fetch the member list from the seed: {error}");
-                        told += &reason;
+                        logged_reasons += &reason;
                     }
                 }
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-async fn turn_away(clients: &TcpListener) -> std::convert::Infallible {
+async fn reject_clients(clients: &TcpListener) -> std::convert::Infallible {
     let answer = |mut client: TcpStream| async move {
         // Closing with an unread request would reset the connection and discard the reply.
         let _request = client.read(&mut [0; 1_024]).await?;
@@ -145,16 +146,16 @@ async fn turn_away(clients: &TcpListener) -> std::convert::Infallible {
     };
     loop {
         match clients.accept().await {
-            Ok((client, _)) => drop(spawn_local(tokio::time::timeout(PAUSE, answer(client)))),
+            Ok((client, _)) => drop(spawn_local(tokio::time::timeout(RETRY_INTERVAL, answer(client)))),
             // Probably out of file descriptors.
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }
 }
 
-fn invited(settings: Settings, invitation: Invitation) -> Settings {
+fn with_invitation(settings: Settings, invitation: Invitation) -> Settings {
     let me = offered_id(&invitation, &settings.name);
-    let Invitation { founding, members, .. } = invitation;
+    let Invitation { founding: bootstrap, members, .. } = invitation;
     let known = members.into_iter().filter_map(|(id, address)| MemberView::from_address(NodeId(id), &address));
     let mut members: Vec<MemberView> = known.collect();
     info!(ev = "node.join", members = members.len(), %me, "obtained the member list");
@@ -162,5 +163,5 @@ fn invited(settings: Settings, invitation: Invitation) -> Settings {
         .expect("the address was validated with the configuration");
     members.retain(|member| member.id != me);
     members.push(view);
-    Settings { me, founding, names_keyspaces: false, members, ..settings }
+    Settings { me, founding: bootstrap, names_keyspaces: false, members, ..settings }
 }

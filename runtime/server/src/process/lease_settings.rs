@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use quorate_console::format::show;
+use quorate_console::format::format_duration;
 use quorate_console::warn;
 use quorate_core::types::config::Config;
 use quorate_core::types::time::Duration;
@@ -27,14 +27,15 @@ pub(super) async fn adopt(data_dir: &Path, config: &Config) {
                 ev = "lease.wait",
                 "timeouts.lease or timeouts.election has changed; this node starts in {}, when the read leases of its last \
                  run have expired",
-                show(wait)
+                format_duration(wait)
             );
             tokio::time::sleep(wait).await;
         }
         None => {}
     }
     // A node with a full disk must still start, to serve reads and deletes.
-    if let Err(error) = atomic_file::replace(&path, &MAGIC, &current).and_then(|()| atomic_file::sync_folder(&path)) {
+    if let Err(error) = atomic_file::replace(&path, &MAGIC, &current).and_then(|()| atomic_file::sync_parent_dir(&path))
+    {
         warn!(
             ev = "disk.error",
             "cannot write {}: {error}; before restarting with a different timeouts.lease or timeouts.election, \

@@ -6,9 +6,9 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 
-use quorate_console::stderr::{READER_PATIENCE, stderr};
+use quorate_console::stderr::{READER_TIMEOUT, stderr};
 use quorate_console::{error, warn};
-use quorate_storage::is_fenced;
+use quorate_storage::is_catching_panics;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::{Handle, Layer as Reloadable};
 use tracing_subscriber::util::SubscriberInitExt;
@@ -17,29 +17,30 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 use crate::config::LogSection;
 use crate::observe::log_tail::log_tail;
 
-type Form = Box<dyn Layer<Registry> + Send + Sync>;
-type Log = Reloadable<Form, Registry>;
-type Filtered = tracing_subscriber::layer::Layered<Log, Registry>;
+type FormatLayer = Box<dyn Layer<Registry> + Send + Sync>;
+type ReloadableFormat = Reloadable<FormatLayer, Registry>;
+type Filtered = tracing_subscriber::layer::Layered<ReloadableFormat, Registry>;
 
-static RUNNING: OnceLock<(Handle<Form, Registry>, Handle<EnvFilter, Filtered>)> = OnceLock::new();
+static RELOAD_HANDLES: OnceLock<(Handle<FormatLayer, Registry>, Handle<EnvFilter, Filtered>)> = OnceLock::new();
 
 /// Installs the global logger with the given settings.
 pub(super) fn start(log: &LogSection) {
-    let ((form, form_handle), (filter, filter_handle)) = (Log::new(form(log)), Reloadable::new(filter(log)));
+    let ((format_layer, format_handle), (filter, filter_handle)) =
+        (ReloadableFormat::new(format_layer(log)), Reloadable::new(filter(log)));
     // If a logger is already installed, keep it.
-    if tracing_subscriber::registry().with(form).with(filter).with(log_tail()).try_init().is_ok() {
-        let _ = RUNNING.set((form_handle, filter_handle));
+    if tracing_subscriber::registry().with(format_layer).with(filter).with(log_tail()).try_init().is_ok() {
+        let _ = RELOAD_HANDLES.set((format_handle, filter_handle));
     }
-    stderr().tell_lost_by(|lines| {
+    stderr().set_loss_reporter(|lines| {
         warn!(ev = "log.lost", lines, "the log reader fell behind: {lines} lines were dropped before this one");
     });
 }
 
 /// Applies new log settings.
-pub(super) fn change(log: &LogSection) {
-    if let Some((form_handle, filter_handle)) = RUNNING.get() {
+pub(super) fn reconfigure(log: &LogSection) {
+    if let Some((format_handle, filter_handle)) = RELOAD_HANDLES.get() {
         // Reloading fails only if the logger has been dropped, at process exit.
-        let _ = form_handle.reload(form(log));
+        let _ = format_handle.reload(format_layer(log));
         let _ = filter_handle.reload(filter(log));
     }
 }
@@ -48,7 +49,7 @@ fn filter(log: &LogSection) -> EnvFilter {
     EnvFilter::new(format!("quorate_runtime={0},quorate={0}", log.level))
 }
 
-fn form(log: &LogSection) -> Form {
+fn format_layer(log: &LogSection) -> FormatLayer {
     let is_terminal = std::io::stderr().is_terminal();
     let layer = fmt::layer().with_writer(|| &**stderr()).log_internal_errors(false);
     match log.format.as_str() {
@@ -65,14 +66,14 @@ fn form(log: &LogSection) -> Form {
 /// must not keep serving. The log line is best effort.
 pub(super) fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
-        if is_fenced() {
+        if is_catching_panics() {
             // A library panicked on corrupt data inside a guarded call; the caller catches and handles it.
             return;
         }
         let trace = Backtrace::capture();
         let trace = if trace.status() == BacktraceStatus::Captured { format!("\n{trace}") } else { String::new() };
         error!(ev = "node.panic", "internal error (a bug in Quorate); aborting to protect the data: {panic}{trace}");
-        stderr().flush(READER_PATIENCE);
+        stderr().flush(READER_TIMEOUT);
         std::process::abort();
     }));
 }

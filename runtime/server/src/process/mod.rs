@@ -27,7 +27,7 @@ mod signals;
 pub use daemon::run;
 pub use data_dir::locate_data_dir;
 pub use preflight::check_data_dir;
-pub use signals::Ended;
+pub use signals::ShutdownSignal;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ use std::time::{Duration, Instant};
 use quorate_console::{error, info, warn};
 use quorate_core::io::wire::Names;
 use quorate_core::types::id::NodeId;
-use quorate_storage::alarms::{TroubleKind, Troubles};
+use quorate_storage::alarms::{AlarmKind, Alarms};
 use quorate_storage::disk::DirectoryError;
 use quorate_storage::{Engine, Failure, StartError};
 use tokio::net::TcpListener;
@@ -161,11 +161,11 @@ pub enum ServeError {
 
 impl ServeError {
     /// Returns whether the error means that acknowledged data was lost.
-    fn is_damage(&self) -> bool {
+    fn is_data_loss(&self) -> bool {
         match self {
             Self::Lost { .. } => true,
             Self::Store { source, .. } => source.is_damage(),
-            Self::Directory(error) => error.is_damage(),
+            Self::Directory(error) => error.is_data_loss(),
             Self::Bind { .. }
             | Self::OtherNode { .. }
             | Self::OtherFounding { .. }
@@ -176,10 +176,10 @@ impl ServeError {
     }
 
     /// Returns whether the error is transient: a retry will succeed once disk space or a file descriptor is available.
-    fn is_for_want_of_room(&self) -> bool {
+    fn is_resource_exhausted(&self) -> bool {
         match self {
-            Self::Store { source, .. } => source.is_for_want_of_room(),
-            Self::Directory(error) => error.is_for_want_of_room(),
+            Self::Store { source, .. } => source.is_out_of_space(),
+            Self::Directory(error) => error.is_resource_exhausted(),
             Self::Bind { .. }
             | Self::Lost { .. }
             | Self::OtherNode { .. }
@@ -216,41 +216,41 @@ pub fn serve<T>(
         .build()
         .map_err(system("cannot start the async runtime"))?;
     let local = LocalSet::new();
-    local.block_on(&runtime, serve_here(settings, metrics, started, stop))
+    local.block_on(&runtime, serve_local(settings, metrics, started, stop))
 }
 
-async fn serve_here<T>(
+async fn serve_local<T>(
     settings: Settings,
     metrics: Arc<Metrics>,
     started: impl FnOnce(&Serving),
     stop: impl Future<Output = T>,
 ) -> Result<Stopped<T>, ServeError> {
-    let begun = Instant::now();
-    metrics.shared_settings.get_or_init(|| settings.sections.shared());
-    let clients = bind("clients", &settings.sections.listen.client).await?;
-    let callers = bind("peers", &settings.sections.listen.peer).await?;
+    let started_at = Instant::now();
+    metrics.shared_settings.get_or_init(|| settings.sections.cluster_wide_settings());
+    let client_listener = bind("clients", &settings.sections.listen.client).await?;
+    let peer_listener = bind("peers", &settings.sections.listen.peer).await?;
     let address = |listener: &TcpListener| {
         listener
             .local_addr()
             .map_err(|source| ServeError::System { what: "cannot get the local address of a socket", source })
     };
-    let (client, peer) = (address(&clients)?, address(&callers)?);
+    let (client, peer) = (address(&client_listener)?, address(&peer_listener)?);
     let wakeup = Arc::new(Notify::new());
     let mut stop = pin!(stop);
     let start = async {
-        let settings = if settings.seeds.is_empty() { settings } else { join::join(settings, &clients).await };
-        let recovered = recover_with_room(&settings, &wakeup, &metrics.troubles).await?;
+        let settings = if settings.seeds.is_empty() { settings } else { join::join(settings, &client_listener).await };
+        let recovered = recover_when_space_allows(&settings, &wakeup, &metrics.troubles).await?;
         if matches!(recovered.engine, Engine::Disk(_)) {
             lease_settings::adopt(settings.data_dir(), &settings.node).await;
         }
         Ok::<_, ServeError>((settings, recovered))
     };
-    let (settings, Recovered { node, engine, replayed, founding }) = tokio::select! {
+    let (settings, Recovered { node, engine, replayed, bootstrap }) = tokio::select! {
         biased;
         reason = &mut stop => return Ok(Stopped::Asked(reason)),
         started = start => started?,
     };
-    let settings = Settings { founding, ..settings };
+    let settings = Settings { founding: bootstrap, ..settings };
     let (limits, timeouts) = (&settings.sections.limits, &settings.sections.timeouts);
     let names =
         Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), ..Names::default() };
@@ -259,29 +259,34 @@ async fn serve_here<T>(
     let keyspaces = cluster.view().keyspaces();
     cluster.set_standing(node.standing());
     let host = Host::new(node, engine, peers, Rc::new(settings.endpoint(Rc::clone(&cluster))), wakeup);
-    record(&host, &settings);
+    start_recording(&host, &settings);
     host.set_members(settings.members.clone(), &settings.applicant);
-    let meeting = spawn_local(meet_peers(Rc::clone(&host), Rc::clone(&cluster), callers, timeouts.connect.to_std()));
+    let peer_task = spawn_local(run_peer_connections(
+        Rc::clone(&host),
+        Rc::clone(&cluster),
+        peer_listener,
+        timeouts.connect.to_std(),
+    ));
     if !settings.seeds.is_empty() && matches!(settings.engine, EngineSettings::Lsm(_)) {
-        spawn_local(join::remember(settings.data_dir().to_owned(), settings.name.clone(), cluster.watch()));
+        spawn_local(join::save_member_list(settings.data_dir().to_owned(), settings.name.clone(), cluster.watch()));
     }
     host.set_clients_max(clients_max(limits.max_clients));
     host.set_replace_after(settings.sections.cluster.replace_after.0);
-    let accepting = spawn_local(accept_clients(Rc::clone(&host), clients));
-    started(&Serving { client, peer, took: begun.elapsed(), replayed, keyspaces, host: Rc::clone(&host) });
+    let accept_task = spawn_local(accept_clients(Rc::clone(&host), client_listener));
+    started(&Serving { client, peer, took: started_at.elapsed(), replayed, keyspaces, host: Rc::clone(&host) });
     let driver = Rc::clone(&host);
-    let mut driving = spawn_local(async move { driver.run().await });
+    let mut driver_task = spawn_local(async move { driver.run().await });
     let stopped = tokio::select! {
         biased;
-        driven = &mut driving => return Err(ServeError::Storage(failure_of(driven))),
+        driver_result = &mut driver_task => return Err(ServeError::Storage(driver_failure(driver_result))),
         reason = &mut stop => Stopped::Asked(reason),
-        () = cluster.until_told_to_rejoin() => quarantine::order(settings.data_dir()).map(|()| Stopped::ToRejoin)?,
+        () = cluster.until_rejoin_requested() => quarantine::request(settings.data_dir()).map(|()| Stopped::ToRejoin)?,
         () = join::until_id_is_taken(&settings, &cluster) => Stopped::ToRejoin,
     };
-    accepting.abort();
-    drain(&host, &mut driving, timeouts.drain.to_std()).await?;
-    meeting.abort();
-    driving.abort();
+    accept_task.abort();
+    drain(&host, &mut driver_task, timeouts.drain.to_std()).await?;
+    peer_task.abort();
+    driver_task.abort();
     if let Err(failure) = host.flush_storage() {
         error!(ev = "disk.error", "{failure}; the log will be replayed at the next start");
     }
@@ -289,14 +294,18 @@ async fn serve_here<T>(
 }
 
 /// Waits up to `timeout` for the requests in progress to complete.
-async fn drain(host: &Host, driving: &mut JoinHandle<Result<(), Failure>>, within: Duration) -> Result<(), ServeError> {
+async fn drain(
+    host: &Host,
+    driver_task: &mut JoinHandle<Result<(), Failure>>,
+    timeout: Duration,
+) -> Result<(), ServeError> {
     info!(ev = "node.stop", "stopping: no longer accepting new requests");
     tokio::select! {
         biased;
-        driven = driving => return Err(ServeError::Storage(failure_of(driven))),
+        driver_result = driver_task => return Err(ServeError::Storage(driver_failure(driver_result))),
         () = host.drain() => {}
-        () = tokio::time::sleep(within) => {
-            warn!(ev = "node.stop", clients = host.figures().clients, "drain timed out: some client requests were not answered");
+        () = tokio::time::sleep(timeout) => {
+            warn!(ev = "node.stop", clients = host.stats().clients, "drain timed out: some client requests were not answered");
         }
     }
     Ok(())
@@ -306,49 +315,54 @@ async fn drain(host: &Host, driving: &mut JoinHandle<Result<(), Failure>>, withi
 ///
 /// It then closes all peer connections. A fenced node must not appear to be available, or take over the connections of
 /// a healthy member with the same identity.
-async fn meet_peers(host: Rc<Host>, cluster: Rc<Cluster>, callers: TcpListener, connect_timeout: Duration) {
+async fn run_peer_connections(
+    host: Rc<Host>,
+    cluster: Rc<Cluster>,
+    peer_listener: TcpListener,
+    connect_timeout: Duration,
+) {
     tokio::select! {
         biased;
         () = cluster.until_refused() => {}
-        () = listen(Rc::clone(&host), callers) => {}
+        () = listen(Rc::clone(&host), peer_listener) => {}
         () = call(Rc::clone(&host), connect_timeout) => {}
     }
     host.peers(|peers| {
         peers.close();
-        cluster.set_peers(peers.figures());
+        cluster.set_peers(peers.link_stats());
     });
 }
 
 /// Starts the node recording, if configured. A failure is logged and does not prevent the node from serving.
-fn record(host: &Host, settings: &Settings) {
-    let record = &settings.sections.record;
-    if record.node.is_empty() {
+fn start_recording(host: &Host, settings: &Settings) {
+    let config = &settings.sections.record;
+    if config.node.is_empty() {
         return;
     }
-    match host.record(Path::new(&record.node), record.max_bytes.0) {
+    match host.record(Path::new(&config.node), config.max_bytes.0) {
         Ok(()) => {
-            info!(ev = "record.begin", "recording to {}; replay it with: quorate replay {}", record.node, record.node)
+            info!(ev = "record.begin", "recording to {}; replay it with: quorate replay {}", config.node, config.node)
         }
-        Err(error) => warn!(ev = "record.end", "cannot record to {}: {error}", record.node),
+        Err(error) => warn!(ev = "record.end", "cannot record to {}: {error}", config.node),
     }
 }
 
 /// Recovers the node, retrying while the disk lacks the small amount of space that recovery needs. Exiting instead
 /// would only cause a restart loop.
-async fn recover_with_room(
+async fn recover_when_space_allows(
     settings: &Settings,
     wakeup: &Arc<Notify>,
-    troubles: &Troubles,
+    alarms: &Alarms,
 ) -> Result<Recovered, ServeError> {
     loop {
-        match recover(settings, wakeup, troubles) {
-            Err(error) if error.is_for_want_of_room() => {
+        match recover(settings, wakeup, alarms) {
+            Err(error) if error.is_resource_exhausted() => {
                 let reason = format!("this node cannot start until its disk has free space: {error}");
-                troubles.begin(TroubleKind::DiskFull, settings.data_dir(), None, reason);
-                tokio::time::sleep(ROOM_PAUSE).await;
+                alarms.raise(AlarmKind::DiskFull, settings.data_dir(), None, reason);
+                tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
             }
             recovered => {
-                troubles.end(TroubleKind::DiskFull);
+                alarms.clear(AlarmKind::DiskFull);
                 return recovered;
             }
         }
@@ -356,11 +370,11 @@ async fn recover_with_room(
 }
 
 /// Interval between recovery attempts while the disk is full.
-const ROOM_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
+const DISK_FULL_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Extracts the failure from the driver task's result. The task ends only by failing; a panic is propagated.
-fn failure_of(driven: Result<Result<(), Failure>, tokio::task::JoinError>) -> Failure {
-    match driven {
+fn driver_failure(driver_result: Result<Result<(), Failure>, tokio::task::JoinError>) -> Failure {
+    match driver_result {
         Ok(Err(failure)) => failure,
         Ok(Ok(())) => unreachable!("the driver runs until it fails"),
         Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
@@ -377,15 +391,15 @@ async fn bind(what: &'static str, address: &str) -> Result<TcpListener, ServeErr
 fn clients_max(wanted: usize) -> usize {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
-    let whole = limit.maximum.or(limit.current);
-    if limit.current < whole {
-        let raised = rustix::process::Rlimit { current: whole, maximum: limit.maximum };
+    let hard_limit = limit.maximum.or(limit.current);
+    if limit.current < hard_limit {
+        let raised = rustix::process::Rlimit { current: hard_limit, maximum: limit.maximum };
         if setrlimit(Resource::Nofile, raised).is_ok() {
-            limit.current = whole;
+            limit.current = hard_limit;
         }
     }
-    let room = limit.current.unwrap_or(u64::MAX).saturating_sub(FILES_RESERVED).max(1);
-    let allowed = wanted.min(usize::try_from(room).unwrap_or(usize::MAX));
+    let available = limit.current.unwrap_or(u64::MAX).saturating_sub(FILES_RESERVED).max(1);
+    let allowed = wanted.min(usize::try_from(available).unwrap_or(usize::MAX));
     if allowed < wanted {
         warn!(
             ev = "client.limit",

@@ -5,11 +5,11 @@ use std::path::Path;
 use quorate_console::format::size;
 use quorate_core::io::storage_op::IdentityRecord;
 use quorate_storage::disk::{DirectoryError, DirectoryLock};
-use quorate_storage::inspect::{Contents, Task, inspect};
+use quorate_storage::inspect::{Contents, StartupTask, inspect};
 use quorate_storage::{marker, migration};
 use rustix::fs::{Access, access};
 
-use super::recover::{check_identity, check_lost, refuse_to_forget, store_error};
+use super::recover::{check_identity, check_lost, check_no_disk_data, store_error};
 use super::{ServeError, join, quarantine};
 use crate::config::{EngineSettings, Settings};
 
@@ -22,12 +22,12 @@ use crate::config::{EngineSettings, Settings};
 pub fn check_data_dir(settings: &Settings) -> Result<Vec<String>, ServeError> {
     let data_dir = settings.data_dir();
     let EngineSettings::Lsm(options) = &settings.engine else {
-        return refuse_to_forget(data_dir).map(|()| Vec::new());
+        return check_no_disk_data(data_dir).map(|()| Vec::new());
     };
     marker::check(data_dir)?;
     let mut warnings = Vec::from_iter(check_access(data_dir)?);
     let shown = data_dir.display();
-    if quarantine::is_ordered(data_dir) {
+    if quarantine::is_requested(data_dir) {
         warnings.push(format!("the next start sets the data in {shown} aside and rejoins the cluster"));
         return Ok(warnings);
     }
@@ -49,7 +49,7 @@ pub fn check_data_dir(settings: &Settings) -> Result<Vec<String>, ServeError> {
     if let Some(identity) = &identity {
         check_owner(settings, identity)?;
     }
-    if let Some(Task::Migrate { bytes }) = task {
+    if let Some(StartupTask::Migrate { bytes }) = task {
         migration::check_space(data_dir, bytes)?;
     }
     warnings.extend(task.map(|task| describe(data_dir, &task)));
@@ -85,16 +85,18 @@ fn check_owner(settings: &Settings, identity: &IdentityRecord) -> Result<(), Ser
     }
 }
 
-fn describe(data_dir: &Path, task: &Task) -> String {
+fn describe(data_dir: &Path, task: &StartupTask) -> String {
     let shown = data_dir.display();
     match task {
-        Task::Migrate { bytes } => format!(
+        StartupTask::Migrate { bytes } => format!(
             "{shown} has format 1 (release 303aaef), and the next start migrates it, which needs about {} of free \
              space and cannot be undone; stop all nodes before you start any with this release",
             size(*bytes)
         ),
-        Task::FinishMigration => format!("the migration of {shown} was interrupted, and the next start finishes it"),
-        Task::RepairTree(fault) => format!(
+        StartupTask::FinishMigration => {
+            format!("the migration of {shown} was interrupted, and the next start finishes it")
+        }
+        StartupTask::RepairTree(fault) => format!(
             "the LSM tree in {shown} is corrupt ({fault}); the next start rebuilds it from the WAL if possible, and \
              otherwise keeps what is readable"
         ),

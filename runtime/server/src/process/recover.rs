@@ -9,10 +9,10 @@ use quorate_core::Node;
 use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
 use quorate_core::storage::store::Opened;
 use quorate_core::storage::wal::Lost;
-use quorate_core::types::config::Founding;
+use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::{LogPosition, NodeId};
-use quorate_storage::alarms::{TroubleKind, Troubles};
-use quorate_storage::disk::{Claim, FileDisk};
+use quorate_storage::alarms::{AlarmKind, Alarms};
+use quorate_storage::disk::{DirectoryGuard, FileDisk};
 use quorate_storage::migration::Migration;
 use quorate_storage::{DiskOptions, DiskStore, Engine, MemoryStore, StartError, Wake, marker};
 use tokio::sync::Notify;
@@ -27,68 +27,68 @@ pub(super) struct Recovered {
     pub(super) replayed: u64,
     /// The cluster's bootstrap configuration. If the node's configuration lists no keyspaces, these come from the data
     /// directory.
-    pub(super) founding: Founding,
+    pub(super) bootstrap: BootstrapConfig,
 }
 
 /// Recovers a node from its data directory.
 ///
 /// If the directory has lost acknowledged state and there are other members, the node starts fenced. It then neither
 /// touches the data nor serves requests, but it can report the problem and be told to rejoin.
-pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Result<Recovered, ServeError> {
+pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Recovered, ServeError> {
     if matches!(settings.engine, EngineSettings::Lsm(_)) {
         marker::check(settings.data_dir())?;
     }
-    if let Some(aside) = quarantine::carry_out(settings.data_dir())? {
+    if let Some(aside) = quarantine::move_if_requested(settings.data_dir())? {
         warn!(
             ev = "node.rejoin",
             "the data of this node's previous incarnation was moved to {}; delete it when it is no longer needed",
             aside.display()
         );
     }
-    match open(settings, wakeup, troubles) {
-        Err(error) if error.is_damage() && settings.members.len() > 1 => {
-            troubles.begin(TroubleKind::Damaged, settings.data_dir(), None, error.to_string());
+    match open(settings, wakeup, alarms) {
+        Err(error) if error.is_data_loss() && settings.members.len() > 1 => {
+            alarms.raise(AlarmKind::Damaged, settings.data_dir(), None, error.to_string());
             let engine = Engine::Memory(MemoryStore::default());
-            Ok(Recovered { node: Node::shut_out(), engine, replayed: 0, founding: settings.founding.clone() })
+            Ok(Recovered { node: Node::fenced(), engine, replayed: 0, bootstrap: settings.founding.clone() })
         }
         opened => opened,
     }
 }
 
 /// Opens the data directory and decides how the node starts: bootstrapping, recovering, or without an identity.
-fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Result<Recovered, ServeError> {
+fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Recovered, ServeError> {
     let seed = entropy()?;
     let Settings { me, founding, node: config, .. } = settings;
-    let bootstrap = settings.sections.cluster.bootstrap && !quarantine::has_earlier_life(settings.data_dir());
-    let found = || Node::found(*me, founding.clone(), config.clone(), seed);
-    let blank = || Node::blank(*me, founding.clone(), config.clone(), seed);
+    let bootstrap = settings.sections.cluster.bootstrap && !quarantine::has_earlier_incarnation(settings.data_dir());
+    let bootstrap_node = || Node::bootstrap(*me, founding.clone(), config.clone(), seed);
+    let empty_node = || Node::join(*me, founding.clone(), config.clone(), seed);
     let options = match &settings.engine {
         EngineSettings::Memory => {
-            refuse_to_forget(settings.data_dir())?;
-            let node = if bootstrap { found() } else { blank() };
+            check_no_disk_data(settings.data_dir())?;
+            let node = if bootstrap { bootstrap_node() } else { empty_node() };
             let engine = Engine::Memory(MemoryStore::default());
-            return Ok(Recovered { node, engine, replayed: 0, founding: founding.clone() });
+            return Ok(Recovered { node, engine, replayed: 0, bootstrap: founding.clone() });
         }
         EngineSettings::Lsm(options) => options,
     };
     migrate(settings, options)?;
     let log = settings.data_dir().join("log");
-    let disk = FileDisk::open_telling(&log, troubles)?;
-    let mut claim = Claim::default();
+    let disk = FileDisk::open_with_alarms(&log, alarms)?;
+    let mut claim = DirectoryGuard::default();
     claim.add(settings.data_dir())?;
     claim.add(&log)?;
-    let second = disk.another();
+    let second = disk.clone_handle();
     let mut options = options.clone();
     options.log.salt = entropy()?;
     let driver = Arc::clone(wakeup);
     let wakeup: Wake = Arc::new(move || driver.notify_one());
     let tree = settings.data_dir().join("tree");
-    let (store, opened) = DiskStore::open(disk, second, &tree, options, &wakeup, claim, troubles)
+    let (store, opened) = DiskStore::open(disk, second, &tree, options, &wakeup, claim, alarms)
         .map_err(|source| ServeError::Store { data_dir: settings.data_dir().to_owned(), source })?;
-    let Opened { mut facts, recovered, replayed, lost, cut } = opened;
+    let Opened { mut facts, recovered, replayed, lost, cut: torn_tail } = opened;
     check_lost(settings.data_dir(), &lost)?;
-    if let Some(cut) = cut {
-        warn!(ev = "node.start", segment = %cut.segment, "truncated a torn write at the end of the WAL; none of it had been acknowledged");
+    if let Some(torn_tail) = torn_tail {
+        warn!(ev = "node.start", segment = %torn_tail.segment, "truncated a torn write at the end of the WAL; none of it had been acknowledged");
     }
     // Until a node is admitted, its id is only a proposal and it holds no data.
     let is_joining =
@@ -96,15 +96,15 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Resul
     if let Some(identity) = facts.identity.as_mut().filter(is_joining) {
         identity.me = *me;
     }
-    let mut theirs = facts.identity.as_ref().map(|identity| identity.founding.clone());
+    let mut stored_config = facts.identity.as_ref().map(|identity| identity.founding.clone());
     let node = match &facts.identity {
         Some(identity) => {
             check_identity(settings, identity.me, &identity.founding)?;
             match identity.stage {
                 // The node was never admitted: the operator forgot `cluster.bootstrap` on the first start.
                 IdentityStage::Joining if bootstrap => {
-                    theirs = None;
-                    found()
+                    stored_config = None;
+                    bootstrap_node()
                 }
                 IdentityStage::Joining | IdentityStage::Founding | IdentityStage::Member => {
                     Node::recover(config.clone(), seed, &facts, recovered)
@@ -112,13 +112,15 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Resul
             }
         }
         // Only a directory that has never been written to may bootstrap a member.
-        None if bootstrap && recovered == LogPosition(0) => found(),
-        None => blank(),
+        None if bootstrap && recovered == LogPosition(0) => bootstrap_node(),
+        None => empty_node(),
     };
     marker::write(settings.data_dir())?;
     // If bootstrap has just restarted, the configuration's values apply instead of the stored ones.
-    let founding = theirs.filter(|theirs| keeps(settings, theirs)).unwrap_or_else(|| founding.clone());
-    Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, founding })
+    let founding = stored_config
+        .filter(|stored_config| may_keep_stored_keyspaces(settings, stored_config))
+        .unwrap_or_else(|| founding.clone());
+    Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, bootstrap: founding })
 }
 
 /// Migrates a data directory of format 1. A directory that the node would reject is left unchanged.
@@ -145,25 +147,34 @@ pub(super) fn store_error(data_dir: &Path, error: StartError) -> ServeError {
 }
 
 pub(super) fn check_lost(data_dir: &Path, lost: &[Lost]) -> Result<(), ServeError> {
-    if lost.is_empty() { Ok(()) } else { Err(ServeError::Lost { what: name_lost(lost), log: data_dir.join("log") }) }
+    if lost.is_empty() {
+        Ok(())
+    } else {
+        Err(ServeError::Lost { what: describe_lost(lost), log: data_dir.join("log") })
+    }
 }
 
 /// Fails if the directory holds data of the disk engine, which a node with the memory engine would silently ignore.
-pub(super) fn refuse_to_forget(data_dir: &Path) -> Result<(), ServeError> {
-    let holds = |name: &str| std::fs::read_dir(data_dir.join(name)).is_ok_and(|mut entries| entries.next().is_some());
-    match holds("log") || holds("tree") {
+pub(super) fn check_no_disk_data(data_dir: &Path) -> Result<(), ServeError> {
+    let has_entries =
+        |name: &str| std::fs::read_dir(data_dir.join(name)).is_ok_and(|mut entries| entries.next().is_some());
+    match has_entries("log") || has_entries("tree") {
         true => Err(ServeError::OtherEngine { data_dir: data_dir.to_owned() }),
         false => Ok(()),
     }
 }
 
-pub(super) fn check_identity(settings: &Settings, theirs: NodeId, founding: &Founding) -> Result<(), ServeError> {
+pub(super) fn check_identity(
+    settings: &Settings,
+    stored_id: NodeId,
+    bootstrap: &BootstrapConfig,
+) -> Result<(), ServeError> {
     let data_dir = || settings.data_dir().to_owned();
-    if theirs != settings.me || founding.cluster() != settings.founding.cluster() {
-        let cluster = founding.cluster().0;
-        return Err(ServeError::OtherNode { data_dir: data_dir(), theirs, cluster, ours: settings.me });
+    if stored_id != settings.me || bootstrap.cluster() != settings.founding.cluster() {
+        let cluster = bootstrap.cluster().0;
+        return Err(ServeError::OtherNode { data_dir: data_dir(), theirs: stored_id, cluster, ours: settings.me });
     }
-    if *founding != settings.founding && !keeps(settings, founding) {
+    if *bootstrap != settings.founding && !may_keep_stored_keyspaces(settings, bootstrap) {
         return Err(ServeError::OtherFounding { data_dir: data_dir() });
     }
     Ok(())
@@ -171,25 +182,25 @@ pub(super) fn check_identity(settings: &Settings, theirs: NodeId, founding: &Fou
 
 /// Returns whether a data directory may keep the keyspaces it was bootstrapped with: the configuration lists none, and
 /// everything else matches. A change of the default keyspaces therefore never stops an existing cluster from starting.
-fn keeps(settings: &Settings, theirs: &Founding) -> bool {
-    let ours = &settings.founding;
-    let rest = |founding: &Founding| (founding.cluster(), founding.partitions(), founding.rf());
-    !settings.names_keyspaces && rest(ours) == rest(theirs) && ours.members() == theirs.members()
+fn may_keep_stored_keyspaces(settings: &Settings, stored: &BootstrapConfig) -> bool {
+    let configured = &settings.founding;
+    let rest = |bootstrap: &BootstrapConfig| (bootstrap.cluster(), bootstrap.partitions(), bootstrap.rf());
+    !settings.names_keyspaces && rest(configured) == rest(stored) && configured.members() == stored.members()
 }
 
-fn name_lost(lost: &[Lost]) -> String {
-    const NAMED: usize = 3;
+fn describe_lost(lost: &[Lost]) -> String {
+    const LISTED_MAX: usize = 3;
     let mut names: Vec<String> = lost
         .iter()
-        .take(NAMED)
+        .take(LISTED_MAX)
         .map(|Lost { first, last, .. }| match last {
             Some(last) if last == first => format!("record {first}"),
             Some(last) => format!("records {first} to {last}"),
             None => format!("all records from {first} on"),
         })
         .collect();
-    if lost.len() > NAMED {
-        names.push(format!("{} more ranges", lost.len() - NAMED));
+    if lost.len() > LISTED_MAX {
+        names.push(format!("{} more ranges", lost.len() - LISTED_MAX));
     }
     names.join(", ")
 }

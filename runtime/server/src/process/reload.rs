@@ -10,24 +10,24 @@ use crate::config::{Sections, Settings};
 use crate::driver::Host;
 
 /// The sections that take effect without a restart.
-const RELOADED: [&str; 2] = ["log", "limits"];
+const RELOADABLE_SECTIONS: [&str; 2] = ["log", "limits"];
 
 /// Applies the reloadable settings of `new`, updates `running` to match, and logs which changes were applied and which
 /// need a restart.
 pub(super) fn apply(running: &mut Settings, new: Settings, host: &Rc<Host>) {
-    let (changed, waiting) = changes(running, &new);
+    let (changed, needs_restart) = changes(running, &new);
     let limits = &new.sections.limits;
     host.set_clients_max(clients_max(limits.max_clients));
     host.set_limits(new.session, limits.waiting.bytes(), limits.peer_buffer.bytes());
-    logging::change(&new.sections.log);
+    logging::reconfigure(&new.sections.log);
     running.sections.log = new.sections.log;
     running.sections.limits = new.sections.limits;
     match changed.as_slice() {
         [] => info!(ev = "config.reload", "configuration reloaded; no changes in [log] or [limits]"),
         changed => info!(ev = "config.reload", "configuration reloaded; changed: {}", changed.join(", ")),
     }
-    if !waiting.is_empty() {
-        warn!(ev = "config.reload", "these changes need a restart: {}", waiting.join(", "));
+    if !needs_restart.is_empty() {
+        warn!(ev = "config.reload", "these changes need a restart: {}", needs_restart.join(", "));
     }
 }
 
@@ -36,12 +36,12 @@ fn changes(running: &Settings, new: &Settings) -> (Vec<String>, Vec<String>) {
     let differs = |(section, key, _): &&(&str, &str, &str)| {
         running.sections.show(section, key) != new.sections.show(section, key)
     };
-    let (changed, mut waiting): (Vec<_>, Vec<_>) =
-        Sections::KEYS.iter().filter(differs).partition(|(section, ..)| RELOADED.contains(section));
+    let (changed, mut needs_restart): (Vec<_>, Vec<_>) =
+        Sections::KEYS.iter().filter(differs).partition(|(section, ..)| RELOADABLE_SECTIONS.contains(section));
     let name = |keys: Vec<&(&str, &str, &str)>| -> Vec<String> {
         keys.into_iter().map(|(section, key, _)| format!("{section}.{key}")).collect()
     };
-    let mut waiting = name(std::mem::take(&mut waiting));
+    let mut needs_restart = name(std::mem::take(&mut needs_restart));
     for (what, is_same) in [
         ("[[member]]", running.members == new.members),
         ("members, partitions or keyspaces", running.founding == new.founding),
@@ -50,8 +50,8 @@ fn changes(running: &Settings, new: &Settings) -> (Vec<String>, Vec<String>) {
         ("the secret in cluster.secret_file", running.secret == new.secret),
     ] {
         if !is_same {
-            waiting.push(what.to_owned());
+            needs_restart.push(what.to_owned());
         }
     }
-    (name(changed), waiting)
+    (name(changed), needs_restart)
 }

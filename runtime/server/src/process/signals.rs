@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_console::stderr::{READER_PATIENCE, stderr};
+use quorate_console::stderr::{READER_TIMEOUT, stderr};
 use quorate_console::{debug, info, warn};
 use signal_hook::consts::signal::*;
 use signal_hook::iterator::Signals;
@@ -26,7 +26,7 @@ use crate::config::{Problems, Settings};
 
 /// The signal that caused a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum ShutdownSignal {
     /// SIGINT or SIGQUIT.
     Interrupted,
     /// SIGTERM.
@@ -35,63 +35,69 @@ pub enum Ended {
 
 /// The action that a signal requests.
 #[derive(Debug)]
-pub(super) enum Asked {
-    End(Ended),
+pub(super) enum SignalRequest {
+    Shutdown(ShutdownSignal),
     /// Apply these settings, as far as possible without a restart.
-    Settings(Box<Settings>),
+    Reload(Box<Settings>),
 }
 
 /// Signals that have no meaning here but would terminate the process by default.
-const MEANINGLESS: &[i32] = &[SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGIO, SIGXCPU, SIGXFSZ];
+const IGNORED: &[i32] = &[SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGIO, SIGXCPU, SIGXFSZ];
 /// The Linux-only signals of that kind: SIGSTKFLT, SIGPWR and the real-time signals that the C library leaves to
 /// programs.
 #[cfg(target_os = "linux")]
-const MEANINGLESS_ON_LINUX: [std::ops::RangeInclusive<i32>; 3] = [16..=16, 30..=30, REALTIME_FIRST..=64];
+const IGNORED_ON_LINUX: [std::ops::RangeInclusive<i32>; 3] = [16..=16, 30..=30, REALTIME_FIRST..=64];
 /// The first available real-time signal. musl reserves one more than glibc.
 #[cfg(target_os = "linux")]
 const REALTIME_FIRST: i32 = if cfg!(target_env = "musl") { 35 } else { 34 };
 #[cfg(not(target_os = "linux"))]
-const MEANINGLESS_ON_LINUX: [std::ops::RangeInclusive<i32>; 0] = [];
+const IGNORED_ON_LINUX: [std::ops::RangeInclusive<i32>; 0] = [];
 
 /// Starts the signal thread. `load` reads the configuration; `is_serving` says whether a graceful shutdown is needed.
 pub(super) fn listen(
     load: impl Fn() -> Result<Settings, Problems> + Send + 'static,
     is_serving: Arc<AtomicBool>,
-) -> std::io::Result<UnboundedReceiver<Asked>> {
+) -> std::io::Result<UnboundedReceiver<SignalRequest>> {
     let signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM])?;
-    for ignored in MEANINGLESS.iter().copied().chain(MEANINGLESS_ON_LINUX.into_iter().flatten()) {
+    for ignored in IGNORED.iter().copied().chain(IGNORED_ON_LINUX.into_iter().flatten()) {
         // Sandboxes and debuggers reserve some signals, which then never reach this process.
         if let Err(error) = signals.add_signal(ignored) {
             debug!(ev = "signal", signal = ignored, "cannot ignore this signal: {error}");
         }
     }
-    let (sender, asked) = unbounded_channel();
-    std::thread::Builder::new().name("signals".to_owned()).spawn(move || hear(signals, &load, &is_serving, &sender))?;
-    Ok(asked)
+    let (sender, receiver) = unbounded_channel();
+    std::thread::Builder::new()
+        .name("signals".to_owned())
+        .spawn(move || handle_signals(signals, &load, &is_serving, &sender))?;
+    Ok(receiver)
 }
 
-fn hear(
+fn handle_signals(
     mut signals: Signals,
     load: &dyn Fn() -> Result<Settings, Problems>,
     is_serving: &AtomicBool,
-    sender: &UnboundedSender<Asked>,
+    sender: &UnboundedSender<SignalRequest>,
 ) {
-    let mut is_ending = false;
-    let mut told = BTreeSet::new();
+    let mut is_stopping = false;
+    let mut logged = BTreeSet::new();
     for signal in signals.forever() {
         match signal {
             SIGINT | SIGQUIT | SIGTERM => {
-                if is_ending || !is_serving.load(Ordering::Relaxed) {
+                if is_stopping || !is_serving.load(Ordering::Relaxed) {
                     info!(ev = "node.stop", signal, "exiting immediately; the next start replays the WAL");
-                    stderr().flush(READER_PATIENCE / 10);
+                    stderr().flush(READER_TIMEOUT / 10);
                     exit(128 + signal);
                 }
-                is_ending = true;
+                is_stopping = true;
                 // The receiver is gone if the node has already stopped by itself.
-                let _ = sender.send(Asked::End(if signal == SIGTERM { Ended::Terminated } else { Ended::Interrupted }));
+                let _ = sender.send(SignalRequest::Shutdown(if signal == SIGTERM {
+                    ShutdownSignal::Terminated
+                } else {
+                    ShutdownSignal::Interrupted
+                }));
             }
             SIGHUP => match load() {
-                Ok(settings) => drop(sender.send(Asked::Settings(Box::new(settings)))),
+                Ok(settings) => drop(sender.send(SignalRequest::Reload(Box::new(settings)))),
                 Err(Problems(problems)) => {
                     let problems = problems.join("; ");
                     warn!(
@@ -100,7 +106,7 @@ fn hear(
                     );
                 }
             },
-            other if told.insert(other) => {
+            other if logged.insert(other) => {
                 info!(ev = "signal", signal = other, "ignored a signal that has no meaning for a node");
             }
             _ => {}

@@ -28,12 +28,12 @@ pub(super) struct Client {
     /// Whether a `MULTI` was rejected and its `EXEC` has not arrived yet.
     pub(super) is_in_refused_transaction: bool,
     peer: String,
-    born: Instant,
+    connected_at: Instant,
     skips_this: bool,
 }
 
 impl Client {
-    pub(super) fn new(id: u64, peer: String, is_authenticated: bool, born: Instant) -> Self {
+    pub(super) fn new(id: u64, peer: String, is_authenticated: bool, connected_at: Instant) -> Self {
         Self {
             protocol: Protocol::Resp2,
             is_authenticated,
@@ -46,7 +46,7 @@ impl Client {
             skips_next: false,
             is_in_refused_transaction: false,
             peer,
-            born,
+            connected_at,
             skips_this: false,
         }
     }
@@ -57,20 +57,20 @@ impl Client {
     }
 
     /// Returns whether the reply to the current request is suppressed.
-    pub(super) fn is_silent(&self) -> bool {
+    pub(super) fn is_reply_suppressed(&self) -> bool {
         self.skips_this || !self.wants_replies
     }
 
     /// Resets the connection to its initial state. `is_authenticated` is true if no password is required.
     pub(super) fn reset(&mut self, is_authenticated: bool) {
         let peer = std::mem::take(&mut self.peer);
-        *self = Self::new(self.id, peer, is_authenticated, self.born);
+        *self = Self::new(self.id, peer, is_authenticated, self.connected_at);
     }
 
     /// Returns the `CLIENT INFO` line.
-    pub(super) fn line(&self, now: Now) -> String {
+    pub(super) fn info_line(&self, now: Now) -> String {
         let Self { id, peer, name, lib_name, lib_version, .. } = self;
-        let age = now.monotonic.since(self.born).as_micros() / 1_000_000;
+        let age = now.monotonic.since(self.connected_at).as_micros() / 1_000_000;
         let resp = self.protocol.number();
         format!(
             "id={id} addr={peer} name={name} age={age} idle=0 flags=N db=0 user=default \

@@ -1,12 +1,12 @@
 //! The definition of a command: one row of the command table.
 
 use super::decode::Request;
-use super::exchange::{Access, Exchange, Turn};
+use super::exchange::{Access, CallContext, Exchange};
 
 /// Executes a command and writes its reply, immediately or once the earlier replies have been written.
-pub(super) type Handler = fn(&mut Exchange, &mut Turn<'_>, &Request<'_>);
+pub(super) type Handler = fn(&mut Exchange, &mut CallContext<'_>, &Request<'_>);
 /// Executes a command on keys, or returns the error line for an invalid request.
-pub(super) type KeyHandler = fn(&mut Exchange, &mut Turn<'_>, &Request<'_>) -> Result<(), String>;
+pub(super) type KeyHandler = fn(&mut Exchange, &mut CallContext<'_>, &Request<'_>) -> Result<(), String>;
 
 /// A command's handler and its class, which determines the checks that run before it.
 #[derive(Clone, Copy, Debug)]
@@ -18,11 +18,11 @@ pub(super) enum Action {
     /// Reads keys, then writes them.
     ReadThenWrite(KeyHandler),
     /// Replies immediately.
-    Answer(Handler),
+    Immediate(Handler),
     /// Changes the connection's state, and so waits until all earlier requests are answered.
     Connection(Handler),
     /// Like `Connection`, but also allowed before authentication.
-    Greeting(Handler),
+    Handshake(Handler),
 }
 
 impl Action {
@@ -32,7 +32,7 @@ impl Action {
             Self::Read(_) => Some(Access::Read),
             Self::Write(_) => Some(Access::Write),
             Self::ReadThenWrite(_) => Some(Access::ReadThenWrite),
-            Self::Answer(_) | Self::Connection(_) | Self::Greeting(_) => None,
+            Self::Immediate(_) | Self::Connection(_) | Self::Handshake(_) => None,
         }
     }
 }
@@ -55,26 +55,26 @@ pub(super) struct Command {
 impl Command {
     /// Returns how `request` accesses its keys, if it has any.
     pub(super) fn access(&self, request: &Request<'_>) -> Option<Access> {
-        let keeps = || (3..request.len()).any(|at| request.arg(at).eq_ignore_ascii_case(b"keepttl"));
+        let has_keepttl = || (3..request.len()).any(|at| request.arg(at).eq_ignore_ascii_case(b"keepttl"));
         match self.action.access() {
             // `KEEPTTL` must first read the old value's TTL.
-            Some(Access::Write) if keeps() => Some(Access::ReadThenWrite),
+            Some(Access::Write) if has_keepttl() => Some(Access::ReadThenWrite),
             access => access,
         }
     }
 
     /// Returns whether the command accepts `args` arguments, including the name.
-    pub(super) fn takes(&self, args: usize) -> bool {
+    pub(super) fn accepts_arg_count(&self, args: usize) -> bool {
         let wanted = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { args >= wanted } else { args == wanted }
     }
 
     /// Returns the positions of the keys in a request with `args` arguments.
-    pub(super) fn key_places(&self, args: usize) -> impl Iterator<Item = usize> + use<> {
+    pub(super) fn key_positions(&self, args: usize) -> impl Iterator<Item = usize> + use<> {
         let [first, last, step] = self.keys;
         let end = if last < 0 { args as i32 + last } else { last };
-        let places = if step == 0 { 0..0 } else { first..end + 1 };
-        places.step_by(step.max(1) as usize).map(|place| place as usize)
+        let positions = if step == 0 { 0..0 } else { first..end + 1 };
+        positions.step_by(step.max(1) as usize).map(|position| position as usize)
     }
 
     /// Returns the flags reported by `COMMAND`.
@@ -82,9 +82,9 @@ impl Command {
         match self.action {
             Action::Read(_) => &["readonly", "fast"],
             Action::Write(_) | Action::ReadThenWrite(_) => &["write"],
-            Action::Answer(_) => &["loading", "stale"],
+            Action::Immediate(_) => &["loading", "stale"],
             Action::Connection(_) => &["noscript", "loading", "stale"],
-            Action::Greeting(_) => &["noscript", "loading", "stale", "fast", "no_auth"],
+            Action::Handshake(_) => &["noscript", "loading", "stale", "fast", "no_auth"],
         }
     }
 }

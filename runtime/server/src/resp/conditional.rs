@@ -3,15 +3,15 @@
 use super::reply::Writer;
 use bytes::Bytes;
 use quorate_core::io::effect::Outcome;
-use quorate_core::types::chain_update::number_of;
+use quorate_core::types::chain_update::parse_integer;
 
 /// The kind of reply that a command expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum ConditionalReply {
     /// `OK`, or null if the condition does not hold.
-    Done,
+    OkOrNull,
     /// The previous value.
-    Before,
+    PreviousValue,
     /// 1, or 0 if the condition does not hold.
     Flag,
     /// The new number: the previous one plus this increment.
@@ -20,39 +20,47 @@ pub(super) enum Told {
     Length(usize),
 }
 
-impl Told {
+impl ConditionalReply {
     /// Returns whether the reply depends on the previous value.
     pub(super) const fn needs_value(self) -> bool {
         match self {
-            Self::Before | Self::Sum(_) | Self::Length(_) => true,
-            Self::Done | Self::Flag => false,
+            Self::PreviousValue | Self::Sum(_) | Self::Length(_) => true,
+            Self::OkOrNull | Self::Flag => false,
         }
     }
 }
 
 /// Writes the reply or error for `outcome` and returns `None`. If the reply is the previous value, returns that
 /// instead, for the caller to append without copying.
-pub(super) fn tell(told: Told, outcome: Outcome, writer: &mut Writer<'_>) -> Option<Option<Bytes>> {
-    let (is_done, there) = match outcome {
+pub(super) fn write_reply(
+    reply_kind: ConditionalReply,
+    outcome: Outcome,
+    writer: &mut Writer<'_>,
+) -> Option<Option<Bytes>> {
+    let (is_applied, previous) = match outcome {
         Outcome::Stored => (true, None),
         Outcome::Changed { before } => (true, before),
         Outcome::Unmet { held } => (false, held),
         other => unreachable!("{other:?} is not an outcome of a conditional write"),
     };
-    match told {
-        Told::Before => return Some(there),
-        Told::Done if is_done => writer.ok(),
-        Told::Done => writer.null(),
-        Told::Flag => writer.integer(i64::from(is_done)),
-        Told::Sum(by) if is_done => {
-            let before = there.map_or(0, |value| {
-                number_of(&value).expect("the increment succeeded, so the previous value was an integer")
+    match reply_kind {
+        ConditionalReply::PreviousValue => return Some(previous),
+        ConditionalReply::OkOrNull if is_applied => writer.ok(),
+        ConditionalReply::OkOrNull => writer.null(),
+        ConditionalReply::Flag => writer.integer(i64::from(is_applied)),
+        ConditionalReply::Sum(by) if is_applied => {
+            let before = previous.map_or(0, |value| {
+                parse_integer(&value).expect("the increment succeeded, so the previous value was an integer")
             });
             writer.integer(before + by);
         }
-        Told::Sum(_) => writer.error("ERR value is not an integer or out of range"),
-        Told::Length(more) if is_done => writer.integer((there.map_or(0, |value| value.len()) + more) as i64),
-        Told::Length(_) => writer.error("ERR the resulting value would exceed storage.max_value; nothing was written"),
+        ConditionalReply::Sum(_) => writer.error("ERR value is not an integer or out of range"),
+        ConditionalReply::Length(appended) if is_applied => {
+            writer.integer((previous.map_or(0, |value| value.len()) + appended) as i64)
+        }
+        ConditionalReply::Length(_) => {
+            writer.error("ERR the resulting value would exceed storage.max_value; nothing was written")
+        }
     }
     None
 }

@@ -19,24 +19,24 @@ const KEYS_MAX: usize = 1_024;
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// The value that replaces the key when a session token is authenticated.
-const OF_SESSION: &[u8] = b"";
+const SESSION_TOKEN_KEY: &[u8] = b"";
 
 /// The causal contexts that one connection has seen. Allocates nothing until the first is stored. See the module
 /// documentation.
 #[derive(Default)]
-pub(super) struct Contexts {
+pub(super) struct ContextCache {
     known: Option<Box<Cache<Key, CausalContext>>>,
     /// Whether session mode is on: contexts of all keys are remembered, and reads pass them along.
     pub(super) is_session: bool,
 }
 
-impl std::fmt::Debug for Contexts {
+impl std::fmt::Debug for ContextCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Contexts({})", self.known.as_ref().map_or(0, |known| known.len()))
     }
 }
 
-impl Contexts {
+impl ContextCache {
     /// Stores the context that a response returned for `key`.
     pub(super) fn remember(&mut self, key: Key, context: CausalContext) {
         self.known.get_or_insert_with(|| Box::new(Cache::new(KEYS_MAX))).insert(key, context);
@@ -55,17 +55,17 @@ impl Contexts {
         for (key, context) in known {
             let (key, context) = (key.bytes(), context.to_bytes());
             if bytes.len() + 4 + key.len() + context.len() <= TOKEN_BYTES_MAX {
-                for part in [&key[..], &context] {
+                for field in [&key[..], &context] {
                     bytes.extend(
-                        u16::try_from(part.len())
+                        u16::try_from(field.len())
                             .expect("the key and context are within TOKEN_BYTES_MAX")
                             .to_le_bytes(),
                     );
-                    bytes.extend(part);
+                    bytes.extend(field);
                 }
             }
         }
-        tokens.seal_bytes(OF_SESSION, bytes)
+        tokens.sign_bytes(SESSION_TOKEN_KEY, bytes)
     }
 
     /// Resumes the session encoded in `token`.
@@ -73,10 +73,10 @@ impl Contexts {
     /// # Errors
     /// Returns [`NotAToken`] if the token is invalid. The state is then unchanged.
     pub(super) fn resume(&mut self, tokens: &Tokens, token: &[u8]) -> Result<(), NotAToken> {
-        let bytes = tokens.open_bytes(OF_SESSION, token)?;
+        let bytes = tokens.verify_bytes(SESSION_TOKEN_KEY, token)?;
         let (mut rest, mut known) = (&bytes[..], Vec::new());
         while !rest.is_empty() {
-            let [key, context] = [part(&mut rest)?, part(&mut rest)?];
+            let [key, context] = [take_field(&mut rest)?, take_field(&mut rest)?];
             let key = Key::new(key.to_vec().into()).map_err(|_| NotAToken)?;
             known.push((key, CausalContext::from_bytes(context).map_err(|_| NotAToken)?));
         }
@@ -87,11 +87,11 @@ impl Contexts {
 }
 
 /// Splits the next length-prefixed field off the front of `rest`.
-fn part<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], NotAToken> {
+fn take_field<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], NotAToken> {
     let (length, after) = rest.split_first_chunk().ok_or(NotAToken)?;
-    let (part, after) = after.split_at_checked(usize::from(u16::from_le_bytes(*length))).ok_or(NotAToken)?;
+    let (field, after) = after.split_at_checked(usize::from(u16::from_le_bytes(*length))).ok_or(NotAToken)?;
     *rest = after;
-    Ok(part)
+    Ok(field)
 }
 
 #[cfg(test)]
@@ -100,19 +100,19 @@ mod tests {
     use quorate_core::types::version::{Summary, Version};
 
     #[test]
-    fn a_session_goes_on_elsewhere_with_its_newest_keys() {
+    fn resumed_session_keeps_newest_keys() {
         let tokens = Tokens::of("fruit", None);
         let context = |at: u64| CausalContext::of(Summary::of(format!("{at}.n1.i1.{at}").parse::<Version>().unwrap()));
         let key = |at: u64| Key::new(format!("{at:0>500}").into()).unwrap();
-        let mut session = Contexts::default();
+        let mut session = ContextCache::default();
         (1..=100).for_each(|at| session.remember(key(at), context(at)));
         let token = session.token(&tokens);
         assert!(token.len() < 2 * TOKEN_BYTES_MAX + 100);
-        let mut other = Contexts::default();
+        let mut other = ContextCache::default();
         other.resume(&tokens, token.as_bytes()).unwrap();
         assert!(other.is_session && other.get(&key(100)) == Some(context(100)) && other.get(&key(1)).is_none());
         for wrong in ["", "q3", &token[..token.len() - 2], &tokens.encode(b"k", &context(1))] {
-            assert_eq!(Contexts::default().resume(&tokens, wrong.as_bytes()), Err(NotAToken), "{wrong}");
+            assert_eq!(ContextCache::default().resume(&tokens, wrong.as_bytes()), Err(NotAToken), "{wrong}");
         }
     }
 }

@@ -162,7 +162,7 @@ impl Decoder {
                     let Some(&first) = input.first() else { return Ok(Progress::Incomplete { bytes_needed: 1 }) };
                     self.start(first)?;
                     if first == b'*' {
-                        let Some((count, next)) = length_line(input, 1).map_err(|()| Malformed::Count)? else {
+                        let Some((count, next)) = parse_length_line(input, 1).map_err(|()| Malformed::Count)? else {
                             return Ok(Progress::Incomplete { bytes_needed: input.len() + 1 });
                         };
                         // Redis treats an empty or null array as no request.
@@ -178,22 +178,23 @@ impl Decoder {
                     self.stage = if self.skipped > 0 { Stage::Skipped } else { Stage::Complete };
                 }
                 Stage::Length { args_left } => {
-                    let Some(&mark) = input.get(self.at) else {
+                    let Some(&prefix) = input.get(self.at) else {
                         return Ok(Progress::Incomplete { bytes_needed: self.at + 1 });
                     };
-                    if mark != b'$' {
-                        return Err(Malformed::NotABulk { found: mark });
+                    if prefix != b'$' {
+                        return Err(Malformed::NotABulk { found: prefix });
                     }
-                    let Some((bytes, next)) = length_line(input, self.at + 1).map_err(|()| Malformed::Length)? else {
+                    let Some((bytes, next)) = parse_length_line(input, self.at + 1).map_err(|()| Malformed::Length)?
+                    else {
                         return Ok(Progress::Incomplete { bytes_needed: input.len() + 1 });
                     };
                     let bytes = usize::try_from(bytes).map_err(|_| Malformed::Length)?;
                     let end = next.saturating_add(bytes).saturating_add(2);
-                    let (whole, args_left) = (self.skipped.saturating_add(end), args_left - 1);
-                    if whole > bounds.frame_bytes_max.max(bounds.skip_bytes_max) {
+                    let (total_bytes, args_left) = (self.skipped.saturating_add(end), args_left - 1);
+                    if total_bytes > bounds.frame_bytes_max.max(bounds.skip_bytes_max) {
                         return Err(Malformed::FrameTooLong { bytes_max: bounds.frame_bytes_max });
                     }
-                    if self.skipped > 0 || whole > bounds.frame_bytes_max {
+                    if self.skipped > 0 || total_bytes > bounds.frame_bytes_max {
                         self.args.clear();
                         self.stage = Stage::Skip { bytes_left: end - 2, args_left };
                     } else {
@@ -235,7 +236,7 @@ impl Decoder {
                     self.stage = Stage::Length { args_left };
                 }
                 Stage::Inline => {
-                    if !self.inline_line(input, bounds)? {
+                    if !self.parse_inline_line(input, bounds)? {
                         return Ok(Progress::Incomplete { bytes_needed: input.len() + 1 });
                     }
                     self.stage = Stage::Complete;
@@ -298,7 +299,7 @@ impl Decoder {
     }
 
     /// Looks for the end of the line and splits it into arguments. Returns false if the line is still incomplete.
-    fn inline_line(&mut self, input: &[u8], bounds: Bounds) -> Result<bool, Malformed> {
+    fn parse_inline_line(&mut self, input: &[u8], bounds: Bounds) -> Result<bool, Malformed> {
         let too_long = Malformed::FrameTooLong { bytes_max: bounds.frame_bytes_max.min(INLINE_BYTES_MAX) };
         let bytes_max = bounds.frame_bytes_max.min(INLINE_BYTES_MAX);
         let Some(found) = memchr::memchr(b'\n', &input[self.at..]) else {
@@ -327,7 +328,7 @@ impl Decoder {
                 return Err(Malformed::TooManyArgs { args_max: bounds.args_max });
             }
             let start = self.inline.len() as u32;
-            rest = word(rest, &mut self.inline)?.trim_ascii_start();
+            rest = parse_word(rest, &mut self.inline)?.trim_ascii_start();
             self.args.push(start..self.inline.len() as u32);
         }
         Ok(())
@@ -346,7 +347,7 @@ fn is_http(line: &[u8]) -> bool {
 
 /// Parses a decimal number followed by CR LF, starting at `at`. Returns the number and the next offset, or `None` if
 /// the line is incomplete.
-fn length_line(input: &[u8], at: usize) -> Result<Option<(i64, usize)>, ()> {
+fn parse_length_line(input: &[u8], at: usize) -> Result<Option<(i64, usize)>, ()> {
     let line = &input[at..input.len().min(at + LENGTH_LINE_BYTES_MAX)];
     let (is_negative, digits) = match line.split_first() {
         Some((b'-', digits)) => (true, digits),
@@ -374,12 +375,12 @@ fn length_line(input: &[u8], at: usize) -> Result<Option<(i64, usize)>, ()> {
 }
 
 /// Appends the first word of `line` to `out` and returns what follows it.
-fn word<'a>(line: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], Malformed> {
+fn parse_word<'a>(line: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], Malformed> {
     let mut rest = line;
     while let Some((&byte, after)) = rest.split_first() {
         match byte {
-            b'"' => return ended(double_quoted(after, out)?),
-            b'\'' => return ended(single_quoted(after, out)?),
+            b'"' => return expect_word_end(double_quoted(after, out)?),
+            b'\'' => return expect_word_end(single_quoted(after, out)?),
             byte if byte.is_ascii_whitespace() => break,
             byte => out.push(byte),
         }
@@ -389,7 +390,7 @@ fn word<'a>(line: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], Malformed> {
 }
 
 /// Checks that a closing quote is followed by whitespace or the end of the line.
-fn ended(rest: &[u8]) -> Result<&[u8], Malformed> {
+fn expect_word_end(rest: &[u8]) -> Result<&[u8], Malformed> {
     match rest.first() {
         Some(byte) if !byte.is_ascii_whitespace() => Err(Malformed::Quotes),
         Some(_) | None => Ok(rest),

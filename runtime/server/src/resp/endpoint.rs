@@ -35,11 +35,11 @@ pub struct SessionLimits {
 
 impl SessionLimits {
     /// Maximum request size for an unauthenticated client.
-    pub const FRAME_BYTES_MAX_STRANGER: usize = 16 << 10;
+    pub const FRAME_BYTES_MAX_UNAUTHENTICATED: usize = 16 << 10;
     /// An oversized request that declares at most this size is skipped. A larger one closes the connection.
     pub const SKIP_BYTES_MAX: usize = 64 << 20;
     /// Maximum number of arguments for an unauthenticated client.
-    pub const ARGS_MAX_STRANGER: usize = 8;
+    pub const ARGS_MAX_UNAUTHENTICATED: usize = 8;
 }
 
 impl Default for SessionLimits {

@@ -6,14 +6,14 @@
 
 use crate::observe::health::Health;
 use crate::observe::metrics::{Level, RequestResult};
-use crate::view::clock_doubt;
+use crate::view::describe_clock_problem;
 use bytes::Bytes;
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
 use quorate_core::types::keyspace::{Consistency, Keyspace, Levels, Mode, Need, Regional, Versions};
 
 /// The consistency level and keyspace of a request, as needed for its reply and its metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(super) struct ReplyContext {
     /// The requested consistency level.
     pub(super) consistency: Consistency,
     /// Index of the key's keyspace. `None` if no keyspace matches, or for a multi-key request.
@@ -26,7 +26,7 @@ pub(super) struct Asked {
     pub(super) is_read: bool,
 }
 
-impl Asked {
+impl ReplyContext {
     /// Resolves a consistency level in a keyspace.
     pub(super) fn new(keyspace: Option<(usize, &Keyspace)>, consistency: Consistency, is_read: bool) -> Self {
         let need = keyspace.and_then(|(_, keyspace)| keyspace.need(consistency, is_read).ok());
@@ -40,20 +40,20 @@ impl Asked {
     }
 
     /// Returns whether the key's versions are timestamps, rather than only an order.
-    pub(super) fn is_dated(&self) -> bool {
+    pub(super) fn has_timestamps(&self) -> bool {
         self.mode.is_some_and(|mode| mode.rules().versions != Versions::Head)
     }
 
     /// Returns the level as shown in a `META` reply.
     pub(super) fn level_text(&self) -> String {
-        let counted = || match self.need {
+        let as_quorum = || match self.need {
             Some(Need::Regional(level)) => level.name().to_owned(),
             need => format!("{}={}", if self.is_read { "r" } else { "w" }, need.map_or(0, Need::at_least)),
         };
         match (self.mode.map(|mode| mode.rules().levels), self.consistency) {
             (Some(Levels::Majority), _) | (_, Consistency::Linearizable) => "linearizable".to_owned(),
             (_, Consistency::Keyspace | Consistency::Homes(_) | Consistency::Nodes(_) | Consistency::Regional(_)) => {
-                counted()
+                as_quorum()
             }
             (_, Consistency::One | Consistency::Own) => "one".to_owned(),
             (_, Consistency::Two) => "two".to_owned(),
@@ -80,7 +80,7 @@ impl Asked {
 }
 
 /// Maps an outcome to its metric label.
-pub(super) fn result(outcome: &Outcome) -> RequestResult {
+pub(super) fn request_result(outcome: &Outcome) -> RequestResult {
     match outcome {
         Outcome::Values(_) | Outcome::Stored | Outcome::Changed { .. } => RequestResult::Ok,
         Outcome::Missing | Outcome::Unmet { .. } => RequestResult::Miss,
@@ -95,7 +95,9 @@ pub(super) fn result(outcome: &Outcome) -> RequestResult {
 pub(super) fn value_bytes(outcome: &Outcome) -> usize {
     match outcome {
         Outcome::Values(values) => values.iter().map(Bytes::len).sum(),
-        Outcome::Changed { before: there } | Outcome::Unmet { held: there } => there.as_ref().map_or(0, Bytes::len),
+        Outcome::Changed { before: previous } | Outcome::Unmet { held: previous } => {
+            previous.as_ref().map_or(0, Bytes::len)
+        }
         Outcome::Missing | Outcome::Stored | Outcome::Unknown => 0,
         Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) => 0,
     }
@@ -108,7 +110,7 @@ pub(super) fn is_failure(outcome: &Outcome) -> bool {
 }
 
 /// Returns whether the request failed to reach a quorum.
-pub(super) fn is_shortfall(outcome: &Outcome) -> bool {
+pub(super) fn is_quorum_failure(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Unavailable(Unavailable::TimedOut { .. } | Unavailable::Behind) => true,
         Outcome::Unavailable(Unavailable::TooManyRefusals { .. } | Unavailable::Silent { .. }) => true,
@@ -122,15 +124,19 @@ pub(super) fn is_shortfall(outcome: &Outcome) -> bool {
 
 /// Returns the error line for a response, or `None` if the request succeeded. `health` is called only if the message
 /// depends on the state of the cluster.
-pub(super) fn error(response: &ClientResponse, asked: &Asked, health: impl FnOnce() -> Health) -> Option<String> {
-    let nothing = if asked.is_read { "" } else { "; nothing was written" };
+pub(super) fn error_line(
+    response: &ClientResponse,
+    reply_context: &ReplyContext,
+    health: impl FnOnce() -> Health,
+) -> Option<String> {
+    let write_note = if reply_context.is_read { "" } else { "; nothing was written" };
     let text = match &response.outcome {
         Outcome::Values(_) | Outcome::Missing | Outcome::Stored => return None,
         Outcome::Changed { .. } | Outcome::Unmet { .. } => return None,
         Outcome::Unavailable(Unavailable::Starting) => {
             let Health { awaited, disk, .. } = health();
             let why = match (&awaited[..], disk.first()) {
-                (_, Some(trouble)) => format!("this node cannot start: {trouble}"),
+                (_, Some(alarm)) => format!("this node cannot start: {alarm}"),
                 ([], None) => "this node has just started".to_owned(),
                 (awaited, None) => {
                     format!(
@@ -146,16 +152,16 @@ pub(super) fn error(response: &ClientResponse, asked: &Asked, health: impl FnOnc
                 .to_owned()
         }
         Outcome::Unavailable(Unavailable::ClockDoubted { ahead_micros }) => {
-            format!("TRYAGAIN {}; nothing was written, use another node", clock_doubt(*ahead_micros))
+            format!("TRYAGAIN {}; nothing was written, use another node", describe_clock_problem(*ahead_micros))
         }
         Outcome::Unavailable(Unavailable::TimedOut { have, need }) => {
-            format!("QUORUM have {have} need {need} (timed out{nothing})")
+            format!("QUORUM have {have} need {need} (timed out{write_note})")
         }
         Outcome::Unavailable(Unavailable::Behind) => {
             "TRYAGAIN behind: no reachable replica has the version that this client has already seen".to_owned()
         }
         Outcome::Unavailable(Unavailable::TooManyRefusals { have, need }) => {
-            format!("QUORUM have {have} need {need} (the others refused{nothing})")
+            format!("QUORUM have {have} need {need} (the others refused{write_note})")
         }
         Outcome::Unavailable(Unavailable::Silent { have, need }) => {
             format!("QUORUM have {have} need {need} (cannot reach {}; nothing was done)", health().unreachable())
@@ -165,13 +171,13 @@ pub(super) fn error(response: &ClientResponse, asked: &Asked, health: impl FnOnc
             format!("TRYAGAIN overloaded, nothing was done; retry after {millis} ms")
         }
         Outcome::Refused(RequestRefusal::TooManySiblings { values }) => format!(
-            "ERR the key has {values} unmerged siblings{nothing}: read them with Q.GET META and write the merged \
+            "ERR the key has {values} unmerged siblings{write_note}: read them with Q.GET META and write the merged \
              value with its CTX"
         ),
-        Outcome::Refused(refused) => refusal(refused),
+        Outcome::Refused(refused) => refusal_line(refused),
         Outcome::Unknown => {
             let have = response.acks;
-            let need = match asked.need {
+            let need = match reply_context.need {
                 Some(Need::Regional(level)) => level.name().to_owned(),
                 need => need.map_or(0, Need::at_least).to_string(),
             };
@@ -188,7 +194,7 @@ pub(super) fn error(response: &ClientResponse, asked: &Asked, health: impl FnOnc
     Some(text)
 }
 
-fn refusal(refused: &RequestRefusal) -> String {
+fn refusal_line(refused: &RequestRefusal) -> String {
     match refused {
         RequestRefusal::NoKeyspace => {
             "ERR no keyspace matches this key; a keyspace with prefix \"\" in the configuration would match all keys"
@@ -266,12 +272,12 @@ mod tests {
             superseded: None,
             lasts: None,
         };
-        error(&response, &Asked::new(Some((0, &keyspace)), Consistency::Keyspace, is_read), Health::default)
+        error_line(&response, &ReplyContext::new(Some((0, &keyspace)), Consistency::Keyspace, is_read), Health::default)
             .unwrap_or_default()
     }
 
     #[test]
-    fn each_bad_end_has_its_words() {
+    fn each_failure_has_its_error_line() {
         const NONE: &str = "0.n0.i0.0";
         for (outcome, expected) in [
             (Outcome::Stored, ""),
@@ -303,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_is_named_as_it_was_kept() {
+    fn level_text_reports_effective_level() {
         let lww = Keyspace::new(Bytes::new(), Mode::Lww, [3, 1, 2]);
         let register = Keyspace { mode: Mode::Register, ..lww.clone() };
         for (keyspace, consistency, is_read, expected) in [
@@ -313,7 +319,7 @@ mod tests {
             (&lww, Consistency::Quorum, true, "quorum"),
             (&register, Consistency::Keyspace, true, "linearizable"),
         ] {
-            assert_eq!(Asked::new(Some((0, keyspace)), consistency, is_read).level_text(), expected);
+            assert_eq!(ReplyContext::new(Some((0, keyspace)), consistency, is_read).level_text(), expected);
         }
     }
 }

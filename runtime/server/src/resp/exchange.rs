@@ -8,12 +8,12 @@
 //! assumed to read large values, which allows only a few concurrent reads, and each reply corrects the estimate.
 
 use super::client::{Client, ConnectionLevels};
-use super::contexts::Contexts;
+use super::contexts::ContextCache;
 use super::decode::Request;
 use super::endpoint::{Endpoint, SessionLimits};
-use super::errors::{self, Asked};
+use super::errors::{self, ReplyContext};
 use super::output::Output;
-use super::pipeline::{self, Join, JoinKind, KeyMarks, Part, Shape, Slot, State};
+use super::pipeline::{self, Join, JoinKind, KeyMarks, Part, ReplyShape, Slot, State};
 use super::render;
 use super::reply::Writer;
 use crate::observe::metrics::Op;
@@ -48,14 +48,14 @@ pub enum CallRequest {
     /// A request to the node. Its response must be returned through `Session::complete`.
     Node(ClientRequest),
     /// A request to the host for a page of local keys. The result is returned through `Session::listed`.
-    Keys(Wanted),
+    Keys(ScanRequest),
     /// A request to the host for the replicas that missed a write of this key. The result is returned the same way.
     Missed(Key),
 }
 
 /// The parameters of a `SCAN`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct ScanRequest {
     /// 0 to start, then the cursor from the previous reply.
     pub cursor: u64,
     /// Approximate number of keys per page.
@@ -69,7 +69,7 @@ pub struct Wanted {
 
 /// The result of a call to the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Listed {
+pub enum ListingResult {
     /// A page of keys.
     Keys {
         /// The cursor for the next page; 0 at the end.
@@ -109,7 +109,7 @@ pub enum CloseReason {
 
 /// The context in which a request is handled: the current time, and the list that collects its calls.
 #[derive(Debug)]
-pub(super) struct Turn<'a> {
+pub(super) struct CallContext<'a> {
     pub(super) now: Now,
     pub(super) calls: &'a mut Vec<SessionCall>,
 }
@@ -124,10 +124,10 @@ pub(super) enum Access {
 
 /// The information needed later to build a request's reply.
 #[derive(Clone, Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingReply {
     op: Op,
-    shape: Shape,
-    asked: Asked,
+    shape: ReplyShape,
+    reply_context: ReplyContext,
     /// The key of a single-key call that writes, or whose context is returned or remembered.
     pub(super) key: Option<Key>,
     /// The value that such a call writes; `None` for a delete.
@@ -142,7 +142,7 @@ pub(super) struct Exchange {
     pub(super) client: Client,
     pub(super) output: Output,
     pub(super) close: Close,
-    pub(super) contexts: Contexts,
+    pub(super) contexts: ContextCache,
     slots: VecDeque<Slot>,
     /// Sequence number of the first slot.
     first_slot: u64,
@@ -151,18 +151,18 @@ pub(super) struct Exchange {
     new_marks: Vec<u32>,
     /// Number of keys in the request being accepted.
     new_keys: usize,
-    calls_open: usize,
+    calls_in_flight: usize,
     pub(super) in_flight_bytes: usize,
     /// Bytes of finished replies that wait for earlier requests.
     pub(super) held_bytes: usize,
     /// Estimated size of the next read's reply.
-    pub(super) read_charge: usize,
+    pub(super) read_bytes_estimate: usize,
     /// This connection's contribution to [`Endpoint::occupied`].
     occupied: usize,
 }
 
 /// A connection with no more unread output than this is considered to be keeping up.
-const UNREAD_BYTES: usize = 64 << 10;
+const UNREAD_BYTES_TOLERATED: usize = 64 << 10;
 
 impl Drop for Exchange {
     fn drop(&mut self) {
@@ -179,16 +179,16 @@ impl Exchange {
             client,
             output: Output::default(),
             close: Close::No,
-            contexts: Contexts::default(),
+            contexts: ContextCache::default(),
             slots: VecDeque::new(),
             first_slot: 0,
             marks: KeyMarks::default(),
             new_marks: Vec::new(),
             new_keys: 0,
-            calls_open: 0,
+            calls_in_flight: 0,
             in_flight_bytes: 0,
             held_bytes: 0,
-            read_charge: Config::VALUE_BYTES_LIMIT,
+            read_bytes_estimate: Config::VALUE_BYTES_LIMIT,
             occupied: 0,
         }
     }
@@ -207,13 +207,15 @@ impl Exchange {
                 State::Joining(join) => {
                     for (part, state) in join.parts.iter().enumerate() {
                         match state {
-                            Part::Open(_) => calls.push(pipeline::sequence(number, part)),
-                            Part::OpenAgain(..) => calls.push(pipeline::sequence(number, part + pipeline::SECOND_STEP)),
+                            Part::InFlight(_) => calls.push(pipeline::sequence(number, part)),
+                            Part::SecondStep(..) => {
+                                calls.push(pipeline::sequence(number, part + pipeline::SECOND_STEP))
+                            }
                             Part::Missing | Part::Done | Part::Value(_) | Part::Failed => {}
                         }
                     }
                 }
-                State::Answered(..) | State::Written(_) => {}
+                State::Answered(..) | State::Encoded(_) => {}
             }
         }
         calls
@@ -221,8 +223,8 @@ impl Exchange {
 
     /// Returns whether a request without keys can be accepted now. `after_all` means that it must wait for all earlier
     /// requests.
-    pub(super) fn has_room(&mut self, after_all: bool) -> bool {
-        self.begin();
+    pub(super) fn can_accept(&mut self, after_all: bool) -> bool {
+        self.reset_new_marks();
         if self.is_output_full() {
             return false;
         }
@@ -231,13 +233,13 @@ impl Exchange {
 
     /// Returns whether a request on `keys` can be accepted now, and prepares their marks for [`Self::send`]. A command
     /// that both reads and writes a key marks it twice.
-    pub(super) fn has_room_for<'a>(
+    pub(super) fn can_accept_keys<'a>(
         &mut self,
         access: Access,
         keys: impl Iterator<Item = &'a [u8]>,
         request: &Request<'_>,
     ) -> bool {
-        self.begin();
+        self.reset_new_marks();
         if self.is_output_full() {
             return false;
         }
@@ -256,12 +258,12 @@ impl Exchange {
                 // One coordinator's writes to a key are ordered by their timestamps. They must be serialized here if
                 // the timestamp is chosen after a query, or if the second write depends on the outcome of the first.
                 let view = self.endpoint.cluster.view();
-                if view.founding().keyspace(key).is_some_and(|keyspace| keyspace.rules().versions != Versions::Clock) {
+                if view.bootstrap().keyspace(key).is_some_and(|keyspace| keyspace.rules().versions != Versions::Clock) {
                     return false;
                 }
             }
         }
-        if self.new_marks.iter().any(|&mark| self.marks.has_opposite(mark)) {
+        if self.new_marks.iter().any(|&mark| self.marks.has_read_write_conflict(mark)) {
             return false;
         }
         let answers = if access == Access::Write { 0 } else { self.new_keys };
@@ -269,11 +271,11 @@ impl Exchange {
         let bytes = self.in_flight_bytes + self.held_bytes + self.output.len();
         // A request that exceeds the limits by itself runs alone.
         self.slots.is_empty()
-            || (self.calls_open.max(self.slots.len()) + self.new_keys <= limits.in_flight_max
+            || (self.calls_in_flight.max(self.slots.len()) + self.new_keys <= limits.in_flight_max
                 && bytes.saturating_add(self.charge(answers, request)) <= limits.in_flight_bytes_max)
     }
 
-    fn begin(&mut self) {
+    fn reset_new_marks(&mut self) {
         self.new_marks.clear();
         self.new_keys = 0;
     }
@@ -281,14 +283,14 @@ impl Exchange {
     /// Returns whether too much output is unread. The threshold is half the limit, so that one more reply cannot get
     /// the connection closed.
     fn is_output_full(&mut self) -> bool {
-        self.account();
+        self.update_buffer_usage();
         let (limits, unread) = (self.limits(), self.output.len() + self.held_bytes);
         unread > limits.output_bytes_max / 2
-            || unread > UNREAD_BYTES && self.endpoint.occupied.get() > limits.all_bytes_max
+            || unread > UNREAD_BYTES_TOLERATED && self.endpoint.occupied.get() > limits.all_bytes_max
     }
 
     /// Updates this connection's contribution to the node-wide buffer usage.
-    pub(super) fn account(&mut self) {
+    pub(super) fn update_buffer_usage(&mut self) {
         let (now, all) = (self.in_flight_bytes + self.held_bytes + self.output.len(), &self.endpoint.occupied);
         all.set(all.get() - self.occupied + now);
         self.occupied = now;
@@ -296,67 +298,84 @@ impl Exchange {
 
     /// Estimates the bytes needed for a request and `answers` replies with values.
     fn charge(&self, answers: usize, request: &Request<'_>) -> usize {
-        self.read_charge.saturating_mul(answers).saturating_add(REPLY_OVERHEAD + request.bytes())
+        self.read_bytes_estimate.saturating_mul(answers).saturating_add(REPLY_OVERHEAD + request.bytes())
     }
 
     /// Returns the reply information for the request being accepted.
-    pub(super) fn pending(&self, op: Op, shape: Shape, asked: Asked, request: &Request<'_>) -> Pending {
-        let answers = if asked.is_read { self.new_keys } else { 0 };
+    pub(super) fn pending(
+        &self,
+        op: Op,
+        shape: ReplyShape,
+        reply_context: ReplyContext,
+        request: &Request<'_>,
+    ) -> PendingReply {
+        let answers = if reply_context.is_read { self.new_keys } else { 0 };
         let charge = self.charge(answers, request);
-        Pending { op, shape, asked, key: None, value: None, charge }
+        PendingReply { op, shape, reply_context, key: None, value: None, charge }
     }
 
     /// Sends one request to the node and opens its slot.
-    pub(super) fn send(&mut self, turn: &mut Turn<'_>, reply: Pending, request: ClientRequest) {
-        let number = self.open(turn.now, State::Waiting, reply);
+    pub(super) fn send(&mut self, turn: &mut CallContext<'_>, reply: PendingReply, request: ClientRequest) {
+        let number = self.open_slot(turn.now, State::Waiting, reply);
         self.call(number, 0, request, turn.calls);
     }
 
     /// Sends one request per key and opens a single slot for all of them.
-    pub(super) fn send_joined(
+    pub(super) fn send_multi_key(
         &mut self,
-        turn: &mut Turn<'_>,
+        turn: &mut CallContext<'_>,
         kind: JoinKind,
-        reply: Pending,
+        reply: PendingReply,
         requests: Vec<(Key, Command)>,
     ) {
-        let join = Join::new(kind, requests.iter().map(|(key, _)| Part::Open(key.clone())).collect());
-        let consistency = reply.asked.consistency;
-        let number = self.open(turn.now, State::Joining(Box::new(join)), reply);
+        let join = Join::new(kind, requests.iter().map(|(key, _)| Part::InFlight(key.clone())).collect());
+        let consistency = reply.reply_context.consistency;
+        let number = self.open_slot(turn.now, State::Joining(Box::new(join)), reply);
         for (part, (key, command)) in requests.into_iter().enumerate() {
             let request = ClientRequest { id: None, key, timeout: None, consistency, command };
             self.call(number, part, request, turn.calls);
         }
     }
 
-    fn open(&mut self, now: Now, state: State, reply: Pending) -> u64 {
+    fn open_slot(&mut self, now: Now, state: State, reply: PendingReply) -> u64 {
         let number = self.first_slot + self.slots.len() as u64;
         let marks = self.new_marks.len();
         self.marks.extend(self.new_marks.drain(..));
         self.in_flight_bytes += reply.charge;
-        let Pending { op, shape, asked, key, value, charge } = reply;
+        let PendingReply { op, shape, reply_context, key, value, charge } = reply;
         let started_micros = now.monotonic.as_micros();
-        let is_silent = self.client.is_silent();
-        self.slots.push_back(Slot { state, op, shape, asked, key, value, started_micros, charge, marks, is_silent });
+        let is_silent = self.client.is_reply_suppressed();
+        self.slots.push_back(Slot {
+            state,
+            op,
+            shape,
+            reply_context,
+            key,
+            value,
+            started_micros,
+            charge,
+            marks,
+            is_silent,
+        });
         number
     }
 
     /// Returns the consistency level of a request: its own if it specifies one, otherwise the connection's default if
     /// the keyspace supports levels.
-    pub(super) fn level(&self, key: &Key, said: Consistency, is_read: bool) -> Consistency {
+    pub(super) fn level(&self, key: &Key, requested: Consistency, is_read: bool) -> Consistency {
         let ConnectionLevels { read, write } = self.client.levels;
         let level = if is_read { read } else { write };
-        if said != Consistency::Keyspace || level == Consistency::Keyspace {
-            return said;
+        if requested != Consistency::Keyspace || level == Consistency::Keyspace {
+            return requested;
         }
         let view = self.endpoint.cluster.view();
         let has_levels = |(_, keyspace): (usize, &Keyspace)| keyspace.rules().levels == Levels::PerRequest;
-        if view.keyspace(key.bytes()).is_some_and(has_levels) { level } else { said }
+        if view.keyspace(key.bytes()).is_some_and(has_levels) { level } else { requested }
     }
 
     /// Attaches the session's context, so that a read returns nothing older than what the session has seen and a write
     /// supersedes it.
-    fn say_what_was_seen(&self, request: &mut ClientRequest) {
+    fn attach_session_context(&self, request: &mut ClientRequest) {
         let has_siblings = self.endpoint.cluster.has_siblings(&request.key);
         match &mut request.command {
             Command::Put { context, .. } | Command::Delete { context, .. } if context.is_none() && !has_siblings => {
@@ -375,77 +394,84 @@ impl Exchange {
         let is_read = matches!(request.command, Command::Get { .. });
         request.consistency = self.level(&request.key, request.consistency, is_read);
         if self.contexts.is_session {
-            self.say_what_was_seen(&mut request);
+            self.attach_session_context(&mut request);
         }
-        self.calls_open += 1;
+        self.calls_in_flight += 1;
         self.endpoint.room.set(self.endpoint.room.get().saturating_sub(1));
         calls.push(SessionCall { sequence: pipeline::sequence(slot, part), request: CallRequest::Node(request) });
     }
 
     /// Sends the host a request that it answers from its local storage.
-    pub(super) fn ask_host(&mut self, turn: &mut Turn<'_>, request: &Request<'_>, asked: CallRequest) {
-        let reply = self.pending(Op::Get, Shape::Joined, Asked::new(None, Consistency::Keyspace, true), request);
-        let number = self.open(turn.now, State::Waiting, reply);
-        self.calls_open += 1;
-        turn.calls.push(SessionCall { sequence: pipeline::sequence(number, 0), request: asked });
+    pub(super) fn send_to_host(
+        &mut self,
+        turn: &mut CallContext<'_>,
+        request: &Request<'_>,
+        host_request: CallRequest,
+    ) {
+        let reply =
+            self.pending(Op::Get, ReplyShape::Joined, ReplyContext::new(None, Consistency::Keyspace, true), request);
+        let number = self.open_slot(turn.now, State::Waiting, reply);
+        self.calls_in_flight += 1;
+        turn.calls.push(SessionCall { sequence: pipeline::sequence(number, 0), request: host_request });
     }
 
     /// Completes a call to the host with its result.
-    pub(super) fn listed(&mut self, sequence: u64, listed: Result<Listed, String>) {
+    pub(super) fn complete_listing(&mut self, sequence: u64, listed: Result<ListingResult, String>) {
         let (number, _) = pipeline::slot_and_part(sequence);
         let index = usize::try_from(number - self.first_slot).expect("a slot index fits in usize");
         let (mut written, protocol) = (BytesMut::new(), self.client.protocol);
         let mut writer = Writer::new(&mut written, protocol);
         match listed {
-            Ok(Listed::Keys { cursor, keys }) => {
+            Ok(ListingResult::Keys { cursor, keys }) => {
                 writer.array(2);
                 writer.bulk(cursor.to_string().as_bytes());
                 writer.array(keys.len());
                 keys.iter().for_each(|key| writer.bulk(key));
             }
-            Ok(Listed::Missed(homes)) => {
+            Ok(ListingResult::Missed(replicas)) => {
                 let view = self.endpoint.cluster.view();
-                writer.array(homes.len());
-                homes.iter().for_each(|home| writer.bulk(view.name_of(*home).as_bytes()));
+                writer.array(replicas.len());
+                replicas.iter().for_each(|replica| writer.bulk(view.name_of(*replica).as_bytes()));
             }
             Err(error) => writer.error(&error),
-            Ok(Listed::Unreadable) => writer
+            Ok(ListingResult::Unreadable) => writer
                 .error("ERR some keys on this node cannot be read; use another node, and see quorate cluster status"),
         }
-        self.calls_open -= 1;
+        self.calls_in_flight -= 1;
         self.held_bytes += written.len();
         let slot = self.slots.get_mut(index).expect("a call completes only while its slot is open");
-        slot.state = State::Written(written.freeze());
+        slot.state = State::Encoded(written.freeze());
         self.in_flight_bytes -= mem::take(&mut slot.charge);
         self.write_finished();
-        self.account();
+        self.update_buffer_usage();
     }
 
     /// Completes a call with the node's response. May append follow-up calls.
-    pub(super) fn complete(&mut self, turn: &mut Turn<'_>, sequence: u64, mut response: ClientResponse) {
+    pub(super) fn complete(&mut self, turn: &mut CallContext<'_>, sequence: u64, mut response: ClientResponse) {
         let (number, part) = pipeline::slot_and_part(sequence);
         let index = usize::try_from(number - self.first_slot).expect("a slot index fits in usize");
-        self.calls_open -= 1;
+        self.calls_in_flight -= 1;
         let slot = self.slots.get_mut(index).expect("a call completes only while its slot is open");
         if let Outcome::Values(_) | Outcome::Missing = response.outcome {
-            self.read_charge = (errors::value_bytes(&response.outcome) + REPLY_OVERHEAD).max(self.read_charge / 2);
+            self.read_bytes_estimate =
+                (errors::value_bytes(&response.outcome) + REPLY_OVERHEAD).max(self.read_bytes_estimate / 2);
         }
         if let Outcome::Values(values) = &response.outcome
             && values.count() > 1
             && self.endpoint.refuses_siblings
-            && slot.shows_one()
+            && slot.shows_single_value()
         {
             let refusal = RequestRefusal::TooManySiblings { values: values.count() };
             response = ClientResponse::of(Outcome::Refused(refusal), response.version);
         }
         if response.hints > 0 {
-            self.endpoint.cluster.metrics.answered_sloppily(&response.outcome);
+            self.endpoint.cluster.metrics.record_sloppy_request(&response.outcome);
         }
         let held_before = slot.held_bytes();
         let is_session = self.contexts.is_session;
         let seen = slot.remembered_key(part, &self.endpoint.cluster, is_session);
         let seen = seen.map(|key| (key, response.context.clone()));
-        let next = slot.on_answer(turn.now, part, response, &self.endpoint.cluster);
+        let next = slot.on_response(turn.now, part, response, &self.endpoint.cluster);
         self.held_bytes += slot.held_bytes() - held_before;
         if slot.is_finished() {
             self.in_flight_bytes -= mem::take(&mut slot.charge);
@@ -454,7 +480,7 @@ impl Exchange {
             // Delete exactly the versions that the read found.
             let context = seen.as_ref().map(|(_, context)| context.clone());
             let command = Command::Delete { context, presented: None };
-            let consistency = slot.asked.consistency;
+            let consistency = slot.reply_context.consistency;
             let request = ClientRequest { id: None, key, timeout: None, consistency, command };
             self.call(number, part + pipeline::SECOND_STEP, request, turn.calls);
         }
@@ -462,7 +488,7 @@ impl Exchange {
             self.contexts.remember(key, context);
         }
         self.write_finished();
-        self.account();
+        self.update_buffer_usage();
     }
 
     /// Writes the finished replies at the front of the pipeline.
@@ -483,7 +509,7 @@ impl Exchange {
 
     /// Writes a reply that needs no call to the node, after the replies to all earlier requests.
     pub(super) fn reply(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
-        if self.client.is_silent() {
+        if self.client.is_reply_suppressed() {
             return;
         }
         let protocol = self.client.protocol;
@@ -493,7 +519,7 @@ impl Exchange {
         let mut written = BytesMut::new();
         write(&mut Writer::new(&mut written, protocol));
         self.held_bytes += written.len();
-        self.slots.push_back(Slot::written(written.freeze()));
+        self.slots.push_back(Slot::encoded(written.freeze()));
     }
 
     /// Writes an error reply.

@@ -2,53 +2,53 @@
 
 /// Returns whether `name` matches `pattern`.
 pub(crate) fn matches(pattern: &[u8], name: &[u8]) -> bool {
-    let (mut at, mut place) = (0, 0);
+    let (mut pattern_at, mut name_at) = (0, 0);
     // Backtracking point: if the pattern after the last `*` does not match, retry it one byte further into the name.
     let mut star: Option<(usize, usize)> = None;
-    while place < name.len() {
-        match one(&pattern[at..], name[place]) {
-            _ if pattern.get(at) == Some(&b'*') => {
-                star = Some((at + 1, place));
-                at += 1;
+    while name_at < name.len() {
+        match match_one(&pattern[pattern_at..], name[name_at]) {
+            _ if pattern.get(pattern_at) == Some(&b'*') => {
+                star = Some((pattern_at + 1, name_at));
+                pattern_at += 1;
             }
-            Some(taken) => (at, place) = (at + taken, place + 1),
+            Some(consumed) => (pattern_at, name_at) = (pattern_at + consumed, name_at + 1),
             None => {
-                let Some((behind, from)) = star else { return false };
-                star = Some((behind, from + 1));
-                (at, place) = (behind, from + 1);
+                let Some((after_star, from)) = star else { return false };
+                star = Some((after_star, from + 1));
+                (pattern_at, name_at) = (after_star, from + 1);
             }
         }
     }
-    pattern[at..].iter().all(|&letter| letter == b'*')
+    pattern[pattern_at..].iter().all(|&byte| byte == b'*')
 }
 
 /// Matches one byte against the start of `pattern`. Returns the number of pattern bytes consumed, or `None` on a
 /// mismatch.
-fn one(pattern: &[u8], letter: u8) -> Option<usize> {
+fn match_one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
         [b'?', ..] => Some(1),
-        [b'\\', escaped, ..] => (*escaped == letter).then_some(2),
+        [b'\\', escaped, ..] => (*escaped == byte).then_some(2),
         [b'[', set @ ..] => {
-            let (is_not, set) = set.strip_prefix(b"^").map_or((false, set), |set| (true, set));
+            let (is_negated, set) = set.strip_prefix(b"^").map_or((false, set), |set| (true, set));
             // An unterminated set extends to the end of the pattern.
-            let end = set.iter().position(|&letter| letter == b']').unwrap_or(set.len());
-            let taken = (1 + usize::from(is_not) + end + 1).min(pattern.len());
-            (is_in(&set[..end], letter) != is_not).then_some(taken)
+            let end = set.iter().position(|&byte| byte == b']').unwrap_or(set.len());
+            let consumed = (1 + usize::from(is_negated) + end + 1).min(pattern.len());
+            (set_contains(&set[..end], byte) != is_negated).then_some(consumed)
         }
-        [same, ..] => (*same == letter).then_some(1),
+        [literal, ..] => (*literal == byte).then_some(1),
     }
 }
 
-fn is_in(mut set: &[u8], letter: u8) -> bool {
+fn set_contains(mut set: &[u8], byte: u8) -> bool {
     loop {
         set = match set {
             [] => return false,
-            [from, b'-', to, rest @ ..] if (*from.min(to)..=*from.max(to)).contains(&letter) => {
+            [from, b'-', to, rest @ ..] if (*from.min(to)..=*from.max(to)).contains(&byte) => {
                 return rest.len() < set.len();
             }
             [_, b'-', _, rest @ ..] => rest,
-            [b'\\', one, rest @ ..] | [one, rest @ ..] if *one == letter => return rest.len() < set.len(),
+            [b'\\', literal, rest @ ..] | [literal, rest @ ..] if *literal == byte => return rest.len() < set.len(),
             [_, rest @ ..] => rest,
         }
     }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_mean_what_they_mean_to_redis() {
+    fn patterns_match_as_in_redis() {
         for (pattern, name, expected) in [
             ("save", "save", true),
             ("save", "saved", false),

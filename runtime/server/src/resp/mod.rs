@@ -57,7 +57,7 @@ mod unsupported;
 
 pub use decode::{Bounds, Decoder, Malformed, Progress, Request};
 pub use endpoint::{Endpoint, SessionLimits};
-pub use exchange::{CallRequest, Close, CloseReason, Listed, SessionCall, Wanted};
+pub use exchange::{CallRequest, Close, CloseReason, ListingResult, ScanRequest, SessionCall};
 pub(crate) use glob::matches;
 pub use output::Output;
 pub use reply::{Protocol, Writer};

@@ -14,8 +14,8 @@ use quorate_core::types::version::{CausalContext, Version};
 pub(super) struct Options {
     pub(super) consistency: Consistency,
     pub(super) context: Option<CausalContext>,
-    pub(super) presented: Option<Version>,
-    pub(super) lasts: Lifetime,
+    pub(super) retried_version: Option<Version>,
+    pub(super) lifetime: Lifetime,
     pub(super) id: Option<OperationId>,
     pub(super) timeout: Option<Duration>,
     pub(super) meta: bool,
@@ -35,33 +35,33 @@ pub(super) fn parse(request: &Request<'_>, from: usize, is_read: bool, tokens: &
     while at < request.len() {
         let name = request.arg(at).to_ascii_lowercase();
         let shown = name.escape_ascii();
-        let of = |offset: usize| {
+        let arg_at = |offset: usize| {
             let value = request.arg_if(at + offset);
             value.ok_or_else(|| format!("ERR {} needs {offset} more argument(s)", name.escape_ascii()))
         };
-        let mut taken = 2;
+        let mut consumed = 2;
         match &name[..] {
             b"meta" => {
                 options.meta = true;
-                taken = 1;
+                consumed = 1;
             }
-            b"level" => once(&mut level, level_or_count(of(1)?)?)?,
-            b"r" if is_read => once(&mut level, homes(of(1)?)?)?,
-            b"w" if !is_read => once(&mut level, homes(of(1)?)?)?,
-            b"timeout" => options.timeout = Some(timeout(of(1)?)?),
+            b"level" => set_level_once(&mut level, level_or_count(arg_at(1)?)?)?,
+            b"r" if is_read => set_level_once(&mut level, parse_replica_count(arg_at(1)?)?)?,
+            b"w" if !is_read => set_level_once(&mut level, parse_replica_count(arg_at(1)?)?)?,
+            b"timeout" => options.timeout = Some(timeout(arg_at(1)?)?),
             b"ctx" => {
-                let context = tokens.decode(request.arg(1), of(1)?);
+                let context = tokens.decode(request.arg(1), arg_at(1)?);
                 options.context = Some(context.map_err(|problem| format!("ERR {problem}"))?);
             }
             b"version" if !is_read => {
                 let value = (from > 2).then(|| request.arg(2));
-                let version = tokens.write_named(request.arg(1), of(1)?, value);
-                options.presented = Some(version.map_err(|problem| format!("ERR {problem}"))?);
+                let version = tokens.verify_retry_token(request.arg(1), arg_at(1)?, value);
+                options.retried_version = Some(version.map_err(|problem| format!("ERR {problem}"))?);
             }
             b"id" if !is_read => {
-                of(2)?;
+                arg_at(2)?;
                 options.id = Some(operation_id(request, at)?);
-                taken = 3;
+                consumed = 3;
             }
             b"r" => return Err("ERR R applies only to reads; use W for a write".to_owned()),
             b"w" => return Err("ERR W applies only to writes; use R for a read".to_owned()),
@@ -69,9 +69,9 @@ pub(super) fn parse(request: &Request<'_>, from: usize, is_read: bool, tokens: &
                 return Err(format!("ERR {} applies only to writes", shown.to_string().to_uppercase()));
             }
             b"ttl" if request.arg(0).eq_ignore_ascii_case(b"q.put") => {
-                let millis = number(of(1)?).filter(|millis| *millis > 0);
+                let millis = number(arg_at(1)?).filter(|millis| *millis > 0);
                 let span = Duration::from_millis(millis.ok_or("ERR TTL must be a positive number of milliseconds")?);
-                options.lasts = Lifetime::For(span);
+                options.lifetime = Lifetime::For(span);
             }
             b"ttl" => return Err("ERR TTL applies only to Q.PUT".to_owned()),
             _ => {
@@ -80,7 +80,7 @@ pub(super) fn parse(request: &Request<'_>, from: usize, is_read: bool, tokens: &
                 return Err(format!("ERR unknown option '{shown}'; supported: {known}"));
             }
         }
-        at += taken;
+        at += consumed;
     }
     options.consistency = level.unwrap_or_default();
     Ok(options)
@@ -94,7 +94,7 @@ pub(super) fn operation_id(request: &Request<'_>, at: usize) -> Result<Operation
     id.ok_or_else(|| "ERR the client id in ID must have 1 to 64 bytes".to_owned())
 }
 
-fn once(level: &mut Option<Consistency>, value: Consistency) -> Result<(), String> {
+fn set_level_once(level: &mut Option<Consistency>, value: Consistency) -> Result<(), String> {
     match level.replace(value) {
         None => Ok(()),
         Some(_) => Err("ERR only one of LEVEL, R and W may be given, and only once".to_owned()),
@@ -114,7 +114,7 @@ const LEVELS: [(&str, Consistency); 8] = [
 ];
 
 /// Parses the name of a consistency level.
-fn level_of(word: &[u8]) -> Result<Consistency, String> {
+fn parse_level_name(word: &[u8]) -> Result<Consistency, String> {
     let named = LEVELS.iter().find(|(name, _)| word.eq_ignore_ascii_case(name.as_bytes()));
     named.map(|(_, level)| *level).ok_or_else(|| {
         let (shown, known) = (word.escape_ascii(), LEVELS.map(|(name, _)| name).join(", "));
@@ -126,10 +126,10 @@ fn level_of(word: &[u8]) -> Result<Consistency, String> {
 const KEYSPACE: &str = "keyspace";
 
 /// Formats a level in the form in which a client can specify it.
-pub(super) fn name_of(level: Consistency) -> String {
+pub(super) fn level_name(level: Consistency) -> String {
     let named = LEVELS.iter().find(|(_, known)| *known == level).map(|(name, _)| *name);
     match level {
-        Consistency::Homes(homes) | Consistency::Nodes(homes) => homes.to_string(),
+        Consistency::Homes(count) | Consistency::Nodes(count) => count.to_string(),
         _ => named.unwrap_or(KEYSPACE).to_owned(),
     }
 }
@@ -139,7 +139,7 @@ pub(super) fn name_of(level: Consistency) -> String {
 ///
 /// # Errors
 /// Returns an error line, like [`parse`].
-pub(super) fn levels(request: &Request<'_>, before: ConnectionLevels) -> Result<ConnectionLevels, String> {
+pub(super) fn levels(request: &Request<'_>, current: ConnectionLevels) -> Result<ConnectionLevels, String> {
     let level = |word: &[u8]| {
         let is_keyspace = word.eq_ignore_ascii_case(KEYSPACE.as_bytes());
         if is_keyspace { Ok(Consistency::Keyspace) } else { level_or_count(word) }
@@ -148,9 +148,9 @@ pub(super) fn levels(request: &Request<'_>, before: ConnectionLevels) -> Result<
         let both = level(request.arg(1))?;
         return Ok(ConnectionLevels { read: both, write: both });
     }
-    let mut levels = before;
+    let mut levels = current;
     for at in (1..request.len()).step_by(2) {
-        let place = match &request.arg(at).to_ascii_lowercase()[..] {
+        let target = match &request.arg(at).to_ascii_lowercase()[..] {
             b"read" => &mut levels.read,
             b"write" => &mut levels.write,
             _ => {
@@ -160,17 +160,17 @@ pub(super) fn levels(request: &Request<'_>, before: ConnectionLevels) -> Result<
                 );
             }
         };
-        *place = level(request.arg_if(at + 1).ok_or("ERR READ and WRITE must each be followed by a level")?)?;
+        *target = level(request.arg_if(at + 1).ok_or("ERR READ and WRITE must each be followed by a level")?)?;
     }
     Ok(levels)
 }
 
 /// Parses a level given by name or as a number of replicas.
 fn level_or_count(word: &[u8]) -> Result<Consistency, String> {
-    if number(word).is_some() { homes(word) } else { level_of(word) }
+    if number(word).is_some() { parse_replica_count(word) } else { parse_level_name(word) }
 }
 
-fn homes(word: &[u8]) -> Result<Consistency, String> {
+fn parse_replica_count(word: &[u8]) -> Result<Consistency, String> {
     let count = number(word).and_then(|count| u8::try_from(count).ok()).filter(|&count| count > 0);
     count.map(Consistency::Homes).ok_or_else(|| "LEVEL R and W must be a number of replicas from 1 to 255".to_owned())
 }
@@ -203,17 +203,17 @@ mod tests {
     }
 
     #[test]
-    fn every_option_is_understood_in_any_order() {
+    fn all_options_parse_in_any_order() {
         let version: Version = "17.n2.i9.4".parse().unwrap();
         let context = CausalContext::of(quorate_core::types::version::Summary::of(version));
         let token = tokens().encode(b"k", &context);
-        let name = tokens().name_write(b"k", version, Some(b"v"));
+        let name = tokens().retry_token(b"k", version, Some(b"v"));
         let line = format!("q.put k v meta CTX {token} W 2 id me 7 VERSION {name} timeout 250 TTL 1500");
         let expected = Options {
             consistency: Consistency::Homes(2),
             context: Some(context),
-            presented: Some(version),
-            lasts: Lifetime::For(Duration::from_millis(1_500)),
+            retried_version: Some(version),
+            lifetime: Lifetime::For(Duration::from_millis(1_500)),
             id: OperationId::checked(bytes::Bytes::from_static(b"me"), 7),
             timeout: Some(Duration::from_millis(250)),
             meta: true,
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn invalid_options_produce_specific_errors() {
         for (line, expected) in [
             ("q.get k w 1", "ERR W applies only to writes; use R for a read"),
             ("q.put k v r 1", "ERR R applies only to reads; use W for a write"),

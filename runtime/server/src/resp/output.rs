@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_leave_in_order_however_they_are_cut() {
+    fn output_stays_in_order_across_partial_writes() {
         for step in [1, 7, 4_096, 5_000, 100_000] {
             let mut output = Output::default();
             output.tail().put_slice(b"head ");
@@ -119,8 +119,8 @@ mod tests {
             output.append(Bytes::from_static(b" small "));
             output.append(Bytes::from(vec![b'w'; 4_096]));
             output.tail().put_slice(b" tail");
-            let whole = 5 + 5_000 + 7 + 4_096 + 5;
-            assert_eq!(output.len(), whole);
+            let total = 5 + 5_000 + 7 + 4_096 + 5;
+            assert_eq!(output.len(), total);
             let mut written = Vec::new();
             while output.has_remaining() {
                 let mut slices = [IoSlice::new(&[]); 3];
@@ -130,7 +130,7 @@ mod tests {
                 written.extend_from_slice(&offered[..taken]);
                 output.advance(taken);
             }
-            assert_eq!(written.len(), whole);
+            assert_eq!(written.len(), total);
             assert!(written.starts_with(b"head vvv"));
             assert!(written.ends_with(b"www tail"));
             assert!(output.is_empty());
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_value_is_not_copied() {
+    fn large_value_is_not_copied() {
         let value = Bytes::from(vec![1u8; OWN_CHUNK_BYTES_MIN]);
         let mut output = Output::default();
         output.append(value.clone());

@@ -7,12 +7,12 @@
 //! them concurrently. [`KeyMarks`] therefore tracks the keys being read and written, and a request that could overtake
 //! an earlier one waits.
 
-use super::conditional::Told;
-use super::errors::{self, Asked};
+use super::conditional::ConditionalReply;
+use super::errors::{self, ReplyContext};
 use crate::observe::metrics::Op;
 use crate::view::Cluster;
 use bytes::Bytes;
-use quorate_console::failure_counts::{BadEnd, SIBLINGS_MANY};
+use quorate_console::failure_counts::{FailureKind, SIBLINGS_MANY};
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::types::id::Key;
 use quorate_core::types::keyspace::Consistency;
@@ -43,8 +43,8 @@ pub(super) struct Slot {
     /// The operation of its calls. A second step is always a delete.
     pub(super) op: Op,
     /// The form of its reply.
-    pub(super) shape: Shape,
-    pub(super) asked: Asked,
+    pub(super) shape: ReplyShape,
+    pub(super) reply_context: ReplyContext,
     /// The key of a single-key call that writes, or whose context is returned or remembered.
     pub(super) key: Option<Key>,
     /// The value that such a call writes; `None` for a delete.
@@ -69,12 +69,12 @@ pub(super) enum State {
     /// The results of several calls are being combined into one reply.
     Joining(Box<Join>),
     /// The reply is already encoded and waits for the earlier ones.
-    Written(Bytes),
+    Encoded(Bytes),
 }
 
 /// The form of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(super) enum ReplyShape {
     /// The value, or null.
     Value,
     /// `OK`.
@@ -100,16 +100,16 @@ pub(super) enum Shape {
     /// The metadata of a write.
     WriteMeta,
     /// The result of a conditional write.
-    Attempt(Told),
+    Attempt(ConditionalReply),
     /// A summary of this node's own replica, without the values.
     Held,
     /// Determined by the `JoinKind` of a multi-key request.
     Joined,
 }
 
-impl Shape {
+impl ReplyShape {
     /// Returns whether the client has seen the value after this reply, by reading or writing it.
-    fn shows(self) -> bool {
+    fn reveals_value(self) -> bool {
         match self {
             Self::Value | Self::Values | Self::ReadMeta | Self::Ok | Self::Context | Self::WriteMeta | Self::Joined => {
                 true
@@ -122,14 +122,15 @@ impl Shape {
 
 impl Slot {
     /// Creates a slot for a reply that is already encoded.
-    pub(super) fn written(reply: Bytes) -> Self {
-        let (op, shape, asked) = (Op::Get, Shape::Joined, Asked::new(None, Consistency::Keyspace, true));
-        let state = State::Written(reply);
+    pub(super) fn encoded(reply: Bytes) -> Self {
+        let (op, shape, reply_context) =
+            (Op::Get, ReplyShape::Joined, ReplyContext::new(None, Consistency::Keyspace, true));
+        let state = State::Encoded(reply);
         Self {
             state,
             op,
             shape,
-            asked,
+            reply_context,
             key: None,
             value: None,
             started_micros: 0,
@@ -140,7 +141,7 @@ impl Slot {
     }
 
     /// Records the response to one call. Returns the key if its second step must be sent now.
-    pub(super) fn on_answer(
+    pub(super) fn on_response(
         &mut self,
         now: Now,
         part: usize,
@@ -149,15 +150,15 @@ impl Slot {
     ) -> Option<Key> {
         let op = if part >= SECOND_STEP { Op::Del } else { self.op };
         let micros = now.monotonic.as_micros().saturating_sub(self.started_micros);
-        let result = errors::result(&response.outcome);
-        cluster.metrics.request_ended(op, self.asked.keyspace, self.asked.level(), result, micros);
-        if errors::is_shortfall(&response.outcome) {
+        let result = errors::request_result(&response.outcome);
+        cluster.metrics.request_ended(op, self.reply_context.keyspace, self.reply_context.level(), result, micros);
+        if errors::is_quorum_failure(&response.outcome) {
             cluster.metrics.quorum_short(op);
         }
-        if let (Outcome::Values(values), true) = (&response.outcome, self.asked.has_siblings()) {
+        if let (Outcome::Values(values), true) = (&response.outcome, self.reply_context.has_siblings()) {
             cluster.metrics.siblings.observe(values.count() as f64);
             if values.count() >= SIBLINGS_MANY {
-                cluster.metrics.bad_ends.count(BadEnd::Crowded);
+                cluster.metrics.bad_ends.count(FailureKind::Crowded);
             }
         }
         if response.superseded.is_some() {
@@ -170,17 +171,17 @@ impl Slot {
             }
             State::Joining(join) => {
                 let part = part % SECOND_STEP;
-                let asked = || {
+                let reply_context = || {
                     let view = cluster.view();
                     let keyspace = join.key(part).and_then(|key| view.keyspace(key.bytes()));
-                    Asked::new(keyspace, self.asked.consistency, op == Op::Get)
+                    ReplyContext::new(keyspace, self.reply_context.consistency, op == Op::Get)
                 };
                 let is_failure = errors::is_failure(&response.outcome);
-                let words = || errors::error(&response, &asked(), || cluster.metrics.health());
-                let failure = is_failure.then(words).flatten();
-                join.on_answer(part, response.outcome, failure)
+                let message = || errors::error_line(&response, &reply_context(), || cluster.metrics.health());
+                let failure = is_failure.then(message).flatten();
+                join.on_response(part, response.outcome, failure)
             }
-            State::Answered(..) | State::Written(_) => panic!("a call completes only once"),
+            State::Answered(..) | State::Encoded(_) => panic!("a call completes only once"),
         }
     }
 
@@ -196,25 +197,25 @@ impl Slot {
                 let key = self
                     .key
                     .as_ref()
-                    .filter(|_| if self.asked.has_siblings() { self.shape.shows() } else { is_session })
-                    .filter(|_| self.shape != Shape::Held);
+                    .filter(|_| if self.reply_context.has_siblings() { self.shape.reveals_value() } else { is_session })
+                    .filter(|_| self.shape != ReplyShape::Held);
                 key.cloned()
             }
             State::Joining(join) => {
-                let shows = join.kind != JoinKind::Count;
+                let reveals_value = join.kind != JoinKind::Count;
                 join.key(part % SECOND_STEP)
-                    .filter(|key| if cluster.has_siblings(key) { shows } else { is_session })
+                    .filter(|key| if cluster.has_siblings(key) { reveals_value } else { is_session })
                     .cloned()
             }
-            State::Answered(..) | State::Written(_) => None,
+            State::Answered(..) | State::Encoded(_) => None,
         }
     }
 
     /// Returns whether the reply shows only one value per key, even if there are siblings.
-    pub(super) fn shows_one(&self) -> bool {
+    pub(super) fn shows_single_value(&self) -> bool {
         match &self.state {
             State::Joining(join) => join.kind == JoinKind::Values,
-            _ => self.shape == Shape::Value,
+            _ => self.shape == ReplyShape::Value,
         }
     }
 
@@ -222,7 +223,7 @@ impl Slot {
     pub(super) fn held_bytes(&self) -> usize {
         match &self.state {
             State::Waiting => 0,
-            State::Written(bytes) => bytes.len(),
+            State::Encoded(bytes) => bytes.len(),
             State::Answered(response, _) => errors::value_bytes(&response.outcome),
             State::Joining(join) => join.value_bytes,
         }
@@ -232,8 +233,8 @@ impl Slot {
     pub(super) fn is_finished(&self) -> bool {
         match &self.state {
             State::Waiting => false,
-            State::Answered(..) | State::Written(_) => true,
-            State::Joining(join) => join.open == 0,
+            State::Answered(..) | State::Encoded(_) => true,
+            State::Joining(join) => join.in_flight == 0,
         }
     }
 }
@@ -255,9 +256,9 @@ pub(super) enum JoinKind {
 #[derive(Debug)]
 pub(super) enum Part {
     /// The call is in flight.
-    Open(Key),
+    InFlight(Key),
     /// The second step is in flight. The flag says whether the first step found a value.
-    OpenAgain(Key, bool),
+    SecondStep(Key, bool),
     /// The key does not exist.
     Missing,
     /// The key existed, or its value was stored.
@@ -274,7 +275,7 @@ pub(super) struct Join {
     pub(super) kind: JoinKind,
     pub(super) parts: Vec<Part>,
     /// Number of parts in flight.
-    pub(super) open: usize,
+    pub(super) in_flight: usize,
     /// The first failure: the index of its part and its error message.
     pub(super) failure: Option<(usize, String)>,
     /// Total bytes of the values read.
@@ -284,30 +285,30 @@ pub(super) struct Join {
 impl Join {
     /// Creates a join that waits for all `parts`.
     pub(super) fn new(kind: JoinKind, parts: Vec<Part>) -> Self {
-        let open = parts.len();
-        Self { kind, parts, open, failure: None, value_bytes: 0 }
+        let in_flight = parts.len();
+        Self { kind, parts, in_flight, failure: None, value_bytes: 0 }
     }
 
     /// Records the outcome of one part; `failure` is its error message if it failed. Returns the key if its second step
     /// must be sent now.
-    pub(super) fn on_answer(&mut self, part: usize, outcome: Outcome, failure: Option<String>) -> Option<Key> {
-        let place = &mut self.parts[part];
-        let before = std::mem::replace(place, Part::Failed);
-        if let Some(words) = failure {
-            self.open -= 1;
-            self.failure.get_or_insert((part, words));
+    pub(super) fn on_response(&mut self, part: usize, outcome: Outcome, failure: Option<String>) -> Option<Key> {
+        let state = &mut self.parts[part];
+        let before = std::mem::replace(state, Part::Failed);
+        if let Some(message) = failure {
+            self.in_flight -= 1;
+            self.failure.get_or_insert((part, message));
             return None;
         }
         let found = matches!(outcome, Outcome::Values(_) | Outcome::Stored);
         match before {
-            Part::Open(key) if self.kind == JoinKind::Delete => {
-                *place = Part::OpenAgain(key.clone(), found);
+            Part::InFlight(key) if self.kind == JoinKind::Delete => {
+                *state = Part::SecondStep(key.clone(), found);
                 return Some(key);
             }
-            Part::OpenAgain(_, true) => *place = Part::Done,
-            Part::OpenAgain(_, false) => *place = Part::Missing,
-            Part::Open(_) => {
-                *place = match outcome {
+            Part::SecondStep(_, true) => *state = Part::Done,
+            Part::SecondStep(_, false) => *state = Part::Missing,
+            Part::InFlight(_) => {
+                *state = match outcome {
                     Outcome::Values(Values { first: value, .. }) if self.kind == JoinKind::Values => {
                         self.value_bytes += value.len();
                         Part::Value(value)
@@ -318,34 +319,34 @@ impl Join {
             }
             Part::Missing | Part::Done | Part::Value(_) | Part::Failed => panic!("a call completes only once"),
         }
-        self.open -= 1;
+        self.in_flight -= 1;
         None
     }
 
     /// Returns the key of a part that is in flight.
     pub(super) fn key(&self, part: usize) -> Option<&Key> {
         match &self.parts[part] {
-            Part::Open(key) | Part::OpenAgain(key, _) => Some(key),
+            Part::InFlight(key) | Part::SecondStep(key, _) => Some(key),
             Part::Missing | Part::Done | Part::Value(_) | Part::Failed => None,
         }
     }
 
     /// Returns the number of parts that found or stored a value.
-    pub(super) fn done(&self) -> usize {
+    pub(super) fn success_count(&self) -> usize {
         self.parts.iter().filter(|part| matches!(part, Part::Done | Part::Value(_))).count()
     }
 
     /// Returns the error reply if any part failed: its message and, for writes, how many other keys succeeded.
     pub(super) fn failure_text(&self) -> Option<String> {
-        let (part, words) = self.failure.as_ref()?;
+        let (part, message) = self.failure.as_ref()?;
         let keys = self.parts.len();
         Some(match self.kind {
-            JoinKind::Store => format!("{words} (key {} of {keys}; {} stored)", part + 1, self.done()),
+            JoinKind::Store => format!("{message} (key {} of {keys}; {} stored)", part + 1, self.success_count()),
             JoinKind::Delete => {
                 let deleted = self.parts.iter().filter(|part| matches!(part, Part::Done | Part::Missing)).count();
-                format!("{words} (key {} of {keys}; {deleted} deleted)", part + 1)
+                format!("{message} (key {} of {keys}; {deleted} deleted)", part + 1)
             }
-            JoinKind::Values | JoinKind::Count => words.clone(),
+            JoinKind::Values | JoinKind::Count => message.clone(),
         })
     }
 }
@@ -364,7 +365,7 @@ impl KeyMarks {
     }
 
     /// Returns whether a read of this key would conflict with an in-flight write, or a write with an in-flight read.
-    pub(super) fn has_opposite(&self, mark: u32) -> bool {
+    pub(super) fn has_read_write_conflict(&self, mark: u32) -> bool {
         self.contains(mark ^ 1)
     }
 

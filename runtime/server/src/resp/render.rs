@@ -4,7 +4,7 @@ use super::conditional;
 use super::endpoint::{Endpoint, SessionLimits};
 use super::errors;
 use super::output::Output;
-use super::pipeline::{Join, JoinKind, Part, Shape, Slot, State};
+use super::pipeline::{Join, JoinKind, Part, ReplyShape, Slot, State};
 use super::reply::{Protocol, Writer};
 use crate::observe::metrics::Op;
 use bytes::Bytes;
@@ -14,18 +14,19 @@ use quorate_core::types::version::{ClockAhead, Hlc, Values, Version};
 
 /// Writes the reply of a finished slot.
 pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output: &mut Output) {
-    let Slot { state, shape, asked, key, value, op, .. } = slot;
+    let Slot { state, shape, reply_context, key, value, op, .. } = slot;
     match state {
         State::Waiting => panic!("only finished slots are written"),
-        State::Written(bytes) => output.append(bytes),
+        State::Encoded(bytes) => output.append(bytes),
         State::Answered(response, _) if errors::is_failure(&response.outcome) => {
-            let mut text = errors::error(&response, &asked, || endpoint.cluster.metrics.health()).unwrap_or_default();
+            let mut text =
+                errors::error_line(&response, &reply_context, || endpoint.cluster.metrics.health()).unwrap_or_default();
             // A client that retries passes this token back to identify the retry as the same write.
             if response.outcome == Outcome::Unknown
                 && !response.version.is_absent()
                 && let (Some(key), Op::Put | Op::Del) = (&key, op)
             {
-                let name = endpoint.tokens.name_write(key.bytes(), response.version, value.as_deref());
+                let name = endpoint.tokens.retry_token(key.bytes(), response.version, value.as_deref());
                 text.push_str(" version=");
                 text.push_str(&name);
             }
@@ -36,52 +37,52 @@ pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output:
                 let key = key.as_ref().expect("a reply with a context token belongs to a single key");
                 endpoint.tokens.encode(key.bytes(), &response.context)
             };
-            let at = asked.is_dated().then_some(at);
+            let at = reply_context.has_timestamps().then_some(at);
             match shape {
-                Shape::ReadMeta | Shape::WriteMeta => {
-                    let (context, is_read) = (token(), shape == Shape::ReadMeta);
+                ReplyShape::ReadMeta | ReplyShape::WriteMeta => {
+                    let (context, is_read) = (token(), shape == ReplyShape::ReadMeta);
                     // Report the level that was achieved. If fallback replicas were used, that is not the requested
                     // one.
-                    let level = if response.hints > 0 { "sloppy".to_owned() } else { asked.level_text() };
-                    Told { response, at, context, level }.write(is_read, protocol, endpoint, output);
+                    let level = if response.hints > 0 { "sloppy".to_owned() } else { reply_context.level_text() };
+                    MetaReply { response, at, context, level }.write(is_read, protocol, endpoint, output);
                 }
-                Shape::Held => held(&response, at, &mut Writer::new(output.tail(), protocol)),
-                Shape::Context => Writer::new(output.tail(), protocol).bulk(token().as_bytes()),
-                _ => answered(response, shape, protocol, output),
+                ReplyShape::Held => write_local_summary(&response, at, &mut Writer::new(output.tail(), protocol)),
+                ReplyShape::Context => Writer::new(output.tail(), protocol).bulk(token().as_bytes()),
+                _ => write_outcome(response, shape, protocol, output),
             }
         }
-        State::Joining(join) => joined(*join, protocol, &endpoint.limits.get(), output),
+        State::Joining(join) => write_joined(*join, protocol, &endpoint.limits.get(), output),
     }
 }
 
-fn answered(response: ClientResponse, shape: Shape, protocol: Protocol, output: &mut Output) {
-    let ClientResponse { outcome, version, lasts, .. } = response;
+fn write_outcome(response: ClientResponse, shape: ReplyShape, protocol: Protocol, output: &mut Output) {
+    let ClientResponse { outcome, version, lasts: ttl, .. } = response;
     let mut writer = Writer::new(output.tail(), protocol);
     match shape {
-        Shape::Value => value_or_null(single(outcome), protocol, output),
-        Shape::Ok => writer.ok(),
-        Shape::Length => writer.integer(single(outcome).map_or(0, |value| value.len() as i64)),
-        Shape::Type => writer.simple(if single(outcome).is_some() { "string" } else { "none" }),
-        Shape::Seconds => writer.integer(single(outcome).map_or(-2, |_| seconds(lasts))),
-        Shape::Millis => writer.integer(single(outcome).map_or(-2, |_| millis(lasts))),
-        Shape::Values => values(found(outcome).as_ref(), protocol, output),
-        Shape::Version if version.is_absent() => writer.null(),
-        Shape::Version => writer.bulk(version.to_string().as_bytes()),
-        Shape::Found => writer.integer(i64::from(outcome == Outcome::Stored)),
-        Shape::Attempt(told) => {
-            if let Some(value) = conditional::tell(told, outcome, &mut writer) {
-                value_or_null(value, protocol, output);
+        ReplyShape::Value => write_value_or_null(newest_value(outcome), protocol, output),
+        ReplyShape::Ok => writer.ok(),
+        ReplyShape::Length => writer.integer(newest_value(outcome).map_or(0, |value| value.len() as i64)),
+        ReplyShape::Type => writer.simple(if newest_value(outcome).is_some() { "string" } else { "none" }),
+        ReplyShape::Seconds => writer.integer(newest_value(outcome).map_or(-2, |_| ttl_seconds(ttl))),
+        ReplyShape::Millis => writer.integer(newest_value(outcome).map_or(-2, |_| ttl_millis(ttl))),
+        ReplyShape::Values => values(values_of(outcome).as_ref(), protocol, output),
+        ReplyShape::Version if version.is_absent() => writer.null(),
+        ReplyShape::Version => writer.bulk(version.to_string().as_bytes()),
+        ReplyShape::Found => writer.integer(i64::from(outcome == Outcome::Stored)),
+        ReplyShape::Attempt(reply_kind) => {
+            if let Some(value) = conditional::write_reply(reply_kind, outcome, &mut writer) {
+                write_value_or_null(value, protocol, output);
             }
         }
-        Shape::Context | Shape::WriteMeta | Shape::ReadMeta | Shape::Held => {
+        ReplyShape::Context | ReplyShape::WriteMeta | ReplyShape::ReadMeta | ReplyShape::Held => {
             panic!("these reply shapes need more than the outcome and are written by the caller")
         }
-        Shape::Joined => panic!("a multi-key reply is written from its parts"),
+        ReplyShape::Joined => panic!("a multi-key reply is written from its parts"),
     }
 }
 
 /// The contents of a reply with `META`.
-struct Told {
+struct MetaReply {
     response: ClientResponse,
     /// The time of the response, if the keyspace's versions are timestamps.
     at: Option<WallTime>,
@@ -89,17 +90,17 @@ struct Told {
     level: String,
 }
 
-impl Told {
+impl MetaReply {
     fn write(self, is_read: bool, protocol: Protocol, endpoint: &Endpoint, output: &mut Output) {
         let Self { response, at, context, level } = self;
-        let ClientResponse { outcome, version, context: _, acks, via, hints, superseded, lasts } = response;
+        let ClientResponse { outcome, version, context: _, acks, via, hints, superseded, lasts: ttl } = response;
         let age = if is_read { age_millis(version, at) } else { None };
-        let told = [is_read, is_read, age.is_some(), hints > 0, superseded.is_some(), lasts.is_some()];
+        let optional_fields = [is_read, is_read, age.is_some(), hints > 0, superseded.is_some(), ttl.is_some()];
         let mut writer = Writer::new(output.tail(), protocol);
-        writer.map(4 + told.into_iter().filter(|is_told| *is_told).count());
+        writer.map(4 + optional_fields.into_iter().filter(|is_present| *is_present).count());
         if is_read {
             writer.bulk(b"values");
-            values(found(outcome).as_ref(), protocol, output);
+            values(values_of(outcome).as_ref(), protocol, output);
             writer = Writer::new(output.tail(), protocol);
         }
         for (field, text) in [("version", version.to_string()), ("ctx", context), ("level", level)] {
@@ -112,12 +113,12 @@ impl Told {
             let view = endpoint.cluster.view();
             writer.bulk(b"via");
             writer.array(via.len());
-            via.into_iter().for_each(|home| writer.bulk(view.name_of(home).as_bytes()));
+            via.into_iter().for_each(|replica| writer.bulk(view.name_of(replica).as_bytes()));
         }
         let ahead = superseded.map(|ClockAhead { by_micros }| by_micros.div_ceil(1_000) as i64);
         let numbers = [
             ("age_ms", age),
-            ("ttl", lasts.map(|_| millis(lasts))),
+            ("ttl", ttl.map(|_| ttl_millis(ttl))),
             ("hints", (hints > 0).then_some(i64::from(hints))),
             ("superseded", ahead),
         ];
@@ -129,7 +130,7 @@ impl Told {
 }
 
 /// Writes a summary of this node's own replica: version, number and size of the values, and age, but not the values.
-fn held(response: &ClientResponse, at: Option<WallTime>, writer: &mut Writer<'_>) {
+fn write_local_summary(response: &ClientResponse, at: Option<WallTime>, writer: &mut Writer<'_>) {
     let ClientResponse { outcome, version, .. } = response;
     let count = if let Outcome::Values(values) = outcome { values.count() } else { 0 };
     let age = age_millis(*version, at);
@@ -146,16 +147,16 @@ fn held(response: &ClientResponse, at: Option<WallTime>, writer: &mut Writer<'_>
 
 /// Returns the age of a version, which is only as accurate as the clocks. Returns `None` if the key was never written.
 fn age_millis(version: Version, at: Option<WallTime>) -> Option<i64> {
-    let age = Hlc::of_wall(at?).since(version.hlc).as_micros() / 1_000;
+    let age = Hlc::of_wall_clock(at?).since(version.hlc).as_micros() / 1_000;
     (!version.is_absent()).then(|| i64::try_from(age).unwrap_or(i64::MAX))
 }
 
 /// Returns the value for a command without `META`. If the key has siblings, this is the newest one.
-fn single(outcome: Outcome) -> Option<Bytes> {
-    found(outcome).map(|values| values.first)
+fn newest_value(outcome: Outcome) -> Option<Bytes> {
+    values_of(outcome).map(|values| values.first)
 }
 
-fn found(outcome: Outcome) -> Option<Values> {
+fn values_of(outcome: Outcome) -> Option<Values> {
     match outcome {
         Outcome::Values(values) => Some(values),
         Outcome::Missing | Outcome::Stored | Outcome::Unknown => None,
@@ -167,11 +168,11 @@ fn found(outcome: Outcome) -> Option<Values> {
 fn values(values: Option<&Values>, protocol: Protocol, output: &mut Output) {
     Writer::new(output.tail(), protocol).array(values.map_or(0, Values::count));
     for value in values.into_iter().flat_map(Values::iter) {
-        value_or_null(Some(value.clone()), protocol, output);
+        write_value_or_null(Some(value.clone()), protocol, output);
     }
 }
 
-fn value_or_null(value: Option<Bytes>, protocol: Protocol, output: &mut Output) {
+fn write_value_or_null(value: Option<Bytes>, protocol: Protocol, output: &mut Output) {
     let mut writer = Writer::new(output.tail(), protocol);
     let Some(value) = value else { return writer.null() };
     writer.bulk_header(value.len());
@@ -179,14 +180,14 @@ fn value_or_null(value: Option<Bytes>, protocol: Protocol, output: &mut Output) 
     Writer::new(output.tail(), protocol).end();
 }
 
-fn joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: &mut Output) {
+fn write_joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: &mut Output) {
     let mut writer = Writer::new(output.tail(), protocol);
     if let Some(text) = join.failure_text() {
         return writer.error(text);
     }
     match join.kind {
         JoinKind::Store => writer.ok(),
-        JoinKind::Count | JoinKind::Delete => writer.integer(join.done() as i64),
+        JoinKind::Count | JoinKind::Delete => writer.integer(join.success_count() as i64),
         // A single reply must stay well below the output limit, so that the client has time to read it.
         JoinKind::Values if join.value_bytes > limits.output_bytes_max / 4 * 3 => {
             let (bytes, bytes_max) = (join.value_bytes, limits.output_bytes_max / 4 * 3);
@@ -199,23 +200,23 @@ fn joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: &mut O
             for part in join.parts {
                 let value = match part {
                     Part::Value(value) => Some(value),
-                    Part::Missing | Part::Done | Part::Failed | Part::Open(_) | Part::OpenAgain(..) => None,
+                    Part::Missing | Part::Done | Part::Failed | Part::InFlight(_) | Part::SecondStep(..) => None,
                 };
-                value_or_null(value, protocol, output);
+                write_value_or_null(value, protocol, output);
             }
         }
     }
 }
 
 /// Returns the `PTTL` reply for an existing value: the remaining milliseconds, at least 1, or -1 if it has no TTL.
-fn millis(lasts: Option<Duration>) -> i64 {
-    lasts.map_or(-1, |lasts| i64::try_from(lasts.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX).max(1))
+fn ttl_millis(ttl: Option<Duration>) -> i64 {
+    ttl.map_or(-1, |ttl| i64::try_from(ttl.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX).max(1))
 }
 
 /// Returns the `TTL` reply for an existing value: seconds, rounded as in Redis, so that a TTL that was just set reads
 /// back unchanged.
-fn seconds(lasts: Option<Duration>) -> i64 {
-    match millis(lasts) {
+fn ttl_seconds(ttl: Option<Duration>) -> i64 {
+    match ttl_millis(ttl) {
         -1 => -1,
         millis => millis.saturating_add(500) / 1_000,
     }

@@ -131,8 +131,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn header(&mut self, mark: u8, length: usize) {
-        self.out.put_u8(mark);
+    fn header(&mut self, prefix: u8, length: usize) {
+        self.out.put_u8(prefix);
         self.number(i64::try_from(length).expect("a length fits in i64"));
     }
 
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_reply_in_both_protocols() {
+    fn every_reply_type_encodes_in_both_protocols() {
         type Case = (fn(&mut Writer<'_>), &'static str, &'static str);
         let cases: [Case; 9] = [
             (|w| w.ok(), "+OK\r\n", "+OK\r\n"),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_stays_on_one_line() {
+    fn error_reply_stays_on_one_line() {
         assert_eq!(written(Protocol::Resp2, |w| w.error("ERR a\r\n+OK\r\n")), "-ERR a  +OK  \r\n");
     }
 }

@@ -15,7 +15,7 @@ use super::command::{Action, Command};
 use super::commands;
 use super::decode::{Bounds, Decoder, Malformed, Progress, Request, SLICE_SHARE};
 use super::endpoint::{Endpoint, SessionLimits};
-use super::exchange::{Close, CloseReason, Exchange, Listed, SessionCall, Turn};
+use super::exchange::{CallContext, Close, CloseReason, Exchange, ListingResult, SessionCall};
 use super::output::Output;
 use super::transaction;
 use super::unsupported;
@@ -28,11 +28,11 @@ use std::rc::Rc;
 /// Size of the read buffer while requests are small.
 const READ_BUFFER_BYTES: usize = 16 << 10;
 /// Minimum free buffer space that is worth a read call.
-const READ_ROOM_MIN: usize = 4 << 10;
+const READ_SPACE_MIN: usize = 4 << 10;
 /// Minimum transfer rate. Once the client timeout has passed, a slower sender is considered stuck.
 const SLOWEST_BYTES_PER_SECOND: u64 = 64 << 10;
 /// Idle time after which a connection's read buffer is freed.
-const QUIET: Duration = Duration::from_secs(5);
+const FREE_BUFFER_AFTER: Duration = Duration::from_secs(5);
 
 /// The state of one RESP connection.
 #[derive(Debug)]
@@ -46,8 +46,8 @@ pub struct Session {
     decoder: Decoder,
     /// Whether a complete request is waiting for capacity or for earlier requests.
     is_blocked: bool,
-    born: Instant,
-    heard: Instant,
+    connected_at: Instant,
+    last_request_at: Instant,
     request_since: Option<Instant>,
     /// When the client stopped reading a large backlog of replies, and how many bytes had been written by then.
     stalled_since: Option<(Instant, u64)>,
@@ -64,8 +64,8 @@ impl Session {
             bytes_wanted: 1,
             decoder: Decoder::default(),
             is_blocked: false,
-            born: now.monotonic,
-            heard: now.monotonic,
+            connected_at: now.monotonic,
+            last_request_at: now.monotonic,
             request_since: None,
             stalled_since: None,
         }
@@ -78,9 +78,9 @@ impl Session {
         if self.input.is_empty() && is_oversized && self.bytes_wanted < READ_BUFFER_BYTES {
             self.input = BytesMut::new();
         }
-        let room = self.input.capacity() - self.input.len();
+        let free = self.input.capacity() - self.input.len();
         // Do not grow a buffer that a large value nearly fills: that would copy the value.
-        if room < self.bytes_wanted || (room < READ_ROOM_MIN && self.input.len() < READ_BUFFER_BYTES) {
+        if free < self.bytes_wanted || (free < READ_SPACE_MIN && self.input.len() < READ_BUFFER_BYTES) {
             self.input.reserve(self.bytes_wanted.max(READ_BUFFER_BYTES));
             self.input_allocated = self.input.capacity();
         }
@@ -105,7 +105,7 @@ impl Session {
 
     /// Tells the session that some output has been written.
     pub fn wrote(&mut self) {
-        self.exchange.account();
+        self.exchange.update_buffer_usage();
     }
 
     /// Returns the output that is waiting to be written.
@@ -127,69 +127,69 @@ impl Session {
         // Move both out of `self`: a request borrows them while its execution mutates the rest of the session.
         let mut input = mem::take(&mut self.input);
         let mut decoder = mem::take(&mut self.decoder);
-        let mut turn = Turn { now, calls };
-        let mut taken = 0;
-        let mut has_taken = false;
+        let mut turn = CallContext { now, calls };
+        let mut consumed = 0;
+        let mut has_accepted = false;
         self.is_blocked = false;
         while self.exchange.close == Close::No {
-            let progress = decoder.step(&input[taken..], self.bounds());
+            let progress = decoder.step(&input[consumed..], self.bounds());
             let frame_bytes = match progress {
                 Ok(Progress::Complete { frame_bytes }) => frame_bytes,
                 Ok(Progress::Incomplete { bytes_needed }) => {
-                    self.bytes_wanted = bytes_needed - (input.len() - taken);
+                    self.bytes_wanted = bytes_needed - (input.len() - consumed);
                     break;
                 }
                 Ok(Progress::Skip { bytes }) => {
-                    taken += bytes;
+                    consumed += bytes;
                     continue;
                 }
                 Ok(Progress::Skipped { bytes }) => {
-                    if !self.exchange.has_room(false) {
+                    if !self.exchange.can_accept(false) {
                         self.is_blocked = true;
                         self.bytes_wanted = 1;
                         break;
                     }
-                    self.refuse_long();
-                    (self.heard, has_taken) = (now.monotonic, true);
-                    taken += bytes;
+                    self.reject_oversized();
+                    (self.last_request_at, has_accepted) = (now.monotonic, true);
+                    consumed += bytes;
                     decoder.take();
                     continue;
                 }
                 Err(malformed) => {
-                    self.refuse_stream(malformed);
+                    self.reject_malformed(malformed);
                     break;
                 }
             };
-            let frame = &input[taken..taken + frame_bytes];
+            let frame = &input[consumed..consumed + frame_bytes];
             let request = decoder.request(frame);
             let command = request.arg_if(0).and_then(commands::lookup);
-            if !self.has_room(command, &request) {
+            if !self.can_accept(command, &request) {
                 self.is_blocked = true;
                 self.bytes_wanted = 1;
                 break;
             }
-            self.heard = now.monotonic;
-            has_taken = true;
+            self.last_request_at = now.monotonic;
+            has_accepted = true;
             if frame_bytes * SLICE_SHARE < self.input_allocated {
                 execute(&mut self.exchange, &mut turn, command, &request);
-                taken += frame_bytes;
+                consumed += frame_bytes;
             } else {
-                input.advance(taken);
-                taken = 0;
+                input.advance(consumed);
+                consumed = 0;
                 let frame = input.split_to(frame_bytes).freeze();
                 let request = decoder.shared_request(&frame, self.input_allocated);
                 execute(&mut self.exchange, &mut turn, command, &request);
             }
             decoder.take();
         }
-        input.advance(taken);
+        input.advance(consumed);
         if self.exchange.close != Close::No {
             // The remaining input will never be parsed.
             input = BytesMut::new();
             self.input_allocated = 0;
         }
         let has_begun = !self.is_blocked && (!input.is_empty() || decoder.is_within_request());
-        let began = self.request_since.filter(|_| !has_taken).unwrap_or(now.monotonic);
+        let began = self.request_since.filter(|_| !has_accepted).unwrap_or(now.monotonic);
         self.request_since = has_begun.then_some(began);
         self.input = input;
         self.decoder = decoder;
@@ -197,47 +197,50 @@ impl Session {
 
     /// Completes a call with the node's response, and may append follow-up calls. Must be called once per call.
     pub fn complete(&mut self, now: Now, sequence: u64, response: ClientResponse, calls: &mut Vec<SessionCall>) {
-        self.exchange.complete(&mut Turn { now, calls }, sequence, response);
+        self.exchange.complete(&mut CallContext { now, calls }, sequence, response);
     }
 
     /// Completes a call to the host with its result.
-    pub fn listed(&mut self, sequence: u64, listed: Listed) {
+    pub fn listed(&mut self, sequence: u64, listed: ListingResult) {
         self.finish_listing(sequence, Ok(listed));
     }
 
     /// Like [`Self::listed`], but can also complete the call with an error reply.
-    pub(crate) fn finish_listing(&mut self, sequence: u64, listed: Result<Listed, String>) {
-        self.exchange.listed(sequence, listed);
+    pub(crate) fn finish_listing(&mut self, sequence: u64, listed: Result<ListingResult, String>) {
+        self.exchange.complete_listing(sequence, listed);
     }
 
     /// Checks the timeouts, which may close the connection. Must be called about once per second.
     pub fn on_tick(&mut self, now: Instant) {
         if self.exchange.close != Close::No {
-            return self.watch_last_answers(now);
+            return self.check_closing_timeout(now);
         }
         let Exchange { output, client, .. } = &self.exchange;
         let limits = self.exchange.limits();
         // Extend the timeout by the time that the bytes received so far would take at the minimum rate.
-        let come = (self.input.len() + self.decoder.skipped()) as u64;
-        let earned = Duration::from_micros(come * 1_000_000 / SLOWEST_BYTES_PER_SECOND);
-        let is_stuck = self.request_since.is_some_and(|since| now.since(since) > limits.patience + earned);
-        let taken = output.written();
+        let received = (self.input.len() + self.decoder.skipped()) as u64;
+        let allowance = Duration::from_micros(received * 1_000_000 / SLOWEST_BYTES_PER_SECOND);
+        let is_stuck = self.request_since.is_some_and(|since| now.since(since) > limits.patience + allowance);
+        let written = output.written();
         self.stalled_since = match self.stalled_since {
             _ if output.len() <= limits.output_bytes_max / 2 => None,
-            Some((since, before)) if before == taken => Some((since, before)),
-            Some(_) | None => Some((now, taken)),
+            Some((since, before)) if before == written => Some((since, before)),
+            Some(_) | None => Some((now, written)),
         };
         let is_unread = self.stalled_since.is_some_and(|(since, _)| now.since(since) > limits.patience);
         let reason = if is_unread {
             CloseReason::OutputFull
-        } else if !client.is_authenticated && now.since(self.born) > limits.patience {
+        } else if !client.is_authenticated && now.since(self.connected_at) > limits.patience {
             CloseReason::AuthenticationTimeout
         } else if is_stuck {
             CloseReason::RequestTimeout
-        } else if limits.idle > Duration::ZERO && self.exchange.is_idle() && now.since(self.heard) > limits.idle {
+        } else if limits.idle > Duration::ZERO
+            && self.exchange.is_idle()
+            && now.since(self.last_request_at) > limits.idle
+        {
             CloseReason::Idle
         } else {
-            if self.input.is_empty() && now.since(self.heard) > QUIET {
+            if self.input.is_empty() && now.since(self.last_request_at) > FREE_BUFFER_AFTER {
                 // Free the buffer of an idle connection.
                 self.input = BytesMut::new();
                 self.input_allocated = 0;
@@ -253,11 +256,11 @@ impl Session {
     }
 
     /// Keeps a closing connection open for its last replies, as long as the client keeps reading them.
-    fn watch_last_answers(&mut self, now: Instant) {
-        let taken = self.exchange.output.written();
+    fn check_closing_timeout(&mut self, now: Instant) {
+        let written = self.exchange.output.written();
         self.stalled_since = match self.stalled_since {
-            Some((since, before)) if before == taken && self.exchange.is_idle() => Some((since, before)),
-            Some(_) | None => Some((now, taken)),
+            Some((since, before)) if before == written && self.exchange.is_idle() => Some((since, before)),
+            Some(_) | None => Some((now, written)),
         };
         if self.stalled_since.is_some_and(|(since, _)| now.since(since) > self.exchange.limits().patience) {
             self.exchange.close = Close::Now(CloseReason::OutputFull);
@@ -275,51 +278,56 @@ impl Session {
             return Bounds { frame_bytes_max, args_max, skip_bytes_max: SessionLimits::SKIP_BYTES_MAX };
         }
         Bounds {
-            frame_bytes_max: frame_bytes_max.min(SessionLimits::FRAME_BYTES_MAX_STRANGER),
-            args_max: args_max.min(SessionLimits::ARGS_MAX_STRANGER),
+            frame_bytes_max: frame_bytes_max.min(SessionLimits::FRAME_BYTES_MAX_UNAUTHENTICATED),
+            args_max: args_max.min(SessionLimits::ARGS_MAX_UNAUTHENTICATED),
             skip_bytes_max: 0,
         }
     }
 
     /// Replies to an oversized request that was skipped.
-    fn refuse_long(&mut self) {
+    fn reject_oversized(&mut self) {
         self.exchange.client.begin_request();
         let bytes_max = self.exchange.limits().frame_bytes_max;
         self.exchange
             .error(format_args!("ERR the request exceeds the limit of {bytes_max} bytes; nothing was executed"));
     }
 
-    fn refuse_stream(&mut self, malformed: Malformed) {
+    fn reject_malformed(&mut self, malformed: Malformed) {
         self.exchange.error(format_args!("ERR {malformed}"));
         self.exchange.close = Close::AfterOutput;
     }
 
     /// Returns whether a request can be accepted now.
-    fn has_room(&mut self, command: Option<&Command>, request: &Request<'_>) -> bool {
-        let Some(command) = command else { return self.exchange.has_room(false) };
+    fn can_accept(&mut self, command: Option<&Command>, request: &Request<'_>) -> bool {
+        let Some(command) = command else { return self.exchange.can_accept(false) };
         match command.action {
             // A command that changes the connection must wait for all earlier requests.
-            Action::Connection(_) | Action::Greeting(_) => self.exchange.has_room(true),
-            Action::Answer(_) => self.exchange.has_room(false),
+            Action::Connection(_) | Action::Handshake(_) => self.exchange.can_accept(true),
+            Action::Immediate(_) => self.exchange.can_accept(false),
             Action::Read(_) | Action::Write(_) | Action::ReadThenWrite(_) => {
-                let Some(access) = command.access(request).filter(|_| command.takes(request.len())) else {
+                let Some(access) = command.access(request).filter(|_| command.accepts_arg_count(request.len())) else {
                     // The request is invalid and will only produce an error reply.
-                    return self.exchange.has_room(false);
+                    return self.exchange.can_accept(false);
                 };
-                let keys = command.key_places(request.len()).map(|place| request.arg(place));
-                self.exchange.has_room_for(access, keys, request)
+                let keys = command.key_positions(request.len()).map(|position| request.arg(position));
+                self.exchange.can_accept_keys(access, keys, request)
             }
         }
     }
 }
 
-fn execute(exchange: &mut Exchange, turn: &mut Turn<'_>, command: Option<&'static Command>, request: &Request<'_>) {
+fn execute(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    command: Option<&'static Command>,
+    request: &Request<'_>,
+) {
     if request.is_empty() {
         return;
     }
     exchange.client.begin_request();
-    let is_greeting = command.is_some_and(|command| matches!(command.action, Action::Greeting(_)));
-    if !exchange.client.is_authenticated && !is_greeting {
+    let is_handshake = command.is_some_and(|command| matches!(command.action, Action::Handshake(_)));
+    if !exchange.client.is_authenticated && !is_handshake {
         return exchange.error("NOAUTH Authentication required.");
     }
     let concerns_transaction = exchange.client.is_in_refused_transaction || command.is_none();
@@ -327,7 +335,7 @@ fn execute(exchange: &mut Exchange, turn: &mut Turn<'_>, command: Option<&'stati
         return;
     }
     let Some(command) = command else { return unknown_command(exchange, request.arg(0)) };
-    if !command.takes(request.len()) {
+    if !command.accepts_arg_count(request.len()) {
         return exchange.error(format_args!("ERR wrong number of arguments for '{}' command", command.name));
     }
     match command.action {
@@ -336,7 +344,7 @@ fn execute(exchange: &mut Exchange, turn: &mut Turn<'_>, command: Option<&'stati
                 exchange.error(text);
             }
         }
-        Action::Answer(handle) | Action::Connection(handle) | Action::Greeting(handle) => {
+        Action::Immediate(handle) | Action::Connection(handle) | Action::Handshake(handle) => {
             handle(exchange, turn, request);
         }
     }
@@ -344,7 +352,7 @@ fn execute(exchange: &mut Exchange, turn: &mut Turn<'_>, command: Option<&'stati
 
 fn unknown_command(exchange: &mut Exchange, name: &[u8]) {
     let shown = name[..name.len().min(64)].escape_ascii();
-    match unsupported::instead_of(name) {
+    match unsupported::alternative_to(name) {
         Some(hint) => exchange.error(format_args!("ERR '{shown}' is not supported: {hint}")),
         None => exchange.error(format_args!("ERR unknown command '{shown}'")),
     }

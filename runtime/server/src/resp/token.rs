@@ -11,7 +11,7 @@ use quorate_core::types::version::{CausalContext, Version};
 use std::fmt;
 
 const PREFIX: &[u8; 2] = b"q3";
-const SEAL_BYTES: usize = blake3::OUT_LEN;
+const MAC_BYTES: usize = blake3::OUT_LEN;
 
 /// The text is not a token that this cluster issued for this key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Tokens {
         Self(blake3::derive_key("quorate 2026-12 seals of context tokens", &material))
     }
 
-    fn seal(&self, key: &[u8], context: &[u8]) -> blake3::Hash {
+    fn mac(&self, key: &[u8], context: &[u8]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         hasher.update(&(key.len() as u64).to_le_bytes()).update(key).update(context);
         hasher.finalize()
@@ -67,7 +67,7 @@ impl Tokens {
 
     /// Encodes the causal context of `key` as a token.
     pub fn encode(&self, key: &[u8], context: &CausalContext) -> String {
-        self.seal_bytes(key, context.to_bytes())
+        self.sign_bytes(key, context.to_bytes())
     }
 
     /// Verifies a token and returns its causal context.
@@ -75,7 +75,7 @@ impl Tokens {
     /// # Errors
     /// Returns [`NotAToken`] unless [`Self::encode`] produced the text for this key.
     pub fn decode(&self, key: &[u8], text: &[u8]) -> Result<CausalContext, NotAToken> {
-        CausalContext::from_bytes(&self.open_bytes(key, text)?).map_err(|_| NotAToken)
+        CausalContext::from_bytes(&self.verify_bytes(key, text)?).map_err(|_| NotAToken)
     }
 
     /// Returns the retry token for a write with an indeterminate outcome: its version, and 16 hex digits of a keyed
@@ -83,52 +83,52 @@ impl Tokens {
     ///
     /// The hash binds the version to the value, because replicas that hold different values under one version would
     /// never converge.
-    pub fn name_write(&self, key: &[u8], version: Version, value: Option<&[u8]>) -> String {
+    pub fn retry_token(&self, key: &[u8], version: Version, value: Option<&[u8]>) -> String {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         let text = version.to_string();
         for part in [key, text.as_bytes()] {
             hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
         }
         hasher.update(&[u8::from(value.is_some())]).update(value.unwrap_or_default());
-        let (seal, _) = hasher
+        let (mac, _) = hasher
             .finalize()
             .as_bytes()
             .split_first_chunk()
-            .map(|(seal, rest)| (*seal, rest))
+            .map(|(mac, rest)| (*mac, rest))
             .expect("a hash has 32 bytes");
-        format!("{text}.{:016x}", u64::from_be_bytes(seal))
+        format!("{text}.{:016x}", u64::from_be_bytes(mac))
     }
 
     /// Verifies a retry token and returns its version.
     ///
     /// # Errors
     /// Returns [`NotThisWrite`] if the token is malformed or belongs to a different write.
-    pub fn write_named(&self, key: &[u8], name: &[u8], value: Option<&[u8]>) -> Result<Version, NotThisWrite> {
+    pub fn verify_retry_token(&self, key: &[u8], name: &[u8], value: Option<&[u8]>) -> Result<Version, NotThisWrite> {
         let text = std::str::from_utf8(name).map_err(|_| NotThisWrite)?;
         let version = text.rsplit_once('.').and_then(|(version, _)| version.parse().ok()).ok_or(NotThisWrite)?;
-        if self.name_write(key, version, value) == text { Ok(version) } else { Err(NotThisWrite) }
+        if self.retry_token(key, version, value) == text { Ok(version) } else { Err(NotThisWrite) }
     }
 
     /// Appends a MAC to `bytes` and encodes the result as a token.
-    pub(super) fn seal_bytes(&self, key: &[u8], mut bytes: Vec<u8>) -> String {
-        bytes.extend(*self.seal(key, &bytes).as_bytes());
+    pub(super) fn sign_bytes(&self, key: &[u8], mut bytes: Vec<u8>) -> String {
+        bytes.extend(*self.mac(key, &bytes).as_bytes());
         let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
         let hex = digits.map(|digit| char::from_digit(u32::from(digit), 16).expect("a digit is below 16"));
         std::str::from_utf8(PREFIX).expect("the prefix is ASCII").chars().chain(hex).collect()
     }
 
     /// Verifies the MAC of a token and returns its payload.
-    pub(super) fn open_bytes(&self, key: &[u8], text: &[u8]) -> Result<Vec<u8>, NotAToken> {
+    pub(super) fn verify_bytes(&self, key: &[u8], text: &[u8]) -> Result<Vec<u8>, NotAToken> {
         let hex = text.strip_prefix(PREFIX).ok_or(NotAToken)?;
         let (pairs, []) = hex.as_chunks::<2>() else { return Err(NotAToken) };
         let mut bytes: Vec<u8> =
             pairs.iter().map(|[high, low]| Ok(digit(*high)? << 4 | digit(*low)?)).collect::<Result<_, _>>()?;
-        let (sealed, seal) = bytes.split_last_chunk::<SEAL_BYTES>().ok_or(NotAToken)?;
+        let (payload, mac) = bytes.split_last_chunk::<MAC_BYTES>().ok_or(NotAToken)?;
         // `blake3::Hash` compares in constant time.
-        if blake3::Hash::from_bytes(*seal) != self.seal(key, sealed) {
+        if blake3::Hash::from_bytes(*mac) != self.mac(key, payload) {
             return Err(NotAToken);
         }
-        bytes.truncate(bytes.len() - SEAL_BYTES);
+        bytes.truncate(bytes.len() - MAC_BYTES);
         Ok(bytes)
     }
 }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_gives_its_context_back() {
+    fn token_round_trips_its_context() {
         for text in ["17.n2.i9.4", "1.n0.i0.1", "9223372036854775807.n4294967295.i18446744073709551615.1"] {
             let token = tokens().encode(b"apple", &context(text));
             assert_eq!(tokens().decode(b"apple", token.as_bytes()), Ok(context(text)));
@@ -162,10 +162,10 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_is_tried_again_is_known_by_what_it_writes() {
+    fn retry_token_is_bound_to_key_version_and_value() {
         let version = "17.n2.i9.4".parse().unwrap();
-        let name = tokens().name_write(b"apple", version, Some(b"red"));
-        assert_eq!(tokens().write_named(b"apple", name.as_bytes(), Some(b"red")), Ok(version));
+        let name = tokens().retry_token(b"apple", version, Some(b"red"));
+        assert_eq!(tokens().verify_retry_token(b"apple", name.as_bytes(), Some(b"red")), Ok(version));
         let forged = name.replace("17.", "99.");
         for (key, name, value) in [
             (&b"apple"[..], &name[..], Some(&b"green"[..])),
@@ -175,18 +175,18 @@ mod tests {
             (b"apple", "17.n2.i9.4", Some(b"red")),
             (b"apple", "", Some(b"red")),
         ] {
-            assert_eq!(tokens().write_named(key, name.as_bytes(), value), Err(NotThisWrite), "{name} {value:?}");
+            assert_eq!(tokens().verify_retry_token(key, name.as_bytes(), value), Err(NotThisWrite), "{name} {value:?}");
         }
     }
 
     #[test]
-    fn any_other_text_is_refused_and_so_is_a_token_of_another_key_or_cluster() {
+    fn corrupt_or_foreign_token_is_rejected() {
         let token = tokens().encode(b"apple", &context("17.n2.i9.4")).into_bytes();
-        for cut in 0..token.len() {
-            assert_eq!(tokens().decode(b"apple", &token[..cut]), Err(NotAToken));
+        for position in 0..token.len() {
+            assert_eq!(tokens().decode(b"apple", &token[..position]), Err(NotAToken));
             let mut damaged = token.clone();
-            damaged[cut] = if damaged[cut] == b'0' { b'1' } else { b'0' };
-            assert_eq!(tokens().decode(b"apple", &damaged), Err(NotAToken), "byte {cut}");
+            damaged[position] = if damaged[position] == b'0' { b'1' } else { b'0' };
+            assert_eq!(tokens().decode(b"apple", &damaged), Err(NotAToken), "byte {position}");
         }
         assert_eq!(tokens().decode(b"apple", "é".repeat(token.len() / 2).as_bytes()), Err(NotAToken));
         assert_eq!(tokens().decode(b"apple", &token.to_ascii_uppercase()), Err(NotAToken));

@@ -8,7 +8,7 @@
 
 use super::exchange::Exchange;
 
-const REFUSED: &str = "there are no transactions, so no command up to EXEC is executed. Send the commands without MULTI; each \
+const EXPLANATION: &str = "there are no transactions, so no command up to EXEC is executed. Send the commands without MULTI; each \
      executes independently (redis-py: pipeline(transaction=False); ioredis: pipeline())";
 
 /// Handles a request that starts, ends or is part of a transaction. Returns false for any other request.
@@ -17,14 +17,14 @@ pub(super) fn refuse(exchange: &mut Exchange, name: &[u8]) -> bool {
     match (&name[..], exchange.client.is_in_refused_transaction) {
         (b"multi", _) => {
             exchange.client.is_in_refused_transaction = true;
-            exchange.error(format_args!("ERR 'multi' is not supported: {REFUSED}"));
+            exchange.error(format_args!("ERR 'multi' is not supported: {EXPLANATION}"));
         }
         (_, false) => return false,
         // These close or reset the connection, so let them through.
         (b"quit" | b"reset", true) => return false,
         (b"exec", true) => {
             exchange.client.is_in_refused_transaction = false;
-            exchange.error(format_args!("EXECABORT Transaction discarded: {REFUSED}"));
+            exchange.error(format_args!("EXECABORT Transaction discarded: {EXPLANATION}"));
         }
         (b"discard", true) => {
             exchange.client.is_in_refused_transaction = false;

@@ -2,7 +2,7 @@
 //! error.
 
 /// Returns the explanation and alternative for a Redis command that is not supported.
-pub(super) fn instead_of(name: &[u8]) -> Option<&'static str> {
+pub(super) fn alternative_to(name: &[u8]) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let groups: [(&[&str], &str); 11] = [
         (
@@ -78,9 +78,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_command_names_another_way() {
-        assert!(instead_of(b"SETRANGE").unwrap().contains("Q.CAS"));
-        assert!(instead_of(b"expiretime").unwrap().contains("PTTL"));
-        assert!(instead_of(b"no-such").is_none());
+    fn unsupported_command_suggests_alternative() {
+        assert!(alternative_to(b"SETRANGE").unwrap().contains("Q.CAS"));
+        assert!(alternative_to(b"expiretime").unwrap().contains("PTTL"));
+        assert!(alternative_to(b"no-such").is_none());
     }
 }

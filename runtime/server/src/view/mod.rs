@@ -8,13 +8,13 @@ mod member_changes;
 mod node_state;
 mod topology;
 
-pub use topology::{ClusterView, KeyPlace, MemberView};
+pub use topology::{ClusterView, KeyPlacement, MemberView};
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::Standing;
+use quorate_core::IdentityStatus;
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::id::{Key, NodeId};
 use quorate_core::types::keyspace::Versions;
@@ -22,12 +22,12 @@ use tokio::sync::{Notify, watch};
 
 use crate::observe::health::{Health, MemberHealth, PartitionHealth};
 use crate::observe::metrics::Metrics;
-use crate::peer::{PeerFigures, PeerState};
-use member_changes::Asking;
+use crate::peer::{PeerLinkStats, PeerState};
+use member_changes::PendingJoin;
 
 /// Node statistics that only the host knows and that clients can query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct NodeStats {
     /// The number of keys with a value on this node.
     pub keys: u64,
     /// Process uptime, in seconds.
@@ -43,19 +43,19 @@ pub struct Cluster {
     /// The other members that are currently unreachable.
     unreachable: RefCell<BTreeSet<NodeId>>,
     /// The last reported connection stats for each other member.
-    ways: RefCell<BTreeMap<NodeId, PeerFigures>>,
+    peer_stats: RefCell<BTreeMap<NodeId, PeerLinkStats>>,
     /// The members that bootstrap is still waiting for.
     awaited: RefCell<Vec<NodeId>>,
     /// Pending join and rejoin requests.
-    asking: RefCell<BTreeMap<NodeId, Asking>>,
+    pending_joins: RefCell<BTreeMap<NodeId, PendingJoin>>,
     /// This node's membership state, which determines whether it may serve requests.
-    standing: watch::Sender<Standing>,
+    standing: watch::Sender<IdentityStatus>,
     /// Signals that the operator has asked this node to rejoin as a new incarnation.
-    rejoins: Notify,
+    rejoin_requested: Notify,
     partitions: Cell<PartitionHealth>,
-    figures: Cell<Figures>,
+    stats: Cell<NodeStats>,
     /// Publishes the view to other threads.
-    shown: watch::Sender<Arc<ClusterView>>,
+    published_view: watch::Sender<Arc<ClusterView>>,
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
 }
@@ -63,21 +63,21 @@ pub struct Cluster {
 impl Cluster {
     /// Creates the shared state. Every member is assumed reachable until the host reports otherwise.
     pub fn new(view: ClusterView, metrics: Arc<Metrics>) -> Self {
-        metrics.name_keyspaces(view.founding().keyspaces());
+        metrics.name_keyspaces(view.bootstrap().keyspaces());
         let cluster = Self {
-            shown: watch::Sender::new(Arc::new(view.clone())),
+            published_view: watch::Sender::new(Arc::new(view.clone())),
             view: RefCell::new(view),
             unreachable: RefCell::default(),
-            ways: RefCell::default(),
+            peer_stats: RefCell::default(),
             awaited: RefCell::default(),
-            asking: RefCell::default(),
-            standing: watch::Sender::new(Standing::Starting),
-            rejoins: Notify::new(),
+            pending_joins: RefCell::default(),
+            standing: watch::Sender::new(IdentityStatus::Starting),
+            rejoin_requested: Notify::new(),
             partitions: Cell::default(),
-            figures: Cell::default(),
+            stats: Cell::default(),
             metrics,
         };
-        cluster.count_reachable();
+        cluster.update_health();
         cluster
     }
 
@@ -94,7 +94,7 @@ impl Cluster {
 
     /// Returns a receiver through which other threads can follow the view.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterView>> {
-        self.shown.subscribe()
+        self.published_view.subscribe()
     }
 
     /// Replaces the members and their addresses. New members start as unreachable.
@@ -106,24 +106,24 @@ impl Cluster {
         let mut unreachable = self.unreachable.borrow_mut();
         unreachable.retain(|member| now.contains(member));
         unreachable.extend(now.difference(&before));
-        *view = ClusterView::of(view.name.clone(), me, view.state.clone(), members);
-        self.shown.send_replace(Arc::new(view.clone()));
+        *view = ClusterView::from_state(view.name.clone(), me, view.state.clone(), members);
+        self.published_view.send_replace(Arc::new(view.clone()));
         drop((view, unreachable));
-        self.count_reachable();
+        self.update_health();
     }
 
     /// Replaces the cluster state.
     pub fn set_state(&self, state: ClusterState) {
         self.view.borrow_mut().state = state;
-        self.shown.send_replace(Arc::new(self.view().clone()));
-        self.count_reachable();
+        self.published_view.send_replace(Arc::new(self.view().clone()));
+        self.update_health();
     }
 
     /// Returns whether a member is reachable and serving its replicas.
     pub fn is_reachable(&self, member: NodeId) -> bool {
         let view = self.view();
         if member == view.members[view.me].id {
-            !self.stays_out()
+            !self.is_fenced_or_joining()
         } else {
             !self.unreachable.borrow().contains(&member)
         }
@@ -133,22 +133,23 @@ impl Cluster {
     ///
     /// The host calls this every second and whenever a peer connects or disconnects. Entries for this node and for
     /// non-members are ignored.
-    pub fn set_peers(&self, ways: impl Iterator<Item = (NodeId, PeerFigures)>) {
+    pub fn set_peers(&self, peer_stats: impl Iterator<Item = (NodeId, PeerLinkStats)>) {
         let others: BTreeSet<NodeId> = {
             let view = self.view.borrow();
             let me = view.members[view.me].id;
             view.members.iter().map(|member| member.id).filter(|&id| id != me).collect()
         };
-        let mut ways: BTreeMap<_, _> = ways.filter(|(peer, _)| others.contains(peer)).collect();
-        for (&peer, way) in ways.iter_mut().filter(|(_, way)| way.state == PeerState::Up) {
-            if self.asks_for_place(peer).is_some() {
-                way.state = PeerState::Blank;
+        let mut peer_stats: BTreeMap<_, _> = peer_stats.filter(|(peer, _)| others.contains(peer)).collect();
+        for (&peer, stats) in peer_stats.iter_mut().filter(|(_, stats)| stats.state == PeerState::Up) {
+            if self.pending_join(peer).is_some() {
+                stats.state = PeerState::Blank;
             }
         }
-        let away = ways.iter().filter(|(_, way)| way.state != PeerState::Up).map(|(&peer, _)| peer).collect();
-        let has_changed = self.unreachable.replace(away) != *self.unreachable.borrow();
-        self.ways.replace(ways);
-        if has_changed { self.count_reachable() } else { self.publish() }
+        let unreachable =
+            peer_stats.iter().filter(|(_, stats)| stats.state != PeerState::Up).map(|(&peer, _)| peer).collect();
+        let has_changed = self.unreachable.replace(unreachable) != *self.unreachable.borrow();
+        self.peer_stats.replace(peer_stats);
+        if has_changed { self.update_health() } else { self.publish() }
     }
 
     /// Sets the members that bootstrap is still waiting for.
@@ -160,7 +161,7 @@ impl Cluster {
     }
 
     /// Recomputes the member counts and partition health after a change in reachability.
-    fn count_reachable(&self) {
+    fn update_health(&self) {
         {
             let view = self.view();
             let up = view.members.iter().filter(|member| self.is_reachable(member.id)).count();
@@ -172,15 +173,15 @@ impl Cluster {
 
     /// Publishes the current health report to all endpoints.
     fn publish(&self) {
-        let (view, ways) = (self.view.borrow(), self.ways.borrow());
-        let way = |id: NodeId| {
-            let known = ways.get(&id).copied().unwrap_or_default();
+        let (view, peer_stats) = (self.view.borrow(), self.peer_stats.borrow());
+        let stats_of = |id: NodeId| {
+            let known = peer_stats.get(&id).copied().unwrap_or_default();
             let state = match (self.is_reachable(id), known.state) {
                 (true, _) => PeerState::Up,
                 (false, state @ (PeerState::Silent | PeerState::Blank)) => state,
                 (false, PeerState::Up | PeerState::Down) => PeerState::Down,
             };
-            PeerFigures { state, ..known }
+            PeerLinkStats { state, ..known }
         };
         let me = view.members[view.me].id;
         let others = view.members.iter().filter(|member| member.id != me);
@@ -188,7 +189,7 @@ impl Cluster {
         let awaited = view.members.iter().filter(|member| awaited.contains(&member.id));
         self.metrics.set_health(Health {
             members: others
-                .map(|member| MemberHealth { name: member.name.clone(), way: way(member.id), since: None })
+                .map(|member| MemberHealth { name: member.name.clone(), way: stats_of(member.id), since: None })
                 .collect(),
             awaited: awaited.map(|member| format!("{} at {}", member.name, member.peer)).collect(),
             newcomers: self.newcomers(),
@@ -200,28 +201,28 @@ impl Cluster {
     }
 
     /// Replaces the node statistics.
-    pub fn set_figures(&self, figures: Figures) {
-        self.figures.set(figures);
+    pub fn set_stats(&self, stats: NodeStats) {
+        self.stats.set(stats);
     }
 
     /// Updates only the key count, so that a client that queries it after a write sees the write counted.
     pub fn set_keys(&self, keys: u64) {
-        self.figures.set(Figures { keys, ..self.figures.get() });
+        self.stats.set(NodeStats { keys, ..self.stats.get() });
     }
 
     /// Returns the most recent node statistics.
-    pub fn figures(&self) -> Figures {
-        self.figures.get()
+    pub fn stats(&self) -> NodeStats {
+        self.stats.get()
     }
 }
 
 /// Describes why this node's clock is not trusted, for use in messages.
-pub(crate) fn clock_doubt(ahead_micros: Option<i64>) -> String {
+pub(crate) fn describe_clock_problem(ahead_micros: Option<i64>) -> String {
     match ahead_micros {
         Some(ahead) => {
-            let (seconds, where_to) =
+            let (seconds, direction) =
                 (ahead.unsigned_abs() as f64 / 1e6, if ahead < 0 { "behind" } else { "ahead of" });
-            format!("this node's clock is {seconds:.3} s {where_to} most other members")
+            format!("this node's clock is {seconds:.3} s {direction} most other members")
         }
         None => "no majority has confirmed this node's clock".to_owned(),
     }

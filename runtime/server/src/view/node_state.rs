@@ -1,4 +1,4 @@
-//! This node's own membership status (`Standing`), and rejoining after it has been fenced.
+//! This node's own membership status (`IdentityStatus`), and rejoining after it has been fenced.
 //!
 //! Only the node itself knows that it is permanently fenced. One peer's refusal is enough, and the other peers may
 //! never learn of it. The refusing peer cannot distinguish a node restored from an old disk image from a duplicate
@@ -8,20 +8,20 @@
 //! The only way back requires an operator's command: the node abandons its incarnation and asks to be admitted with a
 //! new one.
 
-use quorate_core::Standing;
-use quorate_core::io::effect::BlankReason;
+use quorate_core::IdentityStatus;
+use quorate_core::io::effect::FenceReason;
 
 use super::Cluster;
 
 impl Cluster {
     /// Updates this node's membership status.
-    pub fn set_standing(&self, standing: Standing) {
+    pub fn set_standing(&self, standing: IdentityStatus) {
         if self.standing.send_replace(standing) != standing {
-            self.count_reachable();
+            self.update_health();
         }
     }
 
-    pub(crate) fn standing(&self) -> Standing {
+    pub(crate) fn standing(&self) -> IdentityStatus {
         *self.standing.borrow()
     }
 
@@ -44,13 +44,13 @@ impl Cluster {
                 "{own} has not been refused by the cluster and does not need to rejoin; its data was kept"
             ));
         }
-        self.rejoins.notify_one();
+        self.rejoin_requested.notify_one();
         Ok(())
     }
 
     /// Resolves once an operator has told this node to rejoin.
-    pub async fn until_told_to_rejoin(&self) {
-        self.rejoins.notified().await;
+    pub async fn until_rejoin_requested(&self) {
+        self.rejoin_requested.notified().await;
     }
 
     /// Returns whether this node can never serve with its current data: it has no identity, or a peer refused it.
@@ -60,11 +60,11 @@ impl Cluster {
 
     /// Returns whether this node is fenced or awaiting admission, and so serves none of its replicas until an operator
     /// acts.
-    pub(super) fn stays_out(&self) -> bool {
-        matches!(*self.standing.borrow(), Standing::Joining | Standing::Blank(_))
+    pub(super) fn is_fenced_or_joining(&self) -> bool {
+        matches!(*self.standing.borrow(), IdentityStatus::Joining | IdentityStatus::Blank(_))
     }
 }
 
-fn is_refused(standing: Standing) -> bool {
-    matches!(standing, Standing::Blank(BlankReason::NoIdentity | BlankReason::Refused { .. }))
+fn is_refused(standing: IdentityStatus) -> bool {
+    matches!(standing, IdentityStatus::Blank(FenceReason::NoIdentity | FenceReason::Refused { .. }))
 }

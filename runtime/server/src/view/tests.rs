@@ -2,7 +2,7 @@
 
 use super::*;
 use quorate_core::cluster::Change;
-use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::id::{ClusterId, EntryId, Epoch, Incarnation, Term};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 
@@ -22,69 +22,74 @@ fn member(id: u32) -> MemberView {
 fn cluster() -> Cluster {
     let domain = |id: u32| Member::new(NodeId(id), "z", format!("r{id}"));
     let keyspace = Keyspace::new("".into(), Mode::Lww, [3, 2, 2]);
-    let founding = Founding::checked(ClusterId(1), [1, 2, 3].map(domain).to_vec(), 16, 3, vec![keyspace]).unwrap();
-    let view = ClusterView::new("test".to_owned(), NodeId(1), founding, [3, 1, 2].map(member).to_vec());
+    let bootstrap =
+        BootstrapConfig::checked(ClusterId(1), [1, 2, 3].map(domain).to_vec(), 16, 3, vec![keyspace]).unwrap();
+    let view = ClusterView::new("test".to_owned(), NodeId(1), bootstrap, [3, 1, 2].map(member).to_vec());
     Cluster::new(view, Arc::new(Metrics::new("0", "0", "0")))
 }
 
-fn tell(cluster: &Cluster, ways: &[(u32, PeerState)]) {
-    let way = |&(id, state)| (NodeId(id), PeerFigures { state, ..PeerFigures::default() });
-    cluster.set_peers(ways.iter().map(way));
+fn report_peers(cluster: &Cluster, peer_stats: &[(u32, PeerState)]) {
+    let stats = |&(id, state)| (NodeId(id), PeerLinkStats { state, ..PeerLinkStats::default() });
+    cluster.set_peers(peer_stats.iter().map(stats));
 }
 
-fn counted(cluster: &Cluster) -> (String, String) {
+fn health_metrics(cluster: &Cluster) -> (String, String) {
     let text = cluster.metrics.encode();
     let value = |name: &str| text.lines().find(|line| line.starts_with(name)).unwrap().to_owned();
     (value("quorate_cluster_members{state=\"down\"}"), value("quorate_cluster_failures_tolerated "))
 }
 
 #[test]
-fn members_come_and_go_and_who_is_new_has_not_been_reached_yet() {
+fn membership_changes_apply_and_new_members_start_unreachable() {
     let cluster = cluster();
     assert!([1, 2, 3].iter().all(|&id| cluster.is_reachable(NodeId(id))));
-    tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Silent)]);
+    report_peers(&cluster, &[(2, PeerState::Up), (3, PeerState::Silent)]);
     cluster.set_members([1, 2, 3, 9].map(member).to_vec());
     assert!(cluster.is_reachable(NodeId(2)) && !cluster.is_reachable(NodeId(3)));
     assert!(!cluster.is_reachable(NodeId(9)));
-    assert_eq!(counted(&cluster).0, "quorate_cluster_members{state=\"down\"} 2");
-    tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Down), (9, PeerState::Up)]);
+    assert_eq!(health_metrics(&cluster).0, "quorate_cluster_members{state=\"down\"} 2");
+    report_peers(&cluster, &[(2, PeerState::Up), (3, PeerState::Down), (9, PeerState::Up)]);
     assert_eq!(cluster.view().members()[3].port, 7009);
     cluster.set_members([1, 2, 3].map(member).to_vec());
-    tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Down), (9, PeerState::Down)]);
-    assert_eq!(counted(&cluster).0, "quorate_cluster_members{state=\"down\"} 1", "an unknown peer is not counted");
-    assert_eq!(counted(&cluster).1, "quorate_cluster_failures_tolerated 0");
+    report_peers(&cluster, &[(2, PeerState::Up), (3, PeerState::Down), (9, PeerState::Down)]);
+    assert_eq!(
+        health_metrics(&cluster).0,
+        "quorate_cluster_members{state=\"down\"} 1",
+        "an unknown peer is not counted"
+    );
+    assert_eq!(health_metrics(&cluster).1, "quorate_cluster_failures_tolerated 0");
 }
 
 #[test]
-fn a_partition_is_as_well_as_its_worst_keyspace() {
+fn partition_health_is_that_of_its_worst_keyspace() {
     let cluster = cluster();
     let lost = |cluster: &Cluster| cluster.metrics.health().partitions.lost;
-    tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Silent)]);
-    assert_eq!((lost(&cluster), counted(&cluster).0.ends_with(" 1")), (0, true));
-    tell(&cluster, &[(2, PeerState::Down), (3, PeerState::Silent)]);
+    report_peers(&cluster, &[(2, PeerState::Up), (3, PeerState::Silent)]);
+    assert_eq!((lost(&cluster), health_metrics(&cluster).0.ends_with(" 1")), (0, true));
+    report_peers(&cluster, &[(2, PeerState::Down), (3, PeerState::Silent)]);
     assert_eq!(lost(&cluster), 16);
     assert_eq!(cluster.metrics.health().unreachable(), "n2 (down), n3 (silent)");
-    tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
-    assert_eq!((lost(&cluster), cluster.metrics.health().trouble()), (0, None));
+    report_peers(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
+    assert_eq!((lost(&cluster), cluster.metrics.health().describe_problems()), (0, None));
 }
 
 #[test]
-fn a_member_that_is_away_weakens_the_partitions_that_it_keeps() {
+fn unreachable_member_lowers_failure_tolerance_of_its_partitions() {
     let members = (1..=5).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
     let keyspace = Keyspace::new("".into(), Mode::Lww, [3, 2, 2]);
-    let founding = Founding::checked(ClusterId(1), members, 16, 3, vec![keyspace]).unwrap();
-    let view = ClusterView::new("test".to_owned(), NodeId(1), founding, (1..=5).map(member).collect());
-    let spared = |health: PartitionHealth| (health.failures_tolerated, health.weakest);
-    assert_eq!(spared(view.health(|_| true)), (1, 16));
-    let kept = view.homes().iter().filter(|homes| homes.contains(&"n5")).count() as u64;
-    assert!(kept < 16);
-    assert_eq!(spared(view.health(|node| node != NodeId(5))), (0, kept));
+    let bootstrap = BootstrapConfig::checked(ClusterId(1), members, 16, 3, vec![keyspace]).unwrap();
+    let view = ClusterView::new("test".to_owned(), NodeId(1), bootstrap, (1..=5).map(member).collect());
+    let tolerance = |health: PartitionHealth| (health.failures_tolerated, health.weakest);
+    assert_eq!(tolerance(view.health(|_| true)), (1, 16));
+    let on_n5 = view.replicas().iter().filter(|replicas| replicas.contains(&"n5")).count() as u64;
+    assert!(on_n5 < 16);
+    assert_eq!(tolerance(view.health(|node| node != NodeId(5))), (0, on_n5));
 }
 
 #[test]
-fn a_copy_that_is_not_whole_yet_answers_for_nothing() {
+fn rebuilding_replica_does_not_count_toward_quorum() {
     let cluster = cluster();
-    tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
+    report_peers(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
     assert_eq!(cluster.metrics.health().partitions.ok, 16);
     let mut state = cluster.view().state.clone();
     let member = Member::new(NodeId(3), "z", "r3".to_owned());
@@ -99,33 +104,34 @@ fn a_copy_that_is_not_whole_yet_answers_for_nothing() {
 }
 
 #[test]
-fn an_address_names_a_member_or_nobody() {
+fn member_address_is_parsed_or_rejected() {
     let view = MemberView::from_address(NodeId(4), "n4 10.0.0.4:7000 cache.example:6379").unwrap();
     assert_eq!((view.name.as_str(), view.host.as_str(), view.port), ("n4", "cache.example", 6379));
     assert_eq!((view.peer.as_str(), view.peer_port), ("10.0.0.4:7000", 7000));
-    for wrong in ["", "n4", "n4 10.0.0.4:7000", "n4 10.0.0.4 h:1", "n4 a:1 b:2 c:3 d:4", "n4 a:1 :2", "n4 a:1 b:99999"]
+    for malformed in
+        ["", "n4", "n4 10.0.0.4:7000", "n4 10.0.0.4 h:1", "n4 a:1 b:2 c:3 d:4", "n4 a:1 :2", "n4 a:1 b:99999"]
     {
-        assert_eq!(MemberView::from_address(NodeId(4), wrong), None, "{wrong}");
+        assert_eq!(MemberView::from_address(NodeId(4), malformed), None, "{malformed}");
     }
 }
 
 #[test]
-fn a_member_is_not_taken_for_one_that_has_asked_for_its_place_and_is_gone() {
+fn rejoin_request_is_dropped_when_its_connection_closes() {
     let cluster = cluster();
-    cluster.asks_in(NodeId(3), Incarnation(77), "");
-    tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
+    cluster.record_join_request(NodeId(3), Incarnation(77), "");
+    report_peers(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
     assert_eq!(cluster.metrics.health().unreachable(), "n3 (blank)");
-    cluster.asks_no_more(NodeId(3));
-    tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
-    assert!(cluster.is_reachable(NodeId(3)) && cluster.admitting("n3").is_none());
+    cluster.clear_join_request(NodeId(3));
+    report_peers(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
+    assert!(cluster.is_reachable(NodeId(3)) && cluster.admit_change("n3").is_none());
 }
 
 #[test]
-fn a_node_reaches_itself_unless_it_stays_out() {
+fn node_counts_itself_reachable_unless_fenced() {
     let cluster = cluster();
-    tell(&cluster, &[(1, PeerState::Down)]);
+    report_peers(&cluster, &[(1, PeerState::Down)]);
     assert!(cluster.is_reachable(NodeId(1)));
-    cluster.set_standing(Standing::Joining);
+    cluster.set_standing(IdentityStatus::Joining);
     assert!(!cluster.is_reachable(NodeId(1)));
-    assert_eq!(counted(&cluster).1, "quorate_cluster_failures_tolerated 0");
+    assert_eq!(health_metrics(&cluster).1, "quorate_cluster_failures_tolerated 0");
 }

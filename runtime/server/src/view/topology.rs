@@ -1,8 +1,8 @@
 //! An immutable snapshot of the cluster's members and placement, with the addresses that clients use.
 
 use quorate_core::cluster::placement::{SLOTS, partition_of_slot, slot};
-use quorate_core::cluster::{ChainMembers, ClusterRow, ClusterState, Home, Place};
-use quorate_core::types::config::Founding;
+use quorate_core::cluster::{ChainMembers, ClusterRow, ClusterState, KeyLocation, ReplicaSlot};
+use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
 use quorate_core::types::keyspace::{Keyspace, Levels, Rules, Versions};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
@@ -35,12 +35,12 @@ impl MemberView {
     /// Each address is `host:port`. `ADMIN` may be omitted, or `-` if unknown. Returns `None` if the string is
     /// malformed.
     pub fn from_address(id: NodeId, address: &str) -> Option<Self> {
-        let mut words = address.split(' ');
-        let (name, peer, client) = (words.next()?, words.next()?, words.next()?);
-        let admin = words.next().filter(|admin| *admin != "-").unwrap_or_default();
+        let mut fields = address.split(' ');
+        let (name, peer, client) = (fields.next()?, fields.next()?, fields.next()?);
+        let admin = fields.next().filter(|admin| *admin != "-").unwrap_or_default();
         let (host, port) = client.rsplit_once(':')?;
         let (_, peer_port) = peer.rsplit_once(':')?;
-        if name.is_empty() || host.is_empty() || words.next().is_some() {
+        if name.is_empty() || host.is_empty() || fields.next().is_some() {
             return None;
         }
         Some(Self {
@@ -63,7 +63,7 @@ impl MemberView {
 
 /// The placement of a key.
 #[derive(Clone, Debug, PartialEq)]
-pub struct KeyPlace<'a> {
+pub struct KeyPlacement<'a> {
     /// The key's keyspace, which determines its consistency guarantees.
     pub keyspace: &'a Keyspace,
     /// The key's Redis Cluster hash slot.
@@ -80,14 +80,14 @@ pub struct KeyPlace<'a> {
     pub chain: Option<ChainMembers>,
 }
 
-impl KeyPlace<'_> {
+impl KeyPlacement<'_> {
     /// Returns a replica's role in the chain (`head`, `serves`, `joins` or `out`), or `None` if the key has no chain.
-    pub fn role(&self, home: NodeId) -> Option<&'static str> {
+    pub fn role(&self, replica: NodeId) -> Option<&'static str> {
         let chain = self.chain.as_ref()?;
-        Some(match chain.serving.iter().position(|member| *member == home) {
+        Some(match chain.serving.iter().position(|member| *member == replica) {
             Some(0) => "head",
             Some(_) => "serves",
-            None if chain.joins == Some(home) => "joins",
+            None if chain.joins == Some(replica) => "joins",
             None => "out",
         })
     }
@@ -109,11 +109,11 @@ impl ClusterView {
     ///
     /// # Panics
     /// If `me` is not in `members`, or a member is listed twice.
-    pub fn new(name: String, me: NodeId, founding: Founding, members: Vec<MemberView>) -> Self {
-        Self::of(name, me, ClusterState::founded(founding), members)
+    pub fn new(name: String, me: NodeId, bootstrap: BootstrapConfig, members: Vec<MemberView>) -> Self {
+        Self::from_state(name, me, ClusterState::bootstrapped(bootstrap), members)
     }
 
-    pub(super) fn of(name: String, me: NodeId, state: ClusterState, mut members: Vec<MemberView>) -> Self {
+    pub(super) fn from_state(name: String, me: NodeId, state: ClusterState, mut members: Vec<MemberView>) -> Self {
         members.sort_by_key(|member| member.id);
         assert!(members.windows(2).all(|pair| pair[0].id < pair[1].id), "member IDs must be unique");
         let me = members.iter().position(|member| member.id == me).expect("this node is a member");
@@ -126,42 +126,43 @@ impl ClusterView {
         &self.name
     }
     /// Returns the bootstrap configuration.
-    pub fn founding(&self) -> &Founding {
-        self.state.founding()
+    pub fn bootstrap(&self) -> &BootstrapConfig {
+        self.state.bootstrap()
     }
     /// Returns the keyspace of `key` and its index in the bootstrap configuration.
     pub fn keyspace(&self, key: &[u8]) -> Option<(usize, &Keyspace)> {
-        let number = self.founding().keyspace_number(key)?;
-        Some((number, &self.founding().keyspaces()[number]))
+        let number = self.bootstrap().keyspace_number(key)?;
+        Some((number, &self.bootstrap().keyspaces()[number]))
     }
     /// Describes all keyspaces on one line, for example `"" lww n=3 r=2 w=2, "lin:" register n=3`.
     pub fn keyspaces(&self) -> String {
-        self.founding().keyspaces().iter().map(Self::told).collect::<Vec<_>>().join(", ")
+        self.bootstrap().keyspaces().iter().map(Self::describe_keyspace).collect::<Vec<_>>().join(", ")
     }
     /// Returns a short description of a keyspace.
-    pub fn told(keyspace: &Keyspace) -> String {
+    pub fn describe_keyspace(keyspace: &Keyspace) -> String {
         let Keyspace { prefix, n, r, w, sloppy, regions, level, .. } = keyspace;
         let Rules { name, levels, .. } = keyspace.rules();
-        let counts = match (levels, level) {
+        let quorums = match (levels, level) {
             (Levels::Majority, _) => String::new(),
             (Levels::PerRequest, Some(level)) => format!(" {}", level.name()),
             (Levels::PerRequest, None) => format!(" r={r} w={w}"),
         };
-        let within: String = regions.iter().map(|(region, copies)| format!(" {region}={copies}")).collect();
+        let per_region: String =
+            regions.iter().map(|(region, replica_count)| format!(" {region}={replica_count}")).collect();
         let sloppy = if *sloppy { " sloppy" } else { "" };
-        format!("\"{}\" {name} n={n}{within}{counts}{sloppy}", prefix.escape_ascii())
+        format!("\"{}\" {name} n={n}{per_region}{quorums}{sloppy}", prefix.escape_ascii())
     }
     /// Returns the placement of `key`, or `None` if no keyspace matches it.
-    pub fn place(&self, key: &Key) -> Option<KeyPlace<'_>> {
-        let Place { keyspace, group, partition } = self.state.place(key)?;
+    pub fn place(&self, key: &Key) -> Option<KeyPlacement<'_>> {
+        let KeyLocation { keyspace, group, partition } = self.state.locate(key)?;
         let replicas = self.state.replicas(group, partition);
         let stand_ins = if keyspace.sloppy { self.state.fallbacks(group, partition) } else { Vec::new() };
-        Some(KeyPlace {
+        Some(KeyPlacement {
             keyspace,
             slot: slot(key.bytes()),
             partition,
             epoch: replicas.epoch,
-            homes: replicas.homes().map(|home| home.node).collect(),
+            homes: replicas.replicas().map(|replica| replica.node).collect(),
             stand_ins,
             chain: (keyspace.rules().versions == Versions::Head).then(|| replicas.chain()),
         })
@@ -180,9 +181,9 @@ impl ClusterView {
     }
     /// Returns the number of partitions whose replica on this node is not in sync yet and so does not count toward
     /// quorums.
-    pub fn refilling(&self) -> usize {
+    pub fn rebuilding_count(&self) -> usize {
         let (state, me) = (&self.state, self.members[self.me].id);
-        state.places().filter(|&(group, partition)| state.replicas(group, partition).is_filled_later(me)).count()
+        state.all_partitions().filter(|&(group, partition)| state.replicas(group, partition).needs_rebuild(me)).count()
     }
     /// Returns all members, sorted by ID.
     pub fn members(&self) -> &[MemberView] {
@@ -195,7 +196,7 @@ impl ClusterView {
     }
     /// Returns whether a node is a current or former member.
     pub fn has_known(&self, node: NodeId) -> bool {
-        self.founding().names(node) || self.state.member_row(node).is_some()
+        self.bootstrap().has_member(node) || self.state.member_row(node).is_some()
     }
     /// Returns whether a member is leaving the cluster.
     pub fn is_leaving(&self, node: NodeId) -> bool {
@@ -211,10 +212,10 @@ impl ClusterView {
             ClusterRow::Member(row) => Some(row.member.id.0),
             _ => None,
         });
-        let founders = self.founding().members().iter().map(|member| member.id.0);
-        let last = known.chain(founders).max().unwrap_or_default();
+        let initial_members = self.bootstrap().members().iter().map(|member| member.id.0);
+        let last = known.chain(initial_members).max().unwrap_or_default();
         let members = self.members.iter().map(|member| (member.id.0, member.address()));
-        Invitation { founding: self.founding().clone(), members: members.collect(), free: last + 1 }
+        Invitation { founding: self.bootstrap().clone(), members: members.collect(), free: last + 1 }
     }
     /// Returns the configuration epoch of this view.
     pub fn epoch(&self) -> u64 {
@@ -241,9 +242,9 @@ impl ClusterView {
 
     /// Returns the replicas of a slot's partition in the group with the highest replication factor. Clients that are
     /// unaware of keyspaces are directed to these replicas.
-    fn homes_of_slot(&self, slot: u16) -> impl Iterator<Item = NodeId> + '_ {
+    fn replicas_of_slot(&self, slot: u16) -> impl Iterator<Item = NodeId> + '_ {
         let partition = partition_of_slot(slot, self.state.partitions());
-        self.state.replicas(GroupId(0), partition).old_homes().map(|home| home.node)
+        self.state.replicas(GroupId(0), partition).old_replicas().map(|replica| replica.node)
     }
 
     /// Computes partition health from the reachable members. A partition is rated by the least healthy keyspace that
@@ -251,24 +252,25 @@ impl ClusterView {
     pub(super) fn health(&self, is_reachable: impl Fn(NodeId) -> bool) -> PartitionHealth {
         let mut health = PartitionHealth { failures_tolerated: u64::MAX, ..PartitionHealth::default() };
         for partition in 0..self.state.partitions() {
-            let (mut is_whole, mut spare) = (true, usize::MAX);
+            let (mut is_fully_replicated, mut margin) = (true, usize::MAX);
             for (group, _) in self.state.groups() {
-                let homes = self.state.replicas(group, PartitionId(partition)).old_homes();
+                let replicas = self.state.replicas(group, PartitionId(partition)).old_replicas();
                 // A replica that is still being rebuilt does not count toward a quorum.
-                let answers = |home: Home| home.counted && is_reachable(home.node);
-                let (all, up) = homes.fold((0, 0), |(all, up), home| (all + 1, up + usize::from(answers(home))));
-                is_whole &= up == all;
+                let is_serving = |replica: ReplicaSlot| replica.counted && is_reachable(replica.node);
+                let (all, up) =
+                    replicas.fold((0, 0), |(all, up), replica| (all + 1, up + usize::from(is_serving(replica))));
+                is_fully_replicated &= up == all;
                 // A chain stays available as long as one replica remains.
                 let needed = if self.state.is_chain(group) { 1 } else { all / 2 + 1 };
                 // The margin is the number of tolerated failures plus one, so that 0 can mean "no quorum".
-                spare = spare.min((up + 1).saturating_sub(needed));
+                margin = margin.min((up + 1).saturating_sub(needed));
             }
-            match spare {
+            match margin {
                 0 => health.lost += 1,
-                _ if is_whole => health.ok += 1,
+                _ if is_fully_replicated => health.ok += 1,
                 _ => health.quorum += 1,
             }
-            let tolerated = spare.saturating_sub(1) as u64;
+            let tolerated = margin.saturating_sub(1) as u64;
             if tolerated < health.failures_tolerated {
                 (health.failures_tolerated, health.weakest) = (tolerated, 0);
             }
@@ -278,13 +280,13 @@ impl ClusterView {
     }
 
     /// Returns the names of each partition's replicas across all keyspaces, in preference order.
-    pub fn homes(&self) -> Vec<Vec<&str>> {
-        let homes_of = |partition| {
+    pub fn replicas(&self) -> Vec<Vec<&str>> {
+        let replicas_of = |partition| {
             let mut names: Vec<&str> = Vec::new();
             for (group, _) in self.state.groups() {
                 let replicas = self.state.replicas(group, PartitionId(partition));
-                for home in replicas.old_homes().filter_map(|home| self.index_of(home.node)) {
-                    let name = self.members[home].name.as_str();
+                for replica in replicas.old_replicas().filter_map(|replica| self.index_of(replica.node)) {
+                    let name = self.members[replica].name.as_str();
                     if !names.contains(&name) {
                         names.push(name);
                     }
@@ -292,7 +294,7 @@ impl ClusterView {
             }
             names
         };
-        (0..self.state.partitions()).map(homes_of).collect()
+        (0..self.state.partitions()).map(replicas_of).collect()
     }
 
     /// Returns the ranges of consecutive slots that share a replica set, as `(first, last, replicas)`. Replicas are
@@ -304,10 +306,11 @@ impl ClusterView {
         for partition in 0..partitions {
             let first = partition * slots_each;
             let last = first + (slots_each - 1);
-            let homes: Vec<usize> = self.homes_of_slot(first).filter_map(|home| self.index_of(home)).collect();
+            let replicas: Vec<usize> =
+                self.replicas_of_slot(first).filter_map(|replica| self.index_of(replica)).collect();
             match ranges.last_mut() {
-                Some(before) if before.2 == homes => before.1 = last,
-                Some(_) | None => ranges.push((first, last, homes)),
+                Some(before) if before.2 == replicas => before.1 = last,
+                Some(_) | None => ranges.push((first, last, replicas)),
             }
         }
         ranges

@@ -4,10 +4,10 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::super::http;
-use super::query::Admins;
-use super::replica_status::{number, word};
+use super::query::AdminArgs;
+use super::replica_status::{str_field, u64_field};
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 
 /// List the members with their addresses and partition counts
 ///
@@ -16,7 +16,7 @@ use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 #[derive(Args, Debug)]
 pub(crate) struct Members {
     #[command(flatten)]
-    admins: Admins,
+    admins: AdminArgs,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -28,7 +28,7 @@ pub(crate) struct Members {
 #[derive(Args, Debug)]
 pub(crate) struct Ring {
     #[command(flatten)]
-    admins: Admins,
+    admins: AdminArgs,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -42,7 +42,7 @@ pub(crate) struct Events {
     #[arg(long, value_name = "NAME")]
     of: Option<String>,
     #[command(flatten)]
-    admins: Admins,
+    admins: AdminArgs,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -60,18 +60,18 @@ fn table(rows: &[Vec<String>]) -> String {
 }
 
 impl Members {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let report = self.admins.report()?;
         let newcomers = report.value["newcomers"].as_array().cloned().unwrap_or_default();
-        let shown = match console.format {
+        let output = match console.format {
             Format::Text => {
-                let heads = ["NODE", "STATE", "PEER ADDRESS", "CLIENT ADDRESS", "REGION", "PARTITIONS", "ROLE"];
-                let mut rows = vec![heads.map(str::to_owned).to_vec()];
-                let leads = |name: &str| report.members().iter().any(|member| member["node"]["leader"] == name);
+                let headers = ["NODE", "STATE", "PEER ADDRESS", "CLIENT ADDRESS", "REGION", "PARTITIONS", "ROLE"];
+                let mut rows = vec![headers.map(str::to_owned).to_vec()];
+                let is_leader = |name: &str| report.members().iter().any(|member| member["node"]["leader"] == name);
                 let row = |member: &Value, state: &str, partitions: String| {
-                    let text = |key: &str| word(member, key).to_owned();
+                    let text = |key: &str| str_field(member, key).to_owned();
                     let role = match member["votes"] == true {
-                        true if leads(word(member, "name")) => "leader",
+                        true if is_leader(str_field(member, "name")) => "leader",
                         true => "voter",
                         false => "",
                     };
@@ -79,10 +79,10 @@ impl Members {
                     vec![name, state.to_owned(), peer, client, region, partitions, role.to_owned()]
                 };
                 rows.extend(report.members().iter().map(|member| {
-                    let state = if member["leaving"] == true { "leaving" } else { word(member, "state") };
-                    row(member, state, number(member, "partitions").to_string())
+                    let state = if member["leaving"] == true { "leaving" } else { str_field(member, "state") };
+                    row(member, state, u64_field(member, "partitions").to_string())
                 }));
-                rows.extend(newcomers.iter().map(|card| row(card, "awaiting admission", "-".to_owned())));
+                rows.extend(newcomers.iter().map(|request| row(request, "awaiting admission", "-".to_owned())));
                 table(&rows)
             }
             Format::Json | Format::Jsonl => {
@@ -98,79 +98,84 @@ impl Members {
                 format!("{document}\n")
             }
         };
-        console.print(&self.file, &shown)?;
+        console.print(&self.file, &output)?;
         Ok(Exit::Ok)
     }
 }
 
 impl Ring {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
-        let ring: Value = runtime.block_on(self.ask())?;
-        let shown = match console.format {
+        let ring: Value = runtime.block_on(self.fetch_ring())?;
+        let output = match console.format {
             Format::Text => {
-                let homes: Vec<String> = ring["homes"].as_array().into_iter().flatten().map(names).collect();
+                let replicas: Vec<String> = ring["homes"].as_array().into_iter().flatten().map(names).collect();
                 let mut rows = vec![vec!["PARTITIONS".to_owned(), "REPLICAS".to_owned()]];
                 let mut first = 0;
-                for at in 1..=homes.len() {
-                    if homes.get(at) != homes.get(first) {
+                for at in 1..=replicas.len() {
+                    if replicas.get(at) != replicas.get(first) {
                         let range = if at - first == 1 { first.to_string() } else { format!("{first}-{}", at - 1) };
-                        rows.push(vec![range, homes[first].clone()]);
+                        rows.push(vec![range, replicas[first].clone()]);
                         first = at;
                     }
                 }
-                format!("{}epoch {}\n", table(&rows), number(&ring, "epoch"))
+                format!("{}epoch {}\n", table(&rows), u64_field(&ring, "epoch"))
             }
             Format::Json | Format::Jsonl => format!("{ring}\n"),
         };
-        console.print(&self.file, &shown)?;
+        console.print(&self.file, &output)?;
         Ok(Exit::Ok)
     }
 
     /// Fetches the ring from the first node that responds.
-    async fn ask(&self) -> Result<Value, Failure> {
+    async fn fetch_ring(&self) -> Result<Value, Failure> {
         let token = self.admins.token()?;
-        let mut told = Vec::new();
+        let mut errors = Vec::new();
         for address in &self.admins.admin {
             match http::get(address, "/v1/ring", token.as_deref(), self.admins.timeout).await {
-                Ok(answer) if answer.code == 200 => return serde_json::from_slice(&answer.body).or_exit(Exit::Io),
-                Ok(answer) => told.push(format!("{address}: {}", String::from_utf8_lossy(&answer.body).trim_end())),
-                Err(error) => told.push(format!("{address}: {error}")),
+                Ok(response) if response.code == 200 => {
+                    return serde_json::from_slice(&response.body).or_exit(Exit::Io);
+                }
+                Ok(response) => {
+                    errors.push(format!("{address}: {}", String::from_utf8_lossy(&response.body).trim_end()))
+                }
+                Err(error) => errors.push(format!("{address}: {error}")),
             }
         }
-        Err(Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no node is reachable; {}", told.join("; ")) })
+        Err(Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no node is reachable; {}", errors.join("; ")) })
     }
 }
 
-fn names(homes: &Value) -> String {
-    homes.as_array().into_iter().flatten().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
+fn names(replicas: &Value) -> String {
+    replicas.as_array().into_iter().flatten().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
 }
 
 impl Events {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
-        let reports = runtime.block_on(self.admins.ask_all())?;
+        let reports = runtime.block_on(self.admins.fetch_reports())?;
         let mut events: Vec<Value> = Vec::new();
         for report in &reports {
             for line in report.value["log"].as_array().into_iter().flatten() {
-                if self.of.as_ref().is_none_or(|of| word(line, "event").starts_with(of)) {
+                if self.of.as_ref().is_none_or(|of| str_field(line, "event").starts_with(of)) {
                     let mut line = line.clone();
                     line["node"] = report.text("seen_by").into();
                     events.push(line);
                 }
             }
         }
-        events.sort_by(|a, b| word(a, "time").cmp(word(b, "time")));
-        let shown: String = match console.format {
+        events.sort_by(|a, b| str_field(a, "time").cmp(str_field(b, "time")));
+        let output: String = match console.format {
             Format::Text => {
-                let row =
-                    |line: &Value| ["time", "node", "event", "text"].map(|key| word(line, key).to_owned()).to_vec();
+                let row = |line: &Value| {
+                    ["time", "node", "event", "text"].map(|key| str_field(line, key).to_owned()).to_vec()
+                };
                 table(&events.iter().map(row).collect::<Vec<_>>())
             }
             Format::Json => format!("{}\n", json!({ "schema": "quorate.events/1", "events": events })),
             Format::Jsonl => events.iter().map(|line| format!("{line}\n")).collect(),
         };
-        console.print(&self.file, &shown)?;
+        console.print(&self.file, &output)?;
         Ok(Exit::Ok)
     }
 }

@@ -25,12 +25,12 @@ mod report;
 mod settings;
 mod status;
 
-pub(crate) use status::screen;
+pub(crate) use status::status_screen;
 
 use clap::{Args, Subcommand};
 
 use crate::cli::console::Console;
-use crate::cli::exit::Ended;
+use crate::cli::exit::CommandResult;
 
 /// Inspect and manage a running cluster
 #[derive(Args, Debug)]
@@ -55,7 +55,7 @@ enum Action {
 }
 
 impl Cluster {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         match &self.action {
             Action::Status(status) => status.run(console),
             Action::Repair(repair) => repair.run(console),

@@ -3,21 +3,21 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_console::format::{lasted, show};
+use quorate_console::format::{format_duration, format_elapsed};
 use serde_json::{Value, json};
 
-use super::query::{LOOK, Orders};
-use super::replica_status::{number, word};
+use super::query::{ControlArgs, POLL_INTERVAL};
+use super::replica_status::{str_field, u64_field};
 use super::report::{Report, can_recover};
 use crate::cli::console::{Console, Format};
-use crate::cli::exit::{Ended, Exit, Failure};
+use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::units;
 
 /// If rebuilds make no progress for this long, no source is assumed to have the remaining data.
-const QUIET: Duration = Duration::from_secs(5);
+const REBUILD_STALLED_AFTER: Duration = Duration::from_secs(5);
 /// Time without a leader after which the majority is assumed lost. A majority could have held several elections by
 /// then.
-const LEADERLESS: Duration = Duration::from_secs(4);
+const MAJORITY_LOST_AFTER: Duration = Duration::from_secs(4);
 
 /// Recover after most members have permanently lost their data, giving up the writes that only they held
 ///
@@ -40,78 +40,86 @@ pub(crate) struct Recover {
     #[arg(long, default_value = "10m", value_parser = units::duration, value_name = "TIME")]
     within: Duration,
     #[command(flatten)]
-    orders: Orders,
+    orders: ControlArgs,
 }
 
 impl Recover {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        self.orders.carry_out(console, self.recover(console))
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        self.orders.execute(console, self.recover(console))
     }
 
     async fn recover(&self, console: &Console) -> Result<(String, Exit), Failure> {
-        let began = Instant::now();
+        let started = Instant::now();
         let mut report = self.orders.report().await?;
-        let left = self.left(&report)?.clone();
-        let (mut lacking, mut since) = (u64::MAX, Instant::now());
-        let mut led = Some(began);
-        let is_whole = loop {
+        let survivor = self.survivor(&report)?.clone();
+        let (mut out_of_sync, mut last_progress) = (u64::MAX, Instant::now());
+        let mut leader_last_seen = Some(started);
+        let is_recovered = loop {
             // A node on an empty directory also shows as starting at first.
             if report
                 .members()
                 .iter()
-                .any(|member| word(member, "name") == self.name && member["node"]["state"] == "blank")
+                .any(|member| str_field(member, "name") == self.name && member["node"]["state"] == "blank")
             {
-                self.left(&report)?;
+                self.survivor(&report)?;
             }
             // Send this only once, and not during an election: a member that becomes the only voter while a majority
             // exists splits the cluster.
             if !self.has_no_leader(&report) {
-                led = led.map(|_| Instant::now());
-            } else if led.take_if(|led| led.elapsed() >= LEADERLESS).is_some() {
-                self.orders.tell(&left, &[b"Q.RECOVER", b"ALONE"]).await?;
+                leader_last_seen = leader_last_seen.map(|_| Instant::now());
+            } else if leader_last_seen
+                .take_if(|leader_last_seen| leader_last_seen.elapsed() >= MAJORITY_LOST_AFTER)
+                .is_some()
+            {
+                self.orders.send_command(&survivor, &[b"Q.RECOVER", b"ALONE"]).await?;
             }
-            let out = |member: &&Value| word(&member["node"], "state") != "ready";
-            let asking: Vec<&Value> = report.members().iter().filter(out).collect();
+            let is_not_ready = |member: &&Value| str_field(&member["node"], "state") != "ready";
+            let not_ready: Vec<&Value> = report.members().iter().filter(is_not_ready).collect();
             let newcomers = report.value["newcomers"].as_array().into_iter().flatten();
-            for name in asking.iter().copied().chain(newcomers).map(|member| word(member, "name")) {
+            for name in not_ready.iter().copied().chain(newcomers).map(|member| str_field(member, "name")) {
                 // Ignore errors: a node that has not asked to join yet will do so later, or is gone.
-                let _ = self.orders.tell(&left, &[b"Q.ADMIT", name.as_bytes()]).await;
+                let _ = self.orders.send_command(&survivor, &[b"Q.ADMIT", name.as_bytes()]).await;
             }
-            let now: u64 = report.members().iter().map(|member| number(&member["node"], "refilling")).sum();
-            if now != lacking {
-                (lacking, since) = (now, Instant::now());
+            let rebuilding: u64 = report.members().iter().map(|member| u64_field(&member["node"], "refilling")).sum();
+            if rebuilding != out_of_sync {
+                (out_of_sync, last_progress) = (rebuilding, Instant::now());
             }
-            if asking.is_empty() && now == 0 {
+            if not_ready.is_empty() && rebuilding == 0 {
                 break true;
             }
-            if began.elapsed() >= self.within {
+            if started.elapsed() >= self.within {
                 break false;
             }
-            if now > 0 && since.elapsed() >= QUIET {
+            if rebuilding > 0 && last_progress.elapsed() >= REBUILD_STALLED_AFTER {
                 // Everything available has been streamed, and no node has the rest. If the command fails, the next
                 // iteration retries it.
-                let _ = self.orders.tell(&left, &[b"Q.RECOVER", b"COPIES"]).await;
+                let _ = self.orders.send_command(&survivor, &[b"Q.RECOVER", b"COPIES"]).await;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             report = self.orders.report().await?;
         };
-        let shown = self.shown(console, is_whole, lacking, began.elapsed());
-        Ok((shown, if is_whole { Exit::Ok } else { Exit::Temporary }))
+        let output = self.render(console, is_recovered, out_of_sync, started.elapsed());
+        Ok((output, if is_recovered { Exit::Ok } else { Exit::Temporary }))
     }
 
-    fn shown(&self, console: &Console, is_whole: bool, lacking: u64, took: Duration) -> String {
+    fn render(&self, console: &Console, is_recovered: bool, out_of_sync: u64, took: Duration) -> String {
         match console.format {
             Format::Text => {
-                let headline = match is_whole {
-                    true => format!("RECOVERED  every replica has the data of {}; {}", self.name, show(took)),
-                    false => format!("NOT YET  {lacking} replicas are still not in sync after {}", lasted(self.within)),
+                let headline = match is_recovered {
+                    true => {
+                        format!("RECOVERED  every replica has the data of {}; {}", self.name, format_duration(took))
+                    }
+                    false => format!(
+                        "NOT YET  {out_of_sync} replicas are still not in sync after {}",
+                        format_elapsed(self.within)
+                    ),
                 };
-                format!("{}\n", console.verdict(&headline))
+                format!("{}\n", console.color_verdict(&headline))
             }
             Format::Json | Format::Jsonl => {
                 let took = took.as_micros() as u64;
                 let document = json!({
-                    "schema": "quorate.recover/1", "by": self.name, "whole": is_whole, "lacking": lacking, "took_us": took,
+                    "schema": "quorate.recover/1", "by": self.name, "whole": is_recovered, "lacking": out_of_sync, "took_us": took,
                 });
                 format!("{document}\n")
             }
@@ -121,15 +129,15 @@ impl Recover {
     /// Returns whether the surviving member responds and knows no leader, and no other member reports that it is the
     /// leader.
     fn has_no_leader(&self, report: &Report) -> bool {
-        let leads = |member: &Value| member["node"]["leader"] == member["name"];
-        self.left(report).is_ok_and(|left| word(&left["node"], "leader").is_empty())
-            && !report.members().iter().any(leads)
+        let is_leader = |member: &Value| member["node"]["leader"] == member["name"];
+        self.survivor(report).is_ok_and(|survivor| str_field(&survivor["node"], "leader").is_empty())
+            && !report.members().iter().any(is_leader)
     }
 
     /// Returns the surviving member's entry in the report.
-    fn left<'a>(&self, report: &'a Report) -> Result<&'a Value, Failure> {
-        let is_it = |member: &&Value| word(member, "name") == self.name && can_recover(member);
-        report.members().iter().find(is_it).ok_or_else(|| {
+    fn survivor<'a>(&self, report: &'a Report) -> Result<&'a Value, Failure> {
+        let is_survivor = |member: &&Value| str_field(member, "name") == self.name && can_recover(member);
+        report.members().iter().find(is_survivor).ok_or_else(|| {
             let error = anyhow::anyhow!(
                 "{} is not a member that is running with its own data and reachable at its admin address; use \
                  `quorate cluster status` to find one that is",

@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_console::format::{lasted, show};
+use quorate_console::format::{format_duration, format_elapsed};
 use quorate_server::peer::SILENT_AFTER;
 use serde_json::{Value, json};
 
-use super::query::{LOOK, Orders};
-use super::replica_status::{number, word};
+use super::query::{ControlArgs, POLL_INTERVAL};
+use super::replica_status::{str_field, u64_field};
 use super::report::Report;
 use crate::cli::console::{Console, Format};
-use crate::cli::exit::{Ended, Exit, Failure};
+use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::units;
 
 /// Time within which the members detect that another member has stopped responding.
@@ -37,19 +37,19 @@ pub(crate) struct Remove {
     #[arg(long, default_value = "1h", value_parser = units::duration, value_name = "TIME")]
     within: Duration,
     #[command(flatten)]
-    orders: Orders,
+    orders: ControlArgs,
 }
 
 impl Remove {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        self.orders.carry_out(console, self.remove(console))
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        self.orders.execute(console, self.remove(console))
     }
 
     async fn remove(&self, console: &Console) -> Result<(String, Exit), Failure> {
-        let began = Instant::now();
+        let started = Instant::now();
         let mut report = self.orders.report().await?;
-        let Some(all) = self.left(&report) else {
-            let names: Vec<&str> = report.members().iter().map(|member| word(member, "name")).collect();
+        let Some(all) = self.remaining_partitions(&report) else {
+            let names: Vec<&str> = report.members().iter().map(|member| str_field(member, "name")).collect();
             let error = anyhow::anyhow!("no member is named {:?}; the members are {}", self.name, names.join(", "));
             return Err(Failure { exit: Exit::Usage, error });
         };
@@ -58,64 +58,68 @@ impl Remove {
         }
         let mut progress = console.progress(all, "partitions");
         // A member that is already leaving can still be declared lost, so `--lost` is always sent once.
-        let mut has_told = false;
-        let left = loop {
-            let Some(left) = self.left(&report) else { break None };
-            progress.at(all.saturating_sub(left), String::new);
-            if began.elapsed() >= self.within {
-                break Some(left);
+        let mut is_requested = false;
+        let remaining = loop {
+            let Some(remaining) = self.remaining_partitions(&report) else { break None };
+            progress.update(all.saturating_sub(remaining), String::new);
+            if started.elapsed() >= self.within {
+                break Some(remaining);
             }
-            if !self.is_leaving(&report) || self.lost && !has_told {
-                self.tell(&report).await?;
-                has_told = true;
+            if !self.is_leaving(&report) || self.lost && !is_requested {
+                self.request_removal(&report).await?;
+                is_requested = true;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             report = self.orders.report().await?;
         };
         progress.end();
         let name = &self.name;
-        let shown = match (console.format, left) {
+        let output = match (console.format, remaining) {
             (Format::Text, None) => {
-                let headline =
-                    format!("GONE  {name} is no longer a member and can be stopped; {}", show(began.elapsed()));
-                format!("{}\n", console.verdict(&headline))
+                let headline = format!(
+                    "GONE  {name} is no longer a member and can be stopped; {}",
+                    format_duration(started.elapsed())
+                );
+                format!("{}\n", console.color_verdict(&headline))
             }
             (Format::Text, Some(0)) => {
                 let headline = format!(
                     "NOT YET  {name} has not confirmed within {} that it has handed over all its data",
-                    lasted(self.within)
+                    format_elapsed(self.within)
                 );
                 let advice = "It may hold hints for unreachable members. If it will not come back, use --lost";
-                format!("{}\n{advice}\n", console.verdict(&headline))
+                format!("{}\n{advice}\n", console.color_verdict(&headline))
             }
-            (Format::Text, Some(left)) => {
-                let headline = format!("NOT YET  {name} still holds {left} partitions after {}", lasted(self.within));
-                format!("{}\n", console.verdict(&headline))
+            (Format::Text, Some(remaining)) => {
+                let headline =
+                    format!("NOT YET  {name} still holds {remaining} partitions after {}", format_elapsed(self.within));
+                format!("{}\n", console.color_verdict(&headline))
             }
-            (Format::Json | Format::Jsonl, left) => {
-                let took = began.elapsed().as_micros() as u64;
+            (Format::Json | Format::Jsonl, remaining) => {
+                let took = started.elapsed().as_micros() as u64;
                 let document = json!({
-                    "schema": "quorate.remove/1", "member": name, "gone": left.is_none(), "partitions": left.unwrap_or(0),
+                    "schema": "quorate.remove/1", "member": name, "gone": remaining.is_none(), "partitions": remaining.unwrap_or(0),
                     "took_us": took,
                 });
                 format!("{document}\n")
             }
         };
-        Ok((shown, if left.is_none() { Exit::Ok } else { Exit::Temporary }))
+        Ok((output, if remaining.is_none() { Exit::Ok } else { Exit::Temporary }))
     }
 
     /// Waits until the member is seen as down, and rejects `--lost` if it is running, because all its replicas would go
     /// out of sync at once. A machine that has just failed still shows as up for a few seconds.
     async fn wait_until_down(&self, mut report: Report) -> Result<Report, Failure> {
-        let (began, name) = (Instant::now(), &self.name);
+        let (started, name) = (Instant::now(), &self.name);
         loop {
-            let member = report.members().iter().find(|member| word(member, "name") == name).unwrap_or(&Value::Null);
-            let answers = matches!(word(&member["node"], "state"), "ready" | "starting");
+            let member =
+                report.members().iter().find(|member| str_field(member, "name") == name).unwrap_or(&Value::Null);
+            let responds = matches!(str_field(&member["node"], "state"), "ready" | "starting");
             let looks_up = member["state"] == "up" && member["node"]["state"] != "blank";
-            if member["lost"] == true || !answers && !looks_up {
+            if member["lost"] == true || !responds && !looks_up {
                 return Ok(report);
             }
-            if answers || began.elapsed() >= DETECTED_WITHIN {
+            if responds || started.elapsed() >= DETECTED_WITHIN {
                 let error = anyhow::anyhow!(
                     "{name} is still running and cannot be removed as lost; nothing was changed. To move its data \
                      to the other members first: quorate cluster remove {name}. To discard its data, stop it and \
@@ -123,30 +127,30 @@ impl Remove {
                 );
                 return Err(Failure { exit: Exit::Usage, error });
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             report = self.orders.report().await?;
         }
     }
 
     /// Returns the number of partitions that the member holds, or `None` once it has been removed.
-    fn left(&self, report: &Report) -> Option<u64> {
-        let member = report.members().iter().find(|member| word(member, "name") == self.name);
-        member.map(|member| number(member, "partitions"))
+    fn remaining_partitions(&self, report: &Report) -> Option<u64> {
+        let member = report.members().iter().find(|member| str_field(member, "name") == self.name);
+        member.map(|member| u64_field(member, "partitions"))
     }
 
     fn is_leaving(&self, report: &Report) -> bool {
-        report.members().iter().any(|member| word(member, "name") == self.name && member["leaving"] == true)
+        report.members().iter().any(|member| str_field(member, "name") == self.name && member["leaving"] == true)
     }
 
     /// Sends `Q.REMOVE` to the other members until one accepts it.
-    async fn tell(&self, report: &Report) -> Result<(), Failure> {
+    async fn request_removal(&self, report: &Report) -> Result<(), Failure> {
         let mut command: Vec<&[u8]> = vec![b"Q.REMOVE", self.name.as_bytes()];
         if self.lost {
             command.push(b"LOST");
         }
         let mut last = Err(Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no other member is reachable") });
-        for member in report.members().iter().filter(|member| word(member, "name") != self.name) {
-            last = self.orders.tell(member, &command).await;
+        for member in report.members().iter().filter(|member| str_field(member, "name") != self.name) {
+            last = self.orders.send_command(member, &command).await;
             if last.is_ok() {
                 break;
             }

@@ -4,20 +4,20 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::future::join_all;
-use quorate_console::format::{lasted, show};
+use quorate_console::format::{format_duration, format_elapsed};
 use serde_json::{Value, json};
 
-use super::query::{LOOK, Orders};
-use super::replica_status::{number, word};
+use super::query::{ControlArgs, POLL_INTERVAL};
+use super::replica_status::{str_field, u64_field};
 use super::report::Report;
 use crate::cli::console::{Console, Format};
-use crate::cli::exit::{Ended, Exit, Failure};
+use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::units;
 
 /// Interval at which the admit command is repeated, in case it went to a member that was partitioned away.
-const AGAIN: Duration = Duration::from_secs(3);
+const ADMIT_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after its start within which an unadmitted node sends its join request.
-const ASKS_WITHIN: Duration = Duration::from_secs(5);
+const JOIN_REQUEST_WITHIN: Duration = Duration::from_secs(5);
 
 /// Readmit a member that lost its data, and wait until its replicas are rebuilt
 ///
@@ -33,7 +33,7 @@ const ASKS_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Args, Debug)]
 pub(crate) struct Replace {
     #[command(flatten)]
-    place: Place,
+    place: AdmitArgs,
 }
 
 /// Admit a new node, and wait until it is a member
@@ -44,12 +44,12 @@ pub(crate) struct Replace {
 #[derive(Args, Debug)]
 pub(crate) struct Add {
     #[command(flatten)]
-    place: Place,
+    place: AdmitArgs,
 }
 
 /// The arguments shared by `replace` and `add`.
 #[derive(Args, Debug)]
-struct Place {
+struct AdmitArgs {
     /// Name of the node, as in its configuration and in `quorate cluster status`
     #[arg(value_name = "NAME")]
     name: String,
@@ -57,25 +57,25 @@ struct Place {
     #[arg(long, default_value = "10m", value_parser = units::duration, value_name = "TIME")]
     within: Duration,
     #[command(flatten)]
-    orders: Orders,
+    orders: ControlArgs,
 }
 
 /// The progress of an admission.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Stage {
     /// The node has not been admitted, or does not respond.
-    Out,
+    NotAdmitted,
     /// The node has been admitted, and this many of its replicas are not in sync yet.
-    Refilling(u64),
-    Whole,
+    Rebuilding(u64),
+    InSync,
 }
 
 impl Replace {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
-        let Place { name, orders, .. } = &self.place;
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        let AdmitArgs { name, orders, .. } = &self.place;
         let report = orders.admins.report()?;
-        if !report.members().iter().any(|member| word(member, "name") == name) {
-            let names: Vec<&str> = report.members().iter().map(|member| word(member, "name")).collect();
+        if !report.members().iter().any(|member| str_field(member, "name") == name) {
+            let names: Vec<&str> = report.members().iter().map(|member| str_field(member, "name")).collect();
             let error = anyhow::anyhow!("no member is named {name:?}; the members are {}", names.join(", "));
             return Err(Failure { exit: Exit::Usage, error });
         }
@@ -84,68 +84,71 @@ impl Replace {
 }
 
 impl Add {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         self.place.run(console)
     }
 }
 
-impl Place {
-    fn run(&self, console: &Console) -> Ended {
-        self.orders.carry_out(console, self.give(console))
+impl AdmitArgs {
+    fn run(&self, console: &Console) -> CommandResult {
+        self.orders.execute(console, self.admit(console))
     }
 
-    async fn give(&self, console: &Console) -> Result<(String, Exit), Failure> {
-        let began = Instant::now();
+    async fn admit(&self, console: &Console) -> Result<(String, Exit), Failure> {
+        let started = Instant::now();
         let mut report = self.orders.report().await?;
-        let (mut told, mut rejoins): (Option<Instant>, _) = (None, false);
-        let copies = number(&report.value["partitions"], "all");
-        let mut progress = console.progress(copies, "replicas");
+        let (mut last_admit_sent, mut is_rejoining): (Option<Instant>, _) = (None, false);
+        let replica_count = u64_field(&report.value["partitions"], "all");
+        let mut progress = console.progress(replica_count, "replicas");
         let stage = loop {
             let stage = self.stage(&report);
-            if let Stage::Refilling(left) = stage {
-                progress.at(copies.saturating_sub(left), String::new);
+            if let Stage::Rebuilding(remaining) = stage {
+                progress.update(replica_count.saturating_sub(remaining), String::new);
             }
-            if stage == Stage::Whole || began.elapsed() >= self.within {
+            if stage == Stage::InSync || started.elapsed() >= self.within {
                 break stage;
             }
             let member = self.member(&report);
-            if member["node"]["refused"] == true && !rejoins {
-                rejoins = self.have_rejoin(console, &report, began).await?;
-            } else if stage == Stage::Out && told.is_none_or(|told| told.elapsed() >= AGAIN) {
-                let will_ask = rejoins || member["node"]["state"] == "starting" || began.elapsed() < ASKS_WITHIN;
-                match self.tell_all(&report).await {
-                    Ok(()) => told = Some(Instant::now()),
+            if member["node"]["refused"] == true && !is_rejoining {
+                is_rejoining = self.request_rejoin(console, &report, started).await?;
+            } else if stage == Stage::NotAdmitted
+                && last_admit_sent.is_none_or(|last_admit_sent| last_admit_sent.elapsed() >= ADMIT_RETRY_INTERVAL)
+            {
+                let will_ask =
+                    is_rejoining || member["node"]["state"] == "starting" || started.elapsed() < JOIN_REQUEST_WITHIN;
+                match self.send_admit(&report).await {
+                    Ok(()) => last_admit_sent = Some(Instant::now()),
                     // The node may not have asked yet, or an earlier command may already have admitted it.
-                    Err(_) if will_ask || told.is_some() => {}
+                    Err(_) if will_ask || last_admit_sent.is_some() => {}
                     Err(failure) => return Err(failure),
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             match self.orders.report().await {
-                Ok(now) => report = now,
+                Ok(latest) => report = latest,
                 // The only address in `--admin` may be that of the node that is restarting.
-                Err(_) if rejoins => {}
+                Err(_) if is_rejoining => {}
                 Err(failure) => return Err(failure),
             }
         };
         progress.end();
-        let shown = self.shown(console, stage, began.elapsed());
-        Ok((shown, if stage == Stage::Whole { Exit::Ok } else { Exit::Temporary }))
+        let output = self.render(console, stage, started.elapsed());
+        Ok((output, if stage == Stage::InSync { Exit::Ok } else { Exit::Temporary }))
     }
 
     /// Tells a refused member to set its data aside and rejoin, once the others see it as unavailable. Returns `false`
     /// while still waiting for that.
-    async fn have_rejoin(&self, console: &Console, report: &Report, began: Instant) -> Result<bool, Failure> {
+    async fn request_rejoin(&self, console: &Console, report: &Report, started: Instant) -> Result<bool, Failure> {
         let (name, member) = (&self.name, self.member(report));
         if member["state"] != "up" {
-            self.orders.tell(member, &[b"Q.REJOIN", name.as_bytes()]).await?;
+            self.orders.send_command(member, &[b"Q.REJOIN", name.as_bytes()]).await?;
             console.note(format!(
                 "{name} was refused because of its data; it is moving that data to a subdirectory aside-N of its \
                  data directory and restarting empty"
             ));
             return Ok(true);
         }
-        if began.elapsed() < ASKS_WITHIN {
+        if started.elapsed() < JOIN_REQUEST_WITHIN {
             return Ok(false);
         }
         let error = match report.text("seen_by") == name {
@@ -160,25 +163,30 @@ impl Place {
         Err(Failure { exit: Exit::Temporary, error })
     }
 
-    fn shown(&self, console: &Console, stage: Stage, took: Duration) -> String {
+    fn render(&self, console: &Console, stage: Stage, took: Duration) -> String {
         let Self { name, within, .. } = self;
-        let left = if let Stage::Refilling(left) = stage { left } else { 0 };
+        let remaining = if let Stage::Rebuilding(remaining) = stage { remaining } else { 0 };
         match console.format {
             Format::Text => {
                 let headline = match stage {
-                    Stage::Whole => {
-                        format!("WHOLE  {name} is a member and all its replicas are in sync; {}", show(took))
+                    Stage::InSync => {
+                        format!("WHOLE  {name} is a member and all its replicas are in sync; {}", format_duration(took))
                     }
-                    Stage::Refilling(left) => {
-                        format!("NOT YET  {left} replicas on {name} are still not in sync after {}", lasted(*within))
+                    Stage::Rebuilding(remaining) => {
+                        format!(
+                            "NOT YET  {remaining} replicas on {name} are still not in sync after {}",
+                            format_elapsed(*within)
+                        )
                     }
-                    Stage::Out => format!("NOT YET  {name} has not been admitted after {}", lasted(*within)),
+                    Stage::NotAdmitted => {
+                        format!("NOT YET  {name} has not been admitted after {}", format_elapsed(*within))
+                    }
                 };
-                format!("{}\n", console.verdict(&headline))
+                format!("{}\n", console.color_verdict(&headline))
             }
             Format::Json | Format::Jsonl => {
                 let document = json!({
-                    "schema": "quorate.replace/1", "member": name, "has_its_place": stage != Stage::Out, "refilling": left,
+                    "schema": "quorate.replace/1", "member": name, "has_its_place": stage != Stage::NotAdmitted, "refilling": remaining,
                     "took_us": took.as_micros() as u64,
                 });
                 format!("{document}\n")
@@ -188,29 +196,32 @@ impl Place {
 
     /// Returns the node's entry in a report, or null if it is not a member yet.
     fn member<'a>(&self, report: &'a Report) -> &'a Value {
-        report.members().iter().find(|member| word(member, "name") == self.name).unwrap_or(&Value::Null)
+        report.members().iter().find(|member| str_field(member, "name") == self.name).unwrap_or(&Value::Null)
     }
 
     fn stage(&self, report: &Report) -> Stage {
         let node = &self.member(report)["node"];
-        match (word(node, "state"), number(node, "refilling")) {
-            ("ready", 0) => Stage::Whole,
-            ("ready", left) => Stage::Refilling(left),
-            _ => Stage::Out,
+        match (str_field(node, "state"), u64_field(node, "refilling")) {
+            ("ready", 0) => Stage::InSync,
+            ("ready", remaining) => Stage::Rebuilding(remaining),
+            _ => Stage::NotAdmitted,
         }
     }
 
     /// Sends `Q.ADMIT` to every other member. It succeeds if any of them has received the node's join request.
-    async fn tell_all(&self, report: &Report) -> Result<(), Failure> {
-        let others =
-            report.members().iter().filter(|member| word(member, "name") != self.name && member["node"].is_object());
+    async fn send_admit(&self, report: &Report) -> Result<(), Failure> {
+        let others = report
+            .members()
+            .iter()
+            .filter(|member| str_field(member, "name") != self.name && member["node"].is_object());
         let command: [&[u8]; 2] = [b"Q.ADMIT", self.name.as_bytes()];
-        let told = others.map(|member| self.orders.tell(member, &command));
-        let told = join_all(told).await;
-        if told.iter().any(Result::is_ok) {
+        let results = others.map(|member| self.orders.send_command(member, &command));
+        let results = join_all(results).await;
+        if results.iter().any(Result::is_ok) {
             return Ok(());
         }
-        let nobody = || Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no other member is reachable") };
-        told.into_iter().next().unwrap_or_else(|| Err(nobody()))
+        let no_member_error =
+            || Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no other member is reachable") };
+        results.into_iter().next().unwrap_or_else(|| Err(no_member_error()))
     }
 }

@@ -1,13 +1,16 @@
 //! `quorate cluster hints` and `quorate cluster merkle`: shows pending hints and the results of anti-entropy.
 
 use clap::Args;
-use quorate_console::format::{grouped, lasted, size};
+use quorate_console::format::{format_elapsed, grouped, size};
 use serde_json::json;
 
-use super::query::Admins;
-use super::replica_status::{Kept, compared, equal_but_for, kept, pairs, repaired, silent, some};
+use super::query::AdminArgs;
+use super::replica_status::{
+    HintBacklog, abbreviate_list, comparison_summary, equal_but_for, hint_backlogs, pairs, repair_totals,
+    unresponsive_members,
+};
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{Ended, Exit};
+use crate::cli::exit::{CommandResult, Exit};
 
 /// Show which members have missed writes, and which members hold hints for them
 ///
@@ -15,7 +18,7 @@ use crate::cli::exit::{Ended, Exit};
 #[derive(Args, Debug)]
 pub(crate) struct Hints {
     #[command(flatten)]
-    admins: Admins,
+    admins: AdminArgs,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -28,51 +31,53 @@ pub(crate) struct Hints {
 #[derive(Args, Debug)]
 pub(crate) struct Merkle {
     #[command(flatten)]
-    admins: Admins,
+    admins: AdminArgs,
     #[command(flatten)]
     file: ResultFile,
 }
 
 impl Hints {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let merged = self.admins.report()?;
-        let kept = kept(merged.members());
-        let shown = match console.format {
-            Format::Text if kept.is_empty() => "no hints are pending\n".to_owned(),
-            Format::Text => kept.iter().map(|kept| format!("{}\n", kept.words())).collect(),
+        let backlogs = hint_backlogs(merged.members());
+        let output = match console.format {
+            Format::Text if backlogs.is_empty() => "no hints are pending\n".to_owned(),
+            Format::Text => backlogs.iter().map(|backlogs| format!("{}\n", backlogs.describe())).collect(),
             Format::Json | Format::Jsonl => {
-                let kept = kept.iter().map(|Kept { lacking, partitions, keepers }| {
-                    json!({ "member": lacking, "partitions": partitions, "kept_by": keepers })
+                let backlogs = backlogs.iter().map(|HintBacklog { target, partitions, holders }| {
+                    json!({ "member": target, "partitions": partitions, "kept_by": holders })
                 });
-                format!("{}\n", json!({ "schema": "quorate.hints/1", "kept": kept.collect::<Vec<_>>() }))
+                format!("{}\n", json!({ "schema": "quorate.hints/1", "kept": backlogs.collect::<Vec<_>>() }))
             }
         };
-        console.print(&self.file, &shown)?;
+        console.print(&self.file, &output)?;
         Ok(Exit::Ok)
     }
 }
 
 impl Merkle {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let merged = self.admins.report()?;
         let members = merged.members();
-        let (pairs, [bytes, keys]) = (pairs(members), repaired(members));
-        let ((oldest, differ), silent) = (compared(members), silent(members));
+        let (pairs, [bytes, keys]) = (pairs(members), repair_totals(members));
+        let ((oldest, differ), unresponsive) = (comparison_summary(members), unresponsive_members(members));
         // A member with pending hints is behind, even if its last comparison found it equal.
-        let behind: Vec<String> = kept(members).iter().map(Kept::words).collect();
-        let shown = match console.format {
+        let behind: Vec<String> = hint_backlogs(members).iter().map(HintBacklog::describe).collect();
+        let output = match console.format {
             Format::Text => {
-                let headline = match (oldest, &differ[..], &silent[..]) {
-                    (_, [_, ..], _) => format!("NOT YET  replicas on {} were not found equal", some(&differ)),
-                    (_, [], [_, ..]) => equal_but_for(&silent),
+                let headline = match (oldest, &differ[..], &unresponsive[..]) {
+                    (_, [_, ..], _) => {
+                        format!("NOT YET  replicas on {} were not found equal", abbreviate_list(&differ))
+                    }
+                    (_, [], [_, ..]) => equal_but_for(&unresponsive),
                     _ if !behind.is_empty() => format!("NOT YET  {}", behind.join("; ")),
                     (None, [], []) => "ALONE  there is no other member to compare with".to_owned(),
                     (Some(oldest), [], []) => {
-                        format!("EQUAL  all replicas were found equal within the last {}", lasted(oldest))
+                        format!("EQUAL  all replicas were found equal within the last {}", format_elapsed(oldest))
                     }
                 };
-                let spent = format!("{} sent for anti-entropy since the nodes started; ", size(bytes));
-                format!("{}\n{spent}{} keys repaired\n", console.verdict(&headline), grouped(keys))
+                let traffic = format!("{} sent for anti-entropy since the nodes started; ", size(bytes));
+                format!("{}\n{traffic}{} keys repaired\n", console.color_verdict(&headline), grouped(keys))
             }
             Format::Json | Format::Jsonl => {
                 let pairs = pairs.iter().map(|([one, other], ago)| {
@@ -80,12 +85,12 @@ impl Merkle {
                 });
                 let pairs = pairs.collect::<Vec<_>>();
                 let document = json!({
-                    "schema": "quorate.merkle/1", "pairs": pairs, "silent": silent, "bytes": bytes, "keys": keys,
+                    "schema": "quorate.merkle/1", "pairs": pairs, "silent": unresponsive, "bytes": bytes, "keys": keys,
                 });
                 format!("{document}\n")
             }
         };
-        console.print(&self.file, &shown)?;
-        Ok(if differ.is_empty() && silent.is_empty() && behind.is_empty() { Exit::Ok } else { Exit::Violation })
+        console.print(&self.file, &output)?;
+        Ok(if differ.is_empty() && unresponsive.is_empty() && behind.is_empty() { Exit::Ok } else { Exit::Violation })
     }
 }

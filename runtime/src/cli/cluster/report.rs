@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_console::format::{grouped, lasted, show, size};
-use quorate_storage::alarms::TroubleKind;
+use quorate_console::format::{format_duration, format_elapsed, grouped, size};
+use quorate_storage::alarms::AlarmKind;
 use serde_json::Value;
 
-use super::replica_status::{Kept, compared, kept, number, some, word};
+use super::replica_status::{HintBacklog, abbreviate_list, comparison_summary, hint_backlogs, str_field, u64_field};
 use super::settings;
 use crate::cli::console::Console;
 
@@ -34,26 +34,28 @@ impl Report {
     }
 
     /// Returns the name and admin address of each member.
-    pub(super) fn admins(&self) -> impl Iterator<Item = (String, String)> + '_ {
-        self.members().iter().map(|member| (word(member, "name").to_owned(), word(member, "admin").to_owned()))
+    pub(super) fn admin_addresses(&self) -> impl Iterator<Item = (String, String)> + '_ {
+        self.members()
+            .iter()
+            .map(|member| (str_field(member, "name").to_owned(), str_field(member, "admin").to_owned()))
     }
 
     /// Returns whether the reporting node is permanently fenced with its current data.
     pub(super) fn is_refused(&self) -> bool {
-        self.own()["refused"] == true
+        self.own_details()["refused"] == true
     }
 
     /// Returns the reporting node's details about itself.
-    fn own(&self) -> &Value {
+    fn own_details(&self) -> &Value {
         self.members().iter().map(|member| &member["node"]).find(|node| node.is_object()).unwrap_or(&Value::Null)
     }
 
     /// Ranks how reliable the report is. Prefers, in order: a node that is serving, one that has its data, one that
     /// sees more partitions available, and one with a longer uptime.
     fn rank(&self) -> (bool, bool, std::cmp::Reverse<u64>, u64) {
-        let node = self.own();
+        let node = self.own_details();
         let lost = self.value["partitions"]["lost"].as_u64().unwrap_or(u64::MAX);
-        (node["state"] == "ready", node["state"] != "blank", std::cmp::Reverse(lost), number(node, "uptime_us"))
+        (node["state"] == "ready", node["state"] != "blank", std::cmp::Reverse(lost), u64_field(node, "uptime_us"))
     }
 }
 
@@ -65,59 +67,64 @@ pub(super) fn merge(reports: Vec<Report>) -> Report {
         .iter()
         .flat_map(|report| report.members())
         .filter(|member| member["node"].is_object())
-        .map(|member| (word(member, "name"), &member["node"]))
+        .map(|member| (str_field(member, "name"), &member["node"]))
         .collect();
-    let (mut has_trouble, mut harmed, mut starting, mut blank) = (false, Vec::new(), Vec::new(), Vec::new());
+    let (mut has_problems, mut damaged, mut starting, mut fenced) = (false, Vec::new(), Vec::new(), Vec::new());
     for member in merged.value["members"].as_array_mut().into_iter().flatten() {
-        let node = nodes.get(word(member, "name")).copied().cloned().unwrap_or(Value::Null);
-        let mut troubles = node["troubles"].as_array().into_iter().flatten().filter_map(Value::as_str).peekable();
-        has_trouble |= troubles.peek().is_some();
-        let is_harmed = troubles.any(|trouble| trouble.starts_with(TroubleKind::Damaged.label()));
-        let name = word(member, "name").to_owned();
-        match word(&node, "state") {
+        let node = nodes.get(str_field(member, "name")).copied().cloned().unwrap_or(Value::Null);
+        let mut problems = node["troubles"].as_array().into_iter().flatten().filter_map(Value::as_str).peekable();
+        has_problems |= problems.peek().is_some();
+        let is_damaged = problems.any(|problem| problem.starts_with(AlarmKind::Damaged.label()));
+        let name = str_field(member, "name").to_owned();
+        match str_field(&node, "state") {
             // A member that is not up is already counted as unavailable.
             _ if member["state"] != "up" => {}
             // The other members can reach a node before it serves, and before it has told them that it does not.
             "starting" => starting.push(name),
-            "blank" if name != best.text("seen_by") => blank.push(name),
-            _ if is_harmed => harmed.push(name),
+            "blank" if name != best.text("seen_by") => fenced.push(name),
+            _ if is_damaged => damaged.push(name),
             _ => {}
         }
         member["node"] = node;
     }
-    if (has_trouble || !starting.is_empty() || !blank.is_empty()) && merged.text("verdict") == "ok" {
+    if (has_problems || !starting.is_empty() || !fenced.is_empty()) && merged.text("verdict") == "ok" {
         merged.value["verdict"] = "degraded".into();
     }
-    if !harmed.is_empty() {
-        count_less(&mut merged.value, &harmed, "cannot read some local data");
+    if !damaged.is_empty() {
+        reduce_tolerance(&mut merged.value, &damaged, "cannot read some local data");
     }
     if !starting.is_empty() {
-        count_less(&mut merged.value, &starting, if starting.len() == 1 { "is starting" } else { "are starting" });
+        reduce_tolerance(
+            &mut merged.value,
+            &starting,
+            if starting.len() == 1 { "is starting" } else { "are starting" },
+        );
     }
-    if !blank.is_empty() {
-        count_less(&mut merged.value, &blank, if blank.len() == 1 { "is fenced" } else { "are fenced" });
+    if !fenced.is_empty() {
+        reduce_tolerance(&mut merged.value, &fenced, if fenced.len() == 1 { "is fenced" } else { "are fenced" });
     }
     merged
 }
 
 /// Lowers the failure tolerance and rewrites the summary for members that appear to be up, although some or all of
 /// their replicas do not count toward quorums.
-fn count_less(value: &mut Value, names: &[String], why: &str) {
-    let tolerated = number(&value["partitions"], "failures_tolerated");
-    let said = value["summary"].as_str().unwrap_or_default();
-    let left = tolerated.checked_sub(names.len() as u64);
-    let holds = |clause: &&str| !clause.ends_with("may fail") && (left.is_some() || !clause.starts_with("every key"));
-    let before = said.split("; ").filter(holds).collect::<Vec<_>>().join("; ");
-    let what = match left {
+fn reduce_tolerance(value: &mut Value, names: &[String], reason: &str) {
+    let tolerated = u64_field(&value["partitions"], "failures_tolerated");
+    let old_summary = value["summary"].as_str().unwrap_or_default();
+    let remaining = tolerated.checked_sub(names.len() as u64);
+    let still_applies =
+        |clause: &&str| !clause.ends_with("may fail") && (remaining.is_some() || !clause.starts_with("every key"));
+    let before = old_summary.split("; ").filter(still_applies).collect::<Vec<_>>().join("; ");
+    let consequence = match remaining {
         None => "keys with too few remaining replicas cannot be read or written at a quorum",
         Some(0) => "no other member may fail",
         Some(1) => "any one other member may fail",
         Some(_) => "some other members may fail",
     };
-    let summary = format!("{before}; {} {why}: {what}", names.join(" and "));
+    let summary = format!("{before}; {} {reason}: {consequence}", names.join(" and "));
     value["summary"] = summary.into();
-    value["partitions"]["failures_tolerated"] = left.unwrap_or_default().into();
-    if left.is_none() {
+    value["partitions"]["failures_tolerated"] = remaining.unwrap_or_default().into();
+    if remaining.is_none() {
         value["verdict"] = "fail".into();
     }
 }
@@ -126,43 +133,43 @@ fn count_less(value: &mut Value, names: &[String], why: &str) {
 pub(super) fn text(report: &Report, console: &Console) -> String {
     let Report { value } = report;
     let verdict = report.text("verdict").to_uppercase();
-    let (cluster, epoch) = (report.text("cluster"), number(value, "epoch"));
+    let (cluster, epoch) = (report.text("cluster"), u64_field(value, "epoch"));
     let headline = format!("{verdict}  {cluster}, epoch {epoch}: {}", report.text("summary"));
-    let mut lines = vec![console.verdict(&headline), String::new()];
+    let mut lines = vec![console.color_verdict(&headline), String::new()];
     lines.extend(table(report.members()));
     let keyspaces = value["keyspaces"].as_array().into_iter().flatten().map(|keyspace| {
-        let (prefix, mode, n) = (word(keyspace, "prefix"), word(keyspace, "mode"), number(keyspace, "n"));
-        let counts = format!("n={n} r={} w={}", number(keyspace, "r"), number(keyspace, "w"));
+        let (prefix, mode, n) = (str_field(keyspace, "prefix"), str_field(keyspace, "mode"), u64_field(keyspace, "n"));
+        let counts = format!("n={n} r={} w={}", u64_field(keyspace, "r"), u64_field(keyspace, "w"));
         format!("{prefix:?} {mode} {counts}")
     });
-    let partitions = number(&value["partitions"], "all");
+    let partitions = u64_field(&value["partitions"], "all");
     lines.push(String::new());
-    lines.extend(copies(report.members()));
+    lines.extend(replication_lines(report.members()));
     lines.push(format!("keyspaces  {}", keyspaces.collect::<Vec<_>>().join(", ")));
     lines.push(format!("{partitions} partitions, seen by {}", report.text("seen_by")));
     for member in report.members() {
-        let troubles = member["node"]["troubles"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        lines.extend(troubles.map(|trouble| format!("{}  {trouble}", word(member, "name"))));
+        let problems = member["node"]["troubles"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        lines.extend(problems.map(|problem| format!("{}  {problem}", str_field(member, "name"))));
     }
     lines.extend(settings::differences(report.members()));
     lines.extend(report.members().iter().filter_map(advice));
-    lines.extend(undecided(report.members()));
-    lines.extend(value["newcomers"].as_array().into_iter().flatten().map(|card| {
-        let (name, peer) = (word(card, "name"), word(card, "peer"));
+    lines.extend(voter_majority_warning(report.members()));
+    lines.extend(value["newcomers"].as_array().into_iter().flatten().map(|request| {
+        let (name, peer) = (str_field(request, "name"), str_field(request, "peer"));
         format!("{name} at {peer} is waiting to be admitted: quorate cluster add {name}")
     }));
     lines.join("\n") + "\n"
 }
 
 /// Returns the lines about pending hints and anti-entropy.
-fn copies(members: &[Value]) -> Vec<String> {
-    let mut lines: Vec<String> = kept(members).iter().map(Kept::words).collect();
-    let (oldest, differ) = compared(members);
+fn replication_lines(members: &[Value]) -> Vec<String> {
+    let mut lines: Vec<String> = hint_backlogs(members).iter().map(HintBacklog::describe).collect();
+    let (oldest, differ) = comparison_summary(members);
     // If no pair was ever found equal, anti-entropy is disabled or has not run yet.
     if let (Some(oldest), true) = (oldest, lines.is_empty()) {
         lines.push(match differ.is_empty() {
-            true => format!("all replicas were found equal within the last {}", lasted(oldest)),
-            false => format!("not yet found equal: replicas on {}", some(&differ)),
+            true => format!("all replicas were found equal within the last {}", format_elapsed(oldest)),
+            false => format!("not yet found equal: replicas on {}", abbreviate_list(&differ)),
         });
     }
     lines
@@ -170,12 +177,12 @@ fn copies(members: &[Value]) -> Vec<String> {
 
 /// Returns advice for a member that needs attention.
 fn advice(member: &Value) -> Option<String> {
-    let name = word(member, "name");
-    match (word(member, "state"), member["node"].is_object()) {
+    let name = str_field(member, "name");
+    match (str_field(member, "state"), member["node"].is_object()) {
         ("up", true) => None,
         // It has disconnected from its peers, and its own report gives the reason.
         _ if member["node"]["refused"] == true => None,
-        ("up", false) => Some(match word(member, "admin") {
+        ("up", false) => Some(match str_field(member, "admin") {
             "" => format!("{name} is up; to see its details, pass its admin address with --admin"),
             admin => format!("{name} is up, but its admin address {admin} does not respond"),
         }),
@@ -190,17 +197,17 @@ fn advice(member: &Value) -> Option<String> {
 }
 
 /// Returns a warning if no majority of the voters is available, so that the membership cannot be changed.
-fn undecided(members: &[Value]) -> Option<String> {
+fn voter_majority_warning(members: &[Value]) -> Option<String> {
     let voters = || members.iter().filter(|member| member["votes"] == true);
-    let is_there = |voter: &Value| voter["state"] == "up" && voter["node"]["state"] != "blank";
-    let (there, away): (Vec<&Value>, Vec<&Value>) = voters().partition(|voter| is_there(voter));
-    let names = |voters: &[&Value]| voters.iter().map(|voter| word(voter, "name")).collect::<Vec<_>>().join(", ");
+    let is_available = |voter: &Value| voter["state"] == "up" && voter["node"]["state"] != "blank";
+    let (available, unavailable): (Vec<&Value>, Vec<&Value>) = voters().partition(|voter| is_available(voter));
+    let names = |voters: &[&Value]| voters.iter().map(|voter| str_field(voter, "name")).collect::<Vec<_>>().join(", ");
     let is_bootstrapping = members.iter().any(|member| member["node"]["bootstrapping"] == true);
-    let survivor = there.iter().copied().chain(members).find(|member| can_recover(member));
-    (2 * there.len() <= voters().count() && !away.is_empty() && (survivor.is_some() || !is_bootstrapping)).then(|| {
-        let (away, advice) = (names(&away), "if they are permanently lost: quorate cluster recover");
-        let by = survivor.map_or("NAME", |voter| word(voter, "name"));
-        format!("members cannot be added, replaced or removed: too many voters are unavailable ({away}); {advice} {by}")
+    let survivor = available.iter().copied().chain(members).find(|member| can_recover(member));
+    (2 * available.len() <= voters().count() && !unavailable.is_empty() && (survivor.is_some() || !is_bootstrapping)).then(|| {
+        let (unavailable, advice) = (names(&unavailable), "if they are permanently lost: quorate cluster recover");
+        let survivor_name = survivor.map_or("NAME", |voter| str_field(voter, "name"));
+        format!("members cannot be added, replaced or removed: too many voters are unavailable ({unavailable}); {advice} {survivor_name}")
     })
 }
 
@@ -213,7 +220,7 @@ pub(super) fn can_recover(member: &Value) -> bool {
 
 /// Formats the member table, with each column as wide as its content.
 fn table(members: &[Value]) -> Vec<String> {
-    let heads = [
+    let headers = [
         "NODE",
         "STATE",
         "CLIENT ADDRESS",
@@ -226,10 +233,10 @@ fn table(members: &[Value]) -> Vec<String> {
         "P99",
         "CLIENTS",
     ];
-    let mut rows: Vec<Vec<String>> = vec![heads.map(str::to_owned).to_vec()];
+    let mut rows: Vec<Vec<String>> = vec![headers.map(str::to_owned).to_vec()];
     rows.extend(members.iter().map(row));
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..heads.len()).map(width).collect();
+    let widths: Vec<usize> = (0..headers.len()).map(width).collect();
     let aligned = rows.iter().map(|row| {
         let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| match column {
             // Left-align text and right-align numbers.
@@ -243,37 +250,37 @@ fn table(members: &[Value]) -> Vec<String> {
 
 fn row(member: &Value) -> Vec<String> {
     let node = &member["node"];
-    let lasted = member["for_us"].as_u64().map(|micros| lasted(Duration::from_micros(micros)));
-    let state = match (word(member, "state"), word(node, "state"), lasted) {
+    let elapsed = member["for_us"].as_u64().map(|micros| format_elapsed(Duration::from_micros(micros)));
+    let state = match (str_field(member, "state"), str_field(node, "state"), elapsed) {
         _ if member["leaving"] == true => "leaving".to_owned(),
         _ if node["refused"] == true => "refused".to_owned(),
         ("up", "" | "ready", _) => "up".to_owned(),
         ("up", other, _) => other.to_owned(),
-        (state, _, Some(lasted)) => format!("{state} {lasted}"),
+        (state, _, Some(elapsed)) => format!("{state} {elapsed}"),
         (state, _, None) => state.to_owned(),
     };
-    let mut row = vec![word(member, "name").to_owned(), state, word(member, "client").to_owned()];
+    let mut row = vec![str_field(member, "name").to_owned(), state, str_field(member, "client").to_owned()];
     if !node.is_object() {
         row.extend(std::iter::repeat_n("-".to_owned(), 8));
         return row;
     }
-    row.push(grouped(number(node, "keys")));
-    row.push(size(number(node, "data_bytes")));
-    let (free, total) = (number(node, "disk_free_bytes"), number(node, "disk_total_bytes"));
+    row.push(grouped(u64_field(node, "keys")));
+    row.push(size(u64_field(node, "data_bytes")));
+    let (free, total) = (u64_field(node, "disk_free_bytes"), u64_field(node, "disk_total_bytes"));
     row.push(match (free * 100).checked_div(total) {
         Some(percent) => format!("{} ({percent}%)", size(free)),
         None => "-".to_owned(),
     });
     let load = &node["load"];
     for kind in ["reads", "writes"] {
-        let (count, seconds) = (number(&load[kind], "count"), number(load, "seconds").max(1));
+        let (count, seconds) = (u64_field(&load[kind], "count"), u64_field(load, "seconds").max(1));
         row.push(grouped(count.div_ceil(seconds)));
         row.push(match count {
             0 => "-".to_owned(),
-            _ => show(Duration::from_micros(number(&load[kind], "p99_us"))),
+            _ => format_duration(Duration::from_micros(u64_field(&load[kind], "p99_us"))),
         });
     }
-    row.push(grouped(number(node, "clients")));
+    row.push(grouped(u64_field(node, "clients")));
     row
 }
 
@@ -303,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn the_side_that_works_speaks_and_each_node_for_itself() {
+    fn merge_prefers_the_available_side_and_keeps_each_nodes_details() {
         let (cut_off, young, old) = (report("n3", "n1", 16, 900), report("n1", "n3", 0, 5), report("n2", "n3", 0, 800));
         let merged = merge(vec![cut_off, young, old]);
         assert_eq!((merged.text("summary"), merged.text("verdict")), ("as n2 sees it", "degraded"));
@@ -314,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_says_what_is_known_and_no_more() {
+    fn row_shows_dashes_for_unknown_values() {
         let merged = merge(vec![report("n1", "n3", 0, 5)]);
         let rows = table(merged.members());
         let cells =
@@ -324,43 +331,46 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_spoken_of_once_somebody_has_compared_them() {
+    fn replication_state_is_shown_only_after_a_comparison() {
         let node = |name: &str, kept: Value, equal: Value| json!({ "name": name, "node": { "kept_for": kept, "equal_us": equal } });
         let quiet =
             [node("n1", json!({}), json!({})), node("n2", json!({}), json!({})), json!({ "name": "n3", "node": null })];
-        assert_eq!(copies(&quiet), Vec::<String>::new());
+        assert_eq!(replication_lines(&quiet), Vec::<String>::new());
         let kept = json!({ "n3": 7 });
         let away = [node("n1", kept.clone(), json!({ "n2": 4_000_000 })), node("n2", kept, json!({ "n1": 9_000_000 }))];
-        assert_eq!(copies(&away), ["n3 has missed writes in 7 partitions; hints held by n1, n2"]);
+        assert_eq!(replication_lines(&away), ["n3 has missed writes in 7 partitions; hints held by n1, n2"]);
         let one = node("n1", json!({}), json!({ "n2": 4_000_000 }));
         let two = node("n2", json!({}), json!({ "n1": 9_000_000 }));
-        assert_eq!(copies(&[one.clone(), two.clone()]), ["all replicas were found equal within the last 4 s"]);
+        assert_eq!(
+            replication_lines(&[one.clone(), two.clone()]),
+            ["all replicas were found equal within the last 4 s"]
+        );
         let back = [one, two, node("n3", json!({}), json!({}))];
-        assert_eq!(copies(&back), ["not yet found equal: replicas on n1 and n3, n2 and n3"]);
+        assert_eq!(replication_lines(&back), ["not yet found equal: replicas on n1 and n3, n2 and n3"]);
     }
 
     #[test]
-    fn it_is_said_when_nothing_can_be_changed_and_what_helps() {
+    fn lost_voter_majority_is_reported_with_recovery_advice() {
         let member = |name: &str, state: &str, votes: bool| json!({ "name": name, "state": state, "votes": votes });
         let all = |second: &str| [member("n1", "up", true), member("n2", second, true), member("n3", "down", true)];
-        assert_eq!(undecided(&all("up")), None);
+        assert_eq!(voter_majority_warning(&all("up")), None);
         let advice = |first: Value| {
             let mut members = all("blank");
             members[0]["node"] = first;
-            undecided(&members)
+            voter_majority_warning(&members)
         };
         for state in ["ready", "starting"] {
-            let said = advice(json!({ "state": state })).unwrap();
-            assert!(said.contains("(n2, n3)") && said.ends_with("quorate cluster recover n1"), "{said}");
+            let output = advice(json!({ "state": state })).unwrap();
+            assert!(output.contains("(n2, n3)") && output.ends_with("quorate cluster recover n1"), "{output}");
         }
         // Recovery would reject a node that does not respond, or that is still bootstrapping.
         assert!(advice(Value::Null).unwrap().ends_with("quorate cluster recover NAME"));
         assert_eq!(advice(json!({ "state": "starting", "bootstrapping": true })), None);
-        assert_eq!(undecided(&[member("n1", "up", true), member("n2", "down", false)]), None);
+        assert_eq!(voter_majority_warning(&[member("n1", "up", true), member("n2", "down", false)]), None);
     }
 
     #[test]
-    fn a_node_in_trouble_is_no_good_news() {
+    fn node_problem_degrades_the_verdict() {
         let mut one = report("n1", "", 0, 5);
         one.value["verdict"] = "ok".into();
         one.value["members"][0]["node"]["troubles"] = json!(["disk-full: no space"]);
@@ -369,21 +379,21 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_read_some_copies_is_one_less_for_these() {
+    fn damaged_member_reduces_failure_tolerance() {
         for (tolerated, verdict, end) in [(1, "degraded", "no other member may fail"), (0, "fail", "at a quorum")] {
             let mut one = report("n1", "", 0, 5);
             one.value["summary"] = "all 3 members are up; any one member may fail".into();
             one.value["partitions"]["failures_tolerated"] = tolerated.into();
             one.value["members"][0]["node"]["troubles"] = json!(["damaged: a table cannot be read"]);
             let merged = merge(vec![one]);
-            let said = merged.text("summary");
-            assert!(said.starts_with("all 3 members are up; n1 cannot read") && said.ends_with(end), "{said}");
+            let output = merged.text("summary");
+            assert!(output.starts_with("all 3 members are up; n1 cannot read") && output.ends_with(end), "{output}");
             assert_eq!(merged.text("verdict"), verdict);
         }
     }
 
     #[test]
-    fn who_stays_out_is_one_less_although_the_others_reach_it() {
+    fn fenced_member_reduces_failure_tolerance_although_reachable() {
         let mut reports = vec![report("n1", "n2", 0, 5), report("n3", "n2", 0, 5)];
         reports[0].value["summary"] = "n2 down; every key can be read and written; no other member may fail".into();
         reports[1].value["members"][2]["node"]["state"] = "blank".into();
@@ -394,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_still_starting_does_not_count_yet() {
+    fn starting_member_reduces_failure_tolerance() {
         let mut reports = vec![report("n1", "", 0, 5), report("n2", "", 0, 5)];
         for one in &mut reports {
             one.value["summary"] = "all 3 members are up; any one member may fail".into();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::replica_status::word;
+use super::replica_status::str_field;
 
 /// Returns one line for each setting that should be equal on all members but is not.
 pub(super) fn differences(members: &[Value]) -> Vec<String> {
@@ -12,7 +12,7 @@ pub(super) fn differences(members: &[Value]) -> Vec<String> {
     for member in members {
         for (key, value) in member["node"]["settings"].as_object().into_iter().flatten() {
             let values = settings.entry(key).or_default();
-            values.entry(value.as_str().unwrap_or_default()).or_default().push(word(member, "name"));
+            values.entry(value.as_str().unwrap_or_default()).or_default().push(str_field(member, "name"));
         }
     }
     let line = |(key, values): (&str, BTreeMap<&str, Vec<&str>>)| {

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::query::Admins;
+use super::query::AdminArgs;
 use super::report::{merge, text};
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{Ended, Exit};
+use crate::cli::exit::{CommandResult, Exit};
 
 /// Show which members are up, which keys are available, and the state of each node
 ///
@@ -18,26 +18,26 @@ use crate::cli::exit::{Ended, Exit};
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     #[command(flatten)]
-    admins: Admins,
+    admins: AdminArgs,
     #[command(flatten)]
     file: ResultFile,
 }
 
 impl Status {
-    pub(crate) fn run(&self, console: &Console) -> Ended {
+    pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let merged = self.admins.report()?;
-        let shown = match console.format {
+        let output = match console.format {
             Format::Text => text(&merged, console),
             Format::Json | Format::Jsonl => format!("{}\n", merged.value),
         };
-        console.print(&self.file, &shown)?;
+        console.print(&self.file, &output)?;
         Ok(if merged.text("verdict") == "fail" { Exit::Temporary } else { Exit::Ok })
     }
 }
 
 /// Renders the status screen for the given admin addresses. Returns `None` if no node responds.
-pub(crate) async fn screen(admin: Vec<String>, console: &Console) -> Option<String> {
-    let admins = Admins { admin, token_file: None, timeout: Duration::from_secs(1) };
-    let reports = admins.ask_all().await.ok()?;
+pub(crate) async fn status_screen(admin: Vec<String>, console: &Console) -> Option<String> {
+    let admins = AdminArgs { admin, token_file: None, timeout: Duration::from_secs(1) };
+    let reports = admins.fetch_reports().await.ok()?;
     Some(text(&merge(reports), console))
 }

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 
 use crate::cli::exit::{Exit, Failure, OrExit};
 use crate::cli::files::Files;
-use crate::html::sweep::Picture;
+use crate::html::sweep::SweepPage;
 
 /// File name of the mergeable report.
 pub(super) const REPORT: &str = "report.json";
@@ -20,7 +20,7 @@ const STEP_SUMMARY: &str = "GITHUB_STEP_SUMMARY";
 
 /// A report format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Form {
+pub(crate) enum ReportFormat {
     /// report.json, which `quorate sim merge` can combine
     Json,
     /// junit.xml, with one test case per property
@@ -31,19 +31,20 @@ pub(crate) enum Form {
     Github,
 }
 
-impl Form {
+impl ReportFormat {
     fn file_name(self) -> &'static str {
         match self {
-            Form::Json => REPORT,
-            Form::Junit => "junit.xml",
-            Form::Html => PAGE,
-            Form::Github => "summary.md",
+            ReportFormat::Json => REPORT,
+            ReportFormat::Junit => "junit.xml",
+            ReportFormat::Html => PAGE,
+            ReportFormat::Github => "summary.md",
         }
     }
 }
 
 /// All report formats.
-pub(super) const ALL: [Form; 4] = [Form::Json, Form::Junit, Form::Html, Form::Github];
+pub(super) const ALL_FORMATS: [ReportFormat; 4] =
+    [ReportFormat::Json, ReportFormat::Junit, ReportFormat::Html, ReportFormat::Github];
 
 /// Returns whether the process is running in GitHub Actions.
 pub(super) fn is_github() -> bool {
@@ -51,31 +52,35 @@ pub(super) fn is_github() -> bool {
 }
 
 /// Returns the files that [`write_reports`] writes, plus the list of failing seeds.
-pub(super) fn report_files(flag: &'static str, folder: &Path, forms: &[Form]) -> Files {
-    let names = ALL.into_iter().filter(|form| forms.contains(form)).map(Form::file_name).chain([FAILURE_LIST]);
-    let step_summary = std::env::var_os(STEP_SUMMARY).filter(|_| forms.contains(&Form::Github));
+pub(super) fn report_files(flag: &'static str, folder: &Path, formats: &[ReportFormat]) -> Files {
+    let names = ALL_FORMATS
+        .into_iter()
+        .filter(|format| formats.contains(format))
+        .map(ReportFormat::file_name)
+        .chain([FAILURE_LIST]);
+    let step_summary = std::env::var_os(STEP_SUMMARY).filter(|_| formats.contains(&ReportFormat::Github));
     Files::default().writes(flag, names.map(|name| folder.join(name))).writes(STEP_SUMMARY, step_summary)
 }
 
 /// Writes the reports in the given formats to a directory.
-pub(super) fn write_reports(found: &Picture<'_>, folder: &Path, forms: &[Form]) -> Result<(), Failure> {
-    let tally = found.tally;
-    if forms.is_empty() {
+pub(super) fn write_reports(page: &SweepPage<'_>, folder: &Path, formats: &[ReportFormat]) -> Result<(), Failure> {
+    let tally = page.tally;
+    if formats.is_empty() {
         return Ok(());
     }
     std::fs::create_dir_all(folder).or_exit(Exit::Io)?;
     let write = |name: &str, text: String| {
         let file = folder.join(name);
-        let named = |error: std::io::Error| anyhow::anyhow!("{}: {error}", file.display());
-        std::fs::write(&file, text).map_err(named).or_exit(Exit::Io)
+        let with_path = |error: std::io::Error| anyhow::anyhow!("{}: {error}", file.display());
+        std::fs::write(&file, text).map_err(with_path).or_exit(Exit::Io)
     };
-    for form in forms {
-        let name = form.file_name();
-        match form {
-            Form::Json => write(name, tally.write())?,
-            Form::Junit => write(name, tally.junit())?,
-            Form::Html => write(name, found.html())?,
-            Form::Github => {
+    for format in formats {
+        let name = format.file_name();
+        match format {
+            ReportFormat::Json => write(name, tally.write())?,
+            ReportFormat::Junit => write(name, tally.junit())?,
+            ReportFormat::Html => write(name, page.html())?,
+            ReportFormat::Github => {
                 write(name, tally.markdown())?;
                 if let Some(summary) = std::env::var_os(STEP_SUMMARY) {
                     let mut file =
@@ -89,11 +94,11 @@ pub(super) fn write_reports(found: &Picture<'_>, folder: &Path, forms: &[Form]) 
 }
 
 /// Formats a GitHub Actions annotation as a workflow command: `::error file=…,title=…::…`.
-pub(super) fn annotation(file: Option<&str>, title: &str, words: &str) -> String {
+pub(super) fn annotation(file: Option<&str>, title: &str, message: &str) -> String {
     let value = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
     let property = |text: &str| value(text).replace(':', "%3A").replace(',', "%2C");
     let file = file.map(|file| format!("file={},", property(file))).unwrap_or_default();
-    format!("::error {file}title={}::{}", property(title), value(words))
+    format!("::error {file}title={}::{}", property(title), value(message))
 }
 
 #[cfg(test)]
@@ -101,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_annotation_is_one_line_whatever_it_says() {
+    fn annotation_escapes_newlines_and_separators() {
         let line =
             annotation(Some("a,b.trace.jsonl"), "linearizable: seed 0x1", "100% wrong\nreplay: quorate replay x");
         assert_eq!(

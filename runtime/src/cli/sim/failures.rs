@@ -7,25 +7,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
-use quorate_sim::causality::why;
-use quorate_sim::failure::{Circumstances, block, trace};
+use quorate_sim::causality::analyze_causes;
+use quorate_sim::failure::{FailureContext, format_failure, trace};
 use quorate_sim::shrink::shrink;
 use quorate_sim::{Plan, Report};
 use quorate_traces::Origin;
 
-use super::artefacts::{FAILURE_LIST, Form, annotation};
-use super::verify::{parting, verify};
-use super::{Run, WallTime};
-use crate::cli::console::{Console, Format, Progress, print_line, tell};
+use super::artefacts::{FAILURE_LIST, ReportFormat, annotation};
+use super::verify::{describe_divergence, verify};
+use super::{SweepArgs, WallClockStopwatch};
+use crate::cli::console::{Console, Format, Progress, print_line, print_stderr};
 use crate::cli::exit::{Exit, Failure, OrExit};
 use crate::cli::files::{is_same_file, resolve};
 use crate::cli::{panics, version};
-use crate::html::run::Picture;
+use crate::html::run::RunPage;
 
 /// Maximum number of failure kinds reported in full.
-const TOLD_MAX: usize = 3;
+const REPORTED_KINDS_MAX: usize = 3;
 /// Maximum number of failing seeds whose traces are written.
-const WRITTEN_MAX: u64 = 1_000;
+const TRACES_MAX: u64 = 1_000;
 /// Maximum number of HTML pages for failing seeds, not counting the first of each kind. The next two constants limit
 /// the size of each page and the time spent finding a failure's causes.
 const PAGES_MAX: usize = 20;
@@ -38,30 +38,30 @@ const TRACE_SUFFIX: &str = ".trace.jsonl";
 const PAGE_SUFFIX: &str = ".html";
 
 pub(super) struct Failures<'a> {
-    run: &'a Run,
+    run: &'a SweepArgs,
     console: &'a Console,
     /// For each kind of failure, the number of seeds and the first seed.
     kinds: BTreeMap<String, (u64, u64)>,
     lines: Vec<String>,
     count: u64,
-    unstable: BTreeSet<u64>,
+    nondeterministic: BTreeSet<u64>,
     /// The file names of the pages for failing runs, by seed.
     pages: BTreeMap<u64, String>,
     /// The first error that occurred while verifying a failure or writing its files.
-    failed: Option<Failure>,
+    first_error: Option<Failure>,
 }
 
 impl<'a> Failures<'a> {
-    pub(super) fn new(run: &'a Run, console: &'a Console) -> Self {
+    pub(super) fn new(run: &'a SweepArgs, console: &'a Console) -> Self {
         Failures {
             run,
             console,
             kinds: BTreeMap::new(),
             lines: Vec::new(),
             count: 0,
-            unstable: BTreeSet::new(),
+            nondeterministic: BTreeSet::new(),
             pages: BTreeMap::new(),
-            failed: None,
+            first_error: None,
         }
     }
 
@@ -70,8 +70,8 @@ impl<'a> Failures<'a> {
     }
 
     /// Returns the failing seeds that gave a different result when rerun.
-    pub(super) fn unstable(&self) -> &BTreeSet<u64> {
-        &self.unstable
+    pub(super) fn nondeterministic(&self) -> &BTreeSet<u64> {
+        &self.nondeterministic
     }
 
     /// Returns the file names of the pages written for failing runs, by seed.
@@ -80,55 +80,56 @@ impl<'a> Failures<'a> {
     }
 
     /// Handles a failing seed. Returns the path of its trace, if one was written.
-    pub(super) fn on(&mut self, plan: &Plan, report: &Report, progress: &Progress) -> Option<PathBuf> {
+    pub(super) fn on_failure(&mut self, plan: &Plan, report: &Report, progress: &Progress) -> Option<PathBuf> {
         self.count += 1;
-        let place = panics::place();
-        match self.is_stable(report) {
+        let panic_location = panics::take_location();
+        match self.is_deterministic(report) {
             Ok(true) => {}
             Ok(false) => {
-                self.unstable.insert(report.seed);
-                let parting = parting(&self.run.selection, report.seed).unwrap_or_else(|error| error.to_string());
-                let text = format!("NONDETERMINISTIC  seed {:#x}  two processes differ\n{parting}", report.seed);
-                progress.above(|| self.tell(&text, None));
+                self.nondeterministic.insert(report.seed);
+                let divergence =
+                    describe_divergence(&self.run.selection, report.seed).unwrap_or_else(|error| error.to_string());
+                let text = format!("NONDETERMINISTIC  seed {:#x}  two processes differ\n{divergence}", report.seed);
+                progress.print_above(|| self.report_failure(&text, None));
                 return None;
             }
-            Err(failure) => drop(self.failed.get_or_insert(failure)),
+            Err(failure) => drop(self.first_error.get_or_insert(failure)),
         }
         let kind = report.signature().unwrap_or_default();
-        let told_kinds = self.kinds.len();
-        let known = self.kinds.entry(kind).or_insert((0, report.seed));
-        known.0 += 1;
-        if known.0 > 1 || told_kinds >= TOLD_MAX {
-            let file = self.keep(plan, report, None);
+        let kinds_seen = self.kinds.len();
+        let entry = self.kinds.entry(kind).or_insert((0, report.seed));
+        entry.0 += 1;
+        if entry.0 > 1 || kinds_seen >= REPORTED_KINDS_MAX {
+            let file = self.write_trace(plan, report, None);
             if self.pages.len() < PAGES_MAX {
-                self.draw(plan, report, file.as_deref(), String::new());
+                self.write_page(plan, report, file.as_deref(), String::new());
             }
-            self.lines.push(self.line(report, file.as_deref()));
+            self.lines.push(self.list_line(report, file.as_deref()));
             return file;
         }
         let budget = self.run.shrink.as_millis() as u64;
-        let small = shrink(plan, &WallTime::start(), budget);
-        let (plan, small_report) = small.as_ref().map_or((plan, report), |small| (&small.plan, &small.report));
-        let file = self.keep(plan, small_report, Some(report.events));
-        let about = Circumstances {
+        let shrunk = shrink(plan, &WallClockStopwatch::start(), budget);
+        let (plan, shrunk_report) = shrunk.as_ref().map_or((plan, report), |shrunk| (&shrunk.plan, &shrunk.report));
+        let file = self.write_trace(plan, shrunk_report, Some(report.events));
+        let circumstances = FailureContext {
             commit: version::commit_state(),
             trace_file: file.as_ref().map(|file| file.display().to_string()).unwrap_or_default(),
             seed_command: format!("quorate sim{} --seed {:#x}", self.run.selection.flags(), report.seed),
             shrunk_from_events: Some(report.events),
         };
-        let mut text = block(plan, small_report, &about);
-        if let Some(place) = place {
-            text += &format!("  panicked at {place}\n");
+        let mut text = format_failure(plan, shrunk_report, &circumstances);
+        if let Some(panic_location) = panic_location {
+            text += &format!("  panicked at {panic_location}\n");
         }
-        self.draw(plan, small_report, file.as_deref(), text.clone());
-        self.lines.push(self.line(report, file.as_deref()));
-        let told = (!about.trace_file.is_empty()).then_some(about.trace_file.as_str());
-        progress.above(|| self.tell(&text, told));
+        self.write_page(plan, shrunk_report, file.as_deref(), text.clone());
+        self.lines.push(self.list_line(report, file.as_deref()));
+        let trace_path = (!circumstances.trace_file.is_empty()).then_some(circumstances.trace_file.as_str());
+        progress.print_above(|| self.report_failure(&text, trace_path));
         file
     }
 
     /// Returns whether a rerun in another process produces the same digest.
-    fn is_stable(&self, report: &Report) -> Result<bool, Failure> {
+    fn is_deterministic(&self, report: &Report) -> Result<bool, Failure> {
         if self.run.no_verify_determinism || self.count > VERIFIED_MAX {
             return Ok(true);
         }
@@ -138,8 +139,8 @@ impl<'a> Failures<'a> {
     }
 
     /// Writes the trace of a failing run.
-    fn keep(&mut self, plan: &Plan, report: &Report, shrunk_from: Option<u64>) -> Option<PathBuf> {
-        if self.count > WRITTEN_MAX {
+    fn write_trace(&mut self, plan: &Plan, report: &Report, shrunk_from: Option<u64>) -> Option<PathBuf> {
+        if self.count > TRACES_MAX {
             return None;
         }
         let origin = Origin {
@@ -155,70 +156,71 @@ impl<'a> Failures<'a> {
         match saved {
             Ok(()) => Some(file),
             Err(failure) => {
-                self.failed.get_or_insert(failure);
+                self.first_error.get_or_insert(failure);
                 None
             }
         }
     }
 
     /// Writes the HTML page for a failing run next to its trace, if HTML reports are requested.
-    fn draw(&mut self, plan: &Plan, report: &Report, trace: Option<&Path>, words: String) {
-        let Some(trace) = trace.filter(|_| self.run.forms().contains(&Form::Html)) else { return };
+    fn write_page(&mut self, plan: &Plan, report: &Report, trace: Option<&Path>, report_text: String) {
+        let Some(trace) = trace.filter(|_| self.run.report_formats().contains(&ReportFormat::Html)) else { return };
         let name = format!("{:x}{PAGE_SUFFIX}", report.seed);
         // Analyze the causes only for a shrunk run, where that is fast.
-        let why = (!words.is_empty()).then(|| why(plan, &WallTime::start(), WHY_MILLIS)).flatten();
-        let words = if words.is_empty() {
+        let why =
+            (!report_text.is_empty()).then(|| analyze_causes(plan, &WallClockStopwatch::start(), WHY_MILLIS)).flatten();
+        let report_text = if report_text.is_empty() {
             let commit = version::short_commit().to_owned();
-            block(
+            format_failure(
                 plan,
                 report,
-                &Circumstances { commit, trace_file: trace.display().to_string(), ..Circumstances::default() },
+                &FailureContext { commit, trace_file: trace.display().to_string(), ..FailureContext::default() },
             )
         } else {
-            words
+            report_text
         };
         let (why, subject) = (why.as_ref(), &trace.display().to_string());
-        let picture = Picture { plan, report, words, why, around: None, subject, bytes_max: PAGE_BYTES_MAX };
+        let page = RunPage { plan, report, report_text, why, around: None, subject, bytes_max: PAGE_BYTES_MAX };
         let file = self.run.out.join(&name);
         let written =
-            picture.html().map_err(Failure::usage).and_then(|html| std::fs::write(&file, html).or_exit(Exit::Io));
+            page.html().map_err(Failure::usage).and_then(|html| std::fs::write(&file, html).or_exit(Exit::Io));
         match written {
             Ok(()) => drop(self.pages.insert(report.seed, name)),
-            Err(failure) => drop(self.failed.get_or_insert(failure)),
+            Err(failure) => drop(self.first_error.get_or_insert(failure)),
         }
     }
 
     /// Formats a line of `failures.txt`: the seed, the kind of failure, the command that generates the run (merged
     /// lists may span scenarios) and the command that replays its trace.
-    fn line(&self, report: &Report, file: Option<&Path>) -> String {
+    fn list_line(&self, report: &Report, file: Option<&Path>) -> String {
         let seed = report.seed;
-        let drawn = format!("quorate sim{} --seed {seed:#x}", self.run.selection.flags());
-        let again = file.map(|file| format!("  quorate replay {}", file.display())).unwrap_or_default();
-        format!("{seed:#x}  {}  {drawn}{again}", report.signature().unwrap_or_default())
+        let sim_command = format!("quorate sim{} --seed {seed:#x}", self.run.selection.flags());
+        let replay_command = file.map(|file| format!("  quorate replay {}", file.display())).unwrap_or_default();
+        format!("{seed:#x}  {}  {sim_command}{replay_command}", report.signature().unwrap_or_default())
     }
 
     /// Reports a failure. In text mode it is part of the result on stdout; in JSON modes it goes to stderr, because the
     /// seed's JSON line is the result.
-    fn tell(&self, text: &str, file: Option<&str>) {
+    fn report_failure(&self, text: &str, file: Option<&str>) {
         if self.console.format == Format::Text {
             for line in text.lines() {
-                print_line(self.console.verdict(line));
+                print_line(self.console.color_verdict(line));
             }
         } else {
-            tell(text);
+            print_stderr(text);
         }
-        if self.run.forms().contains(&Form::Github) {
+        if self.run.report_formats().contains(&ReportFormat::Github) {
             let mut lines = text.lines();
-            let (title, words) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default().trim());
+            let (title, message) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default().trim());
             let replay = file.map(|file| format!(" — replay: quorate replay {file}")).unwrap_or_default();
             // GitHub reads workflow commands from both streams, and stdout may carry machine-readable output.
-            tell(format_args!("{}\n", annotation(file, title, &format!("{words}{replay}"))));
+            print_stderr(format_args!("{}\n", annotation(file, title, &format!("{message}{replay}"))));
         }
     }
 
     /// Writes `failures.txt` if any seed failed.
     pub(super) fn write_list(&mut self) -> Result<(), Failure> {
-        if let Some(failure) = self.failed.take() {
+        if let Some(failure) = self.first_error.take() {
             return Err(failure);
         }
         // A single seed is usually taken from an existing list, so do not overwrite that list.
@@ -231,7 +233,7 @@ impl<'a> Failures<'a> {
     }
 
     /// Prints the number of additional failures of each kind.
-    pub(super) fn print_rest(&self, console: &Console) {
+    pub(super) fn print_remaining_counts(&self, console: &Console) {
         if console.format != Format::Text {
             return;
         }
@@ -244,8 +246,8 @@ impl<'a> Failures<'a> {
 }
 
 /// Returns the trace or page file that the sweep would write over `path` if the corresponding seed failed.
-pub(super) fn seed_file_at(run: &Run, path: &Path) -> Option<PathBuf> {
-    let has_pages = run.forms().contains(&Form::Html);
+pub(super) fn seed_file_at(run: &SweepArgs, path: &Path) -> Option<PathBuf> {
+    let has_pages = run.report_formats().contains(&ReportFormat::Html);
     let is_seed_file = |name: &str| {
         let stem = name.strip_suffix(TRACE_SUFFIX).or_else(|| name.strip_suffix(PAGE_SUFFIX).filter(|_| has_pages));
         stem.and_then(|stem| u64::from_str_radix(stem, 16).ok()).is_some_and(|seed| run.range().contains(&seed))

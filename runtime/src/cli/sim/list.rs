@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::select::GROUPS;
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{Ended, Exit};
+use crate::cli::exit::{CommandResult, Exit};
 
 /// List scenarios, properties and kinds of faults
 #[derive(Args, Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct List {
 }
 
 impl List {
-    pub(super) fn run(&self, console: &Console) -> Ended {
+    pub(super) fn run(&self, console: &Console) -> CommandResult {
         let text = if console.format == Format::Text { text() } else { object() };
         console.print(&self.file, &text)?;
         Ok(Exit::Ok)
@@ -29,7 +29,7 @@ impl List {
 
 fn text() -> String {
     let mut text = String::new();
-    let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
+    let mut line = |content: String| writeln!(text, "{content}").expect("writing to a String cannot fail");
     line("scenarios".to_string());
     for scenario in Scenario::ALL {
         line(format!("  {:<14} {}", scenario.name(), scenario.about()));

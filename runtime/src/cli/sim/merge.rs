@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quorate_sim::summary::Tally;
 
-use super::artefacts::{ALL, FAILURE_LIST, REPORT, report_files, write_reports};
+use super::artefacts::{ALL_FORMATS, FAILURE_LIST, REPORT, report_files, write_reports};
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::units::{self, grouped};
-use crate::html::sweep::Picture;
+use crate::html::sweep::SweepPage;
 
 /// Merge the reports of a sharded sweep
 #[derive(Args, Debug)]
@@ -24,26 +24,26 @@ pub(crate) struct Merge {
 }
 
 impl Merge {
-    pub(super) fn run(&self, console: &Console) -> Ended {
+    pub(super) fn run(&self, console: &Console) -> CommandResult {
         let reports: Vec<PathBuf> =
             self.parts.iter().map(|part| if part.is_dir() { part.join(REPORT) } else { part.clone() }).collect();
         let lists = reports.iter().map(|report| report.with_file_name(FAILURE_LIST)).filter(|list| list.exists());
-        report_files("--output", &self.output, &ALL).reads(&reports).reads(lists).check()?;
+        report_files("--output", &self.output, &ALL_FORMATS).reads(&reports).reads(lists).check()?;
         let mut merged: Option<Tally> = None;
         let mut failures = Vec::new();
         for file in reports {
-            let named = |error: std::io::Error| {
+            let with_path = |error: std::io::Error| {
                 anyhow::anyhow!(
                     "{}: {error}; each shard needs a report from `quorate sim --shard I/N --report json --out DIR`",
                     file.display()
                 )
             };
-            let text = std::fs::read_to_string(&file).map_err(named).or_exit(Exit::Io)?;
-            let fits = |error: String| Failure::usage(format!("{}: {error}", file.display()));
-            let tally = Tally::read(&text).map_err(fits)?;
+            let text = std::fs::read_to_string(&file).map_err(with_path).or_exit(Exit::Io)?;
+            let invalid_report = |error: String| Failure::usage(format!("{}: {error}", file.display()));
+            let tally = Tally::read(&text).map_err(invalid_report)?;
             match &mut merged {
                 None => merged = Some(tally),
-                Some(merged) => merged.add(&tally).map_err(fits)?,
+                Some(merged) => merged.add(&tally).map_err(invalid_report)?,
             }
             // A shard without failures has no list.
             if let Ok(list) = std::fs::read_to_string(file.with_file_name(FAILURE_LIST)) {
@@ -57,17 +57,17 @@ impl Merge {
             let error = anyhow::anyhow!("missing shards: {}", names.join(" "));
             return Err(Failure { exit: Exit::Unknown, error });
         }
-        let whole = merged.whole();
-        let words = text(&whole, self.parts.len());
-        let found = Picture { tally: &whole, words: &words, costs: None, pages: &BTreeMap::new() };
-        write_reports(&found, &self.output, &ALL)?;
+        let combined = merged.whole();
+        let summary = text(&combined, self.parts.len());
+        let page = SweepPage { tally: &combined, report_text: &summary, costs: None, pages: &BTreeMap::new() };
+        write_reports(&page, &self.output, &ALL_FORMATS)?;
         write_list(&self.output, failures)?;
         let text = match console.format {
-            Format::Text => words.lines().map(|line| console.verdict(line) + "\n").collect(),
-            Format::Json | Format::Jsonl => whole.write(),
+            Format::Text => summary.lines().map(|line| console.color_verdict(line) + "\n").collect(),
+            Format::Json | Format::Jsonl => combined.write(),
         };
         console.print(&ResultFile::default(), &text)?;
-        Ok(exit(&whole))
+        Ok(exit(&combined))
     }
 }
 
@@ -80,39 +80,39 @@ fn write_list(folder: &Path, mut lines: Vec<String>) -> Result<(), Failure> {
     }
 }
 
-fn exit(whole: &Tally) -> Exit {
-    if !whole.diverged.is_empty() {
+fn exit(combined: &Tally) -> Exit {
+    if !combined.diverged.is_empty() {
         Exit::Diverged
-    } else if whole.failures().next().is_some() {
+    } else if combined.failures().next().is_some() {
         Exit::Violation
-    } else if whole.interrupted || !whole.bad.is_empty() {
+    } else if combined.interrupted || !combined.bad.is_empty() {
         Exit::Unknown
-    } else if whole.seeds == 0 {
+    } else if combined.seeds == 0 {
         Exit::NothingRun
     } else {
         Exit::Ok
     }
 }
 
-fn text(whole: &Tally, parts: usize) -> String {
+fn text(combined: &Tally, parts: usize) -> String {
     let mut text = format!(
         "{parts} reports  scenario={}  seeds {}..{}  {} events  digest q:{:016x}\n",
-        whole.swept.scenario,
-        whole.swept.from,
-        whole.swept.to,
-        grouped(whole.events),
-        whole.digest,
+        combined.swept.scenario,
+        combined.swept.from,
+        combined.swept.to,
+        grouped(combined.events),
+        combined.digest,
     );
-    for (kind, results) in whole.kinds() {
+    for (kind, results) in combined.kinds() {
         text += &format!("  {kind} in {}, first {:#x}\n", units::seeds(results.len() as u64), results[0].seed);
     }
-    let seeds = units::seeds(whole.seeds);
-    let last = match (exit(whole), whole.failures().count()) {
+    let seeds = units::seeds(combined.seeds);
+    let last = match (exit(combined), combined.failures().count()) {
         (Exit::Diverged, _) => {
-            format!("NONDETERMINISTIC  {} of {seeds} gave a different result when rerun", whole.diverged.len())
+            format!("NONDETERMINISTIC  {} of {seeds} gave a different result when rerun", combined.diverged.len())
         }
         (Exit::Ok, _) => format!("OK  {seeds}, 0 violations"),
-        (_, 0) => format!("UNKNOWN  0 violations in {seeds}, {} without a verdict", whole.bad.len()),
+        (_, 0) => format!("UNKNOWN  0 violations in {seeds}, {} without a verdict", combined.bad.len()),
         (_, 1) => format!("FAIL  1 violation in {seeds}"),
         (_, count) => format!("FAIL  {} violations in {seeds}", grouped(count as u64)),
     };

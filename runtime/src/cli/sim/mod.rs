@@ -20,9 +20,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::console::{Console, ResultFile};
-use super::exit::{Ended, Failure};
+use super::exit::{CommandResult, Failure};
 use super::units;
-use artefacts::Form;
+use artefacts::ReportFormat;
 use select::Selection;
 
 /// Simulate a cluster for a range of seeds, check each run, and shrink the failures
@@ -32,7 +32,7 @@ pub(crate) struct Sim {
     #[command(subcommand)]
     command: Option<SimCommand>,
     #[command(flatten)]
-    run: Run,
+    run: SweepArgs,
 }
 
 #[derive(Subcommand, Debug)]
@@ -47,7 +47,7 @@ enum SimCommand {
 
 /// The flags of a sweep.
 #[derive(Args, Debug)]
-pub(crate) struct Run {
+pub(crate) struct SweepArgs {
     #[command(flatten)]
     selection: Selection,
     /// Run a single seed, in decimal or 0x hexadecimal
@@ -77,7 +77,7 @@ pub(crate) struct Run {
     out: PathBuf,
     /// Report formats to write to --out; github is added automatically if GITHUB_ACTIONS is true
     #[arg(long, value_delimiter = ',', value_enum, value_name = "LIST")]
-    report: Vec<Form>,
+    report: Vec<ReportFormat>,
     /// Fail if a planned kind of fault never fired
     #[arg(long)]
     require_coverage: bool,
@@ -89,16 +89,16 @@ pub(crate) struct Run {
 }
 
 impl Sim {
-    pub(crate) fn run(self, console: &Console) -> Ended {
+    pub(crate) fn run(self, console: &Console) -> CommandResult {
         match self.command {
             None => {
                 let shard = match (self.run.shard, self.run.seed) {
                     (Some(shard), _) => shard,
                     // A single seed is an explicit request, so the shard of a job array does not apply.
                     (None, Some(_)) => (0, 1),
-                    (None, None) => shard_of(&|name| std::env::var(name).ok()).map_err(Failure::usage)?,
+                    (None, None) => shard_from_env(&|name| std::env::var(name).ok()).map_err(Failure::usage)?,
                 };
-                sweep::run(&Run { shard: Some(shard), ..self.run }, console)
+                sweep::run(&SweepArgs { shard: Some(shard), ..self.run }, console)
             }
             Some(SimCommand::List(list)) => list.run(console),
             Some(SimCommand::Shrink(shrink)) => shrink.run(console),
@@ -109,7 +109,7 @@ impl Sim {
     }
 }
 
-impl Run {
+impl SweepArgs {
     fn range(&self) -> Range<u64> {
         self.seed.map_or(self.seeds.clone(), |seed| seed..seed.saturating_add(1))
     }
@@ -120,18 +120,18 @@ impl Run {
 
     /// Returns the number of seeds in this shard.
     fn count(&self) -> u64 {
-        let (range, (at, of)) = (self.range(), self.shard());
-        let from = range.start.saturating_add(at);
-        range.end.saturating_sub(from).div_ceil(of)
+        let (range, (shard_index, shard_count)) = (self.range(), self.shard());
+        let from = range.start.saturating_add(shard_index);
+        range.end.saturating_sub(from).div_ceil(shard_count)
     }
 
     /// Returns the report formats requested by flag or by the environment.
-    fn forms(&self) -> Vec<Form> {
-        let mut forms = self.report.clone();
-        if artefacts::is_github() && !forms.contains(&Form::Github) {
-            forms.push(Form::Github);
+    fn report_formats(&self) -> Vec<ReportFormat> {
+        let mut formats = self.report.clone();
+        if artefacts::is_github() && !formats.contains(&ReportFormat::Github) {
+            formats.push(ReportFormat::Github);
         }
-        forms
+        formats
     }
 
     fn threads(&self) -> usize {
@@ -142,20 +142,22 @@ impl Run {
 
 /// Parses a shard such as `0/4`.
 fn shard(text: &str) -> Result<(u64, u64), String> {
-    let parsed = text.split_once('/').and_then(|(at, of)| Some((at.parse().ok()?, of.parse().ok()?)));
-    let fits = parsed.filter(|(at, of)| at < of);
-    fits.ok_or_else(|| format!("'{text}' is not a valid shard; expected I/N with I less than N, such as 0/4 to 3/4"))
+    let parsed = text
+        .split_once('/')
+        .and_then(|(shard_index, shard_count)| Some((shard_index.parse().ok()?, shard_count.parse().ok()?)));
+    let valid = parsed.filter(|(shard_index, shard_count)| shard_index < shard_count);
+    valid.ok_or_else(|| format!("'{text}' is not a valid shard; expected I/N with I less than N, such as 0/4 to 3/4"))
 }
 
 /// Returns the shard assigned by a job array, from Slurm's variables or from Kubernetes' together with
 /// `QUORATE_SHARDS`.
-fn shard_of(variable: &dyn Fn(&str) -> Option<String>) -> Result<(u64, u64), String> {
+fn shard_from_env(variable: &dyn Fn(&str) -> Option<String>) -> Result<(u64, u64), String> {
     let number = |name: &str| match variable(name).filter(|value| !value.is_empty()) {
         None => Ok(None),
         Some(value) => value.parse::<u64>().map(Some).map_err(|_| format!("{name} is '{value}', not a number")),
     };
     let slurm = (number("SLURM_ARRAY_TASK_ID")?, number("SLURM_ARRAY_TASK_COUNT")?);
-    let (at, of) = match (slurm, number("JOB_COMPLETION_INDEX")?, number("QUORATE_SHARDS")?) {
+    let (shard_index, shard_count) = match (slurm, number("JOB_COMPLETION_INDEX")?, number("QUORATE_SHARDS")?) {
         ((Some(id), Some(count)), _, _) => {
             let first = number("SLURM_ARRAY_TASK_MIN")?.unwrap_or(0);
             let stride = number("SLURM_ARRAY_TASK_STEP")?.unwrap_or(1).max(1);
@@ -164,24 +166,26 @@ fn shard_of(variable: &dyn Fn(&str) -> Option<String>) -> Result<(u64, u64), Str
         (_, Some(index), Some(count)) => (index, count),
         _ => return Ok((0, 1)),
     };
-    if at < of {
-        Ok((at, of))
+    if shard_index < shard_count {
+        Ok((shard_index, shard_count))
     } else {
-        Err(format!("invalid shard {at} of {of} from the job array: the index must be less than the count"))
+        Err(format!(
+            "invalid shard {shard_index} of {shard_count} from the job array: the index must be less than the count"
+        ))
     }
 }
 
 /// A wall-clock stopwatch for the simulator's time budgets.
 #[derive(Debug)]
-pub(crate) struct WallTime(std::time::Instant);
+pub(crate) struct WallClockStopwatch(std::time::Instant);
 
-impl WallTime {
+impl WallClockStopwatch {
     pub(crate) fn start() -> Self {
-        WallTime(std::time::Instant::now())
+        WallClockStopwatch(std::time::Instant::now())
     }
 }
 
-impl quorate_sim::Stopwatch for WallTime {
+impl quorate_sim::Stopwatch for WallClockStopwatch {
     fn elapsed_ms(&self) -> u64 {
         self.0.elapsed().as_millis() as u64
     }
@@ -192,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_array_of_jobs_gives_each_its_shard() {
+    fn job_array_variables_determine_the_shard() {
         let slurm = [("SLURM_ARRAY_TASK_ID", "7"), ("SLURM_ARRAY_TASK_COUNT", "4"), ("SLURM_ARRAY_TASK_MIN", "4")];
         let stride = [("SLURM_ARRAY_TASK_ID", "8"), ("SLURM_ARRAY_TASK_COUNT", "3"), ("SLURM_ARRAY_TASK_STEP", "4")];
         let kubernetes = [("JOB_COMPLETION_INDEX", "2"), ("QUORATE_SHARDS", "64")];
@@ -205,13 +209,15 @@ mod tests {
             (&[("SLURM_ARRAY_TASK_ID", "x")], Err(())),
             (&[], Ok((0, 1))),
         ] {
-            let value = |name: &str| variables.iter().find(|(own, _)| *own == name).map(|(_, value)| value.to_string());
-            assert_eq!(shard_of(&value).map_err(drop), shard, "{variables:?}");
+            let value = |name: &str| {
+                variables.iter().find(|(variable_name, _)| *variable_name == name).map(|(_, value)| value.to_string())
+            };
+            assert_eq!(shard_from_env(&value).map_err(drop), shard, "{variables:?}");
         }
     }
 
     #[test]
-    fn a_shard_lies_within_its_number() {
+    fn shard_index_must_be_less_than_count() {
         assert_eq!(shard("3/4"), Ok((3, 4)));
         for text in ["4/4", "0/0", "1", "a/b", "-1/2"] {
             assert!(shard(text).is_err(), "{text}");

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use clap::Args;
 use quorate_sim::generate::Scenario;
-use quorate_sim::{DrawOptions, Plan, Session, draw};
+use quorate_sim::{GenerateOptions, Plan, Session, generate};
 use quorate_traces::{FaultKind, PlanTrace, TraceError};
 
 use crate::cli::console::Console;
@@ -31,7 +31,7 @@ pub(crate) struct Selection {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Faults {
     pub(crate) kinds: Vec<FaultKind>,
-    pub(crate) words: String,
+    pub(crate) argument: String,
 }
 
 /// Named groups of fault kinds.
@@ -74,19 +74,19 @@ impl FromStr for Faults {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let mut kinds = Vec::new();
-        for word in text.split(',') {
-            let group = GROUPS.iter().find(|(name, _)| *name == word);
-            match (word, group, FaultKind::from_name(word)) {
+        for token in text.split(',') {
+            let group = GROUPS.iter().find(|(name, _)| *name == token);
+            match (token, group, FaultKind::from_name(token)) {
                 ("all", ..) => kinds.extend(FaultKind::ALL),
                 ("none", ..) => {}
                 (_, Some((_, group)), _) => kinds.extend(*group),
                 (_, None, Some(kind)) => kinds.push(kind),
-                (_, None, None) => return Err(format!("unknown kind of fault '{word}'; see: quorate sim list")),
+                (_, None, None) => return Err(format!("unknown kind of fault '{token}'; see: quorate sim list")),
             }
         }
         kinds.sort_unstable_by_key(|kind| *kind as usize);
         kinds.dedup();
-        Ok(Faults { kinds, words: text.to_string() })
+        Ok(Faults { kinds, argument: text.to_string() })
     }
 }
 
@@ -133,8 +133,8 @@ pub(super) fn scenario(name: &str) -> Result<Scenario, String> {
 }
 
 impl Selection {
-    pub(crate) fn options(&self) -> DrawOptions {
-        let mut options = DrawOptions { faults: self.faults.kinds.clone(), ..DrawOptions::of(self.scenario) };
+    pub(crate) fn options(&self) -> GenerateOptions {
+        let mut options = GenerateOptions { faults: self.faults.kinds.clone(), ..GenerateOptions::of(self.scenario) };
         for setting in &self.set {
             match setting {
                 Setting::Nodes(nodes) => options.nodes = Some(*nodes),
@@ -151,8 +151,8 @@ impl Selection {
         if self.scenario != Scenario::default() {
             flags += &format!(" --scenario {}", self.scenario.name());
         }
-        if self.faults.words != "all" {
-            flags += &format!(" --faults {}", self.faults.words);
+        if self.faults.argument != "all" {
+            flags += &format!(" --faults {}", self.faults.argument);
         }
         for setting in &self.set {
             flags += &format!(" --set {setting}");
@@ -163,7 +163,7 @@ impl Selection {
     /// Loads the plan from a trace file or generates it from a seed. Also returns the trace, if there is one.
     pub(crate) fn plan(&self, subject: &Subject) -> Result<(Plan, Option<PlanTrace>), Failure> {
         match subject {
-            Subject::Seed(seed) => Ok((draw(*seed, &self.options()), None)),
+            Subject::Seed(seed) => Ok((generate(*seed, &self.options()), None)),
             Subject::File(file) => {
                 let trace = load(file)?;
                 Ok((trace.plan.clone(), Some(trace)))
@@ -175,7 +175,11 @@ impl Selection {
 impl Selection {
     /// Returns a session at the start of the run, or at the saved event for a snapshot. Also returns the trace, if
     /// there is one.
-    pub(crate) fn begin(&self, subject: &Subject, console: &Console) -> Result<(Session, Option<PlanTrace>), Failure> {
+    pub(crate) fn open_session(
+        &self,
+        subject: &Subject,
+        console: &Console,
+    ) -> Result<(Session, Option<PlanTrace>), Failure> {
         if let Subject::File(file) = subject
             && file.extension().is_some_and(|extension| extension == "snap")
         {
@@ -188,11 +192,11 @@ impl Selection {
 
 /// Reads a plan trace.
 pub(crate) fn load(file: &Path) -> Result<PlanTrace, Failure> {
-    PlanTrace::load(file).map_err(|error| Failure { exit: exit_of(&error), error: error.into() })
+    PlanTrace::load(file).map_err(|error| Failure { exit: trace_error_exit(&error), error: error.into() })
 }
 
 /// Returns the exit code for a trace that cannot be read.
-pub(crate) fn exit_of(error: &TraceError) -> Exit {
+pub(crate) fn trace_error_exit(error: &TraceError) -> Exit {
     match error {
         TraceError::File { .. } => Exit::Io,
         TraceError::Line { error, .. } if error.problem.contains("this program reads") => Exit::Incompatible,
@@ -262,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_and_subjects_read_as_people_write_them() {
+    fn seeds_ranges_and_subjects_parse() {
         assert_eq!("0x1b2c".parse(), Ok(Subject::Seed(0x1b2c)));
         assert_eq!("42".parse(), Ok(Subject::Seed(42)));
         assert_eq!("a.trace.jsonl".parse(), Ok(Subject::File("a.trace.jsonl".into())));
@@ -275,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_chosen_by_name_and_group() {
+    fn faults_are_selected_by_name_and_group() {
         let kinds = |text: &str| text.parse::<Faults>().map(|faults| faults.kinds);
         assert_eq!(kinds("all").unwrap(), FaultKind::ALL);
         assert_eq!(kinds("none").unwrap(), []);
@@ -285,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selection_tells_the_flags_that_repeat_it() {
+    fn selection_formats_flags_that_reproduce_it() {
         let selection = Selection {
             scenario: Scenario::Disk,
             faults: "crash,network".parse().unwrap(),

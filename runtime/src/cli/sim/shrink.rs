@@ -5,15 +5,15 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_sim::failure::{Circumstances, block, trace};
+use quorate_sim::failure::{FailureContext, format_failure, trace};
 use quorate_sim::shrink::shrink;
 use quorate_traces::Origin;
 use serde_json::json;
 
-use super::WallTime;
+use super::WallClockStopwatch;
 use super::select::{Selection, Subject};
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::Files;
 use crate::cli::{panics, units, version};
 
@@ -34,10 +34,10 @@ pub(crate) struct Shrink {
 }
 
 impl Shrink {
-    pub(super) fn run(&self, console: &Console) -> Ended {
-        panics::quiet();
-        let (plan, known) = self.selection.plan(&self.subject)?;
-        let name = match (&self.output, &known) {
+    pub(super) fn run(&self, console: &Console) -> CommandResult {
+        panics::install_quiet_hook();
+        let (plan, original) = self.selection.plan(&self.subject)?;
+        let name = match (&self.output, &original) {
             (Some(file), _) => file_stem(file),
             (None, Some(trace)) => format!("{}-small", trace.name),
             (None, None) => format!("{:x}", plan.shape.seed),
@@ -47,42 +47,42 @@ impl Shrink {
             .clone()
             .unwrap_or_else(|| PathBuf::from("target/quorate/sim").join(format!("{name}.trace.jsonl")));
         Files::default().reads(self.subject.file()).writes("--output", [&file]).check()?;
-        let Some(small) = shrink(&plan, &WallTime::start(), self.time.as_millis() as u64) else {
+        let Some(shrunk) = shrink(&plan, &WallClockStopwatch::start(), self.time.as_millis() as u64) else {
             let error = anyhow::anyhow!("this run does not fail, so there is nothing to shrink");
             return Err(Failure { exit: Exit::NothingRun, error });
         };
         let origin = Origin {
             seed: plan.shape.seed,
             commit: version::COMMIT.to_string(),
-            shrunk_from_events: known.as_ref().and_then(|known| known.origin.shrunk_from_events),
-            ..known.map(|known| known.origin).unwrap_or_default()
+            shrunk_from_events: original.as_ref().and_then(|original| original.origin.shrunk_from_events),
+            ..original.map(|original| original.origin).unwrap_or_default()
         };
-        trace(&name, version::core(), &small.plan, &small.report, origin).save(&file).or_exit(Exit::Io)?;
-        let records = (small.plan.ops.len(), small.plan.faults.len());
+        trace(&name, version::core(), &shrunk.plan, &shrunk.report, origin).save(&file).or_exit(Exit::Io)?;
+        let records = (shrunk.plan.ops.len(), shrunk.plan.faults.len());
         let text = match console.format {
             Format::Text => {
-                let about = Circumstances {
+                let circumstances = FailureContext {
                     commit: version::commit_state(),
                     trace_file: file.display().to_string(),
-                    ..Circumstances::default()
+                    ..FailureContext::default()
                 };
-                let why = if small.out_of_time { "time limit reached" } else { "nothing more can be removed" };
+                let stop_reason = if shrunk.out_of_time { "time limit reached" } else { "nothing more can be removed" };
                 let from = (plan.ops.len(), plan.faults.len());
                 format!(
-                    "{}shrunk from {} operations and {} faults to {} and {} in {} runs; {why}\n",
-                    block(&small.plan, &small.report, &about),
+                    "{}shrunk from {} operations and {} faults to {} and {} in {} runs; {stop_reason}\n",
+                    format_failure(&shrunk.plan, &shrunk.report, &circumstances),
                     from.0,
                     from.1,
                     records.0,
                     records.1,
-                    small.runs,
+                    shrunk.runs,
                 )
             }
             Format::Json | Format::Jsonl => {
                 let object = json!({
                     "schema": "quorate.shrink/1", "file": file.display().to_string(), "operations": records.0,
-                    "faults": records.1, "runs": small.runs, "out_of_time": small.out_of_time,
-                    "digest": format!("q:{:016x}", small.report.digest),
+                    "faults": records.1, "runs": shrunk.runs, "out_of_time": shrunk.out_of_time,
+                    "digest": format!("q:{:016x}", shrunk.report.digest),
                 });
                 format!("{object}\n")
             }

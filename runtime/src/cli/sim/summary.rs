@@ -10,13 +10,13 @@ use quorate_traces::FaultKind;
 use quorate_traces::words::counted;
 use serde_json::{Value, json};
 
-use super::Run;
+use super::SweepArgs;
 use crate::cli::console::{Console, Format, print_line};
-use crate::cli::units::{self, grouped, show};
+use crate::cli::units::{self, format_duration, grouped};
 use crate::cli::version;
 
 /// The results reported at the end of a sweep.
-pub(super) struct Findings<'a> {
+pub(super) struct SweepResults<'a> {
     pub(super) summary: &'a Summary,
     /// The seeds that gave a different result when rerun.
     pub(super) diverged: &'a BTreeSet<u64>,
@@ -28,14 +28,14 @@ pub(super) struct Findings<'a> {
 }
 
 /// Prints the header line.
-pub(super) fn head(run: &Run, console: &Console) {
+pub(super) fn print_header(run: &SweepArgs, console: &Console) {
     if console.quiet {
         return;
     }
     let range = run.range();
     let nodes = run.selection.options().nodes.map(|nodes| format!("  {nodes} nodes")).unwrap_or_default();
-    let (at, of) = run.shard();
-    let shard = if of > 1 { format!("  shard {at}/{of}") } else { String::new() };
+    let (shard_index, shard_count) = run.shard();
+    let shard = if shard_count > 1 { format!("  shard {shard_index}/{shard_count}") } else { String::new() };
     print_line(format_args!(
         "quorate {} ({})  scenario={}{nodes}  seeds {}..{}{shard}  faults={}  -j {}",
         env!("CARGO_PKG_VERSION"),
@@ -43,81 +43,85 @@ pub(super) fn head(run: &Run, console: &Console) {
         run.selection.scenario.name(),
         range.start,
         range.end,
-        run.selection.faults.words,
+        run.selection.faults.argument,
         run.threads(),
     ));
 }
 
-pub(super) fn render(run: &Run, console: &Console, findings: &Findings<'_>) -> String {
+pub(super) fn render(run: &SweepArgs, console: &Console, results: &SweepResults<'_>) -> String {
     match console.format {
         Format::Text => {
-            let text = text(run, console.verbose > 0, findings);
-            text.lines().map(|line| console.verdict(line) + "\n").collect()
+            let text = text(run, console.verbose > 0, results);
+            text.lines().map(|line| console.color_verdict(line) + "\n").collect()
         }
-        Format::Json | Format::Jsonl => format!("{}\n", object(run, findings)),
+        Format::Json | Format::Jsonl => format!("{}\n", object(run, results)),
     }
 }
 
 /// Counts the failing seeds by the first property that they violated.
-fn broken(summary: &Summary) -> BTreeMap<&str, u64> {
-    let mut broken = BTreeMap::new();
+fn count_violations(summary: &Summary) -> BTreeMap<&str, u64> {
+    let mut counts = BTreeMap::new();
     for signature in summary.bad.iter().filter_map(|result| result.signature.as_deref()) {
-        *broken.entry(signature.split(' ').next().unwrap_or_default()).or_default() += 1;
+        *counts.entry(signature.split(' ').next().unwrap_or_default()).or_default() += 1;
     }
-    broken
+    counts
 }
 
 /// Formats the summary as text. `verbose` lists every property, fault and coverage point.
-pub(super) fn text(run: &Run, each: bool, findings: &Findings<'_>) -> String {
-    let Findings { summary, took, .. } = findings;
+pub(super) fn text(run: &SweepArgs, verbose: bool, results: &SweepResults<'_>) -> String {
+    let SweepResults { summary, took, .. } = results;
     if summary.seeds == 0 {
-        return last_line(run, findings) + "\n";
+        return last_line(run, results) + "\n";
     }
     let mut text = String::new();
-    let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
+    let mut line = |content: String| writeln!(text, "{content}").expect("writing to a String cannot fail");
     let seconds = took.as_secs_f64().max(1e-3);
     let sim = Duration::from_micros(summary.sim_time);
     line(format!(
         " {}/{} seeds in {}, {} per second · {} events · {} operations",
         grouped(summary.seeds),
         grouped(run.count()),
-        show(*took),
+        format_duration(*took),
         grouped((summary.seeds as f64 / seconds) as u64),
         grouped(summary.events),
         grouped(summary.operations),
     ));
     line(format!(
         " {} of virtual time ({}x real) · largest {:#x} ({} events) · {} run twice, {} differed",
-        show(sim),
+        format_duration(sim),
         grouped((sim.as_secs_f64() / seconds) as u64),
         summary.largest.0,
         grouped(summary.largest.1),
-        findings.verified,
-        findings.diverged.len(),
+        results.verified,
+        results.diverged.len(),
     ));
     let never = summary.audit.never_fired();
     if !never.is_empty() {
         line(format!(" planned faults that never fired: {}", names(&never)));
     }
-    let more = if each { "" } else { " (-v for details)" };
+    let more = if verbose { "" } else { " (-v for details)" };
     line(format!(" {} · {} · {}{more}", properties(summary), faults(summary), coverage(summary)));
-    if each {
+    if verbose {
         details(summary).into_iter().for_each(&mut line);
     }
-    line(last_line(run, findings));
+    line(last_line(run, results));
     text
 }
 
 fn properties(summary: &Summary) -> String {
-    let broken = broken(summary);
-    let hold = Property::ALL.len() - broken.len();
-    let broken: Vec<String> = broken.iter().map(|(name, seeds)| format!("{name} VIOLATED in {seeds}")).collect();
-    [broken, vec![format!("{hold} properties hold{}", until_deceived(summary))]].concat().join(", ")
+    let violated = count_violations(summary);
+    let hold = Property::ALL.len() - violated.len();
+    let violated: Vec<String> = violated.iter().map(|(name, seeds)| format!("{name} VIOLATED in {seeds}")).collect();
+    [violated, vec![format!("{hold} properties hold{}", lying_disk_caveat(summary))]].concat().join(", ")
 }
 
 /// Returns a qualifier for properties that were not checked after a disk silently lost synced data.
-fn until_deceived(summary: &Summary) -> String {
-    let seeds = summary.audit.marks().get(quorate_sim::DECEIVED).map(|seeds| counted(*seeds as usize, "seed"));
+fn lying_disk_caveat(summary: &Summary) -> String {
+    let seeds = summary
+        .audit
+        .coverage_points()
+        .get(quorate_sim::UNDETECTED_DISK_LOSS)
+        .map(|seeds| counted(*seeds as usize, "seed"));
     seeds.map(|seeds| format!(" (in {seeds}, only until a disk silently lost synced data)")).unwrap_or_default()
 }
 
@@ -133,20 +137,20 @@ fn faults(summary: &Summary) -> String {
 }
 
 fn coverage(summary: &Summary) -> String {
-    let known = quorate_sim::Audit::all_marks().count();
+    let total = quorate_sim::Audit::all_coverage_points().count();
     let situations = grouped(summary.audit.situations().values().sum());
     format!(
-        "{} of {known} coverage points reached in {situations} situations",
-        known - summary.audit.never_reached().len()
+        "{} of {total} coverage points reached in {situations} situations",
+        total - summary.audit.never_reached().len()
     )
 }
 
 /// Returns one line per property, kind of fault and coverage point.
 fn details(summary: &Summary) -> Vec<String> {
-    let broken = broken(summary);
-    let properties = Property::ALL.iter().map(|property| match broken.get(property.name()) {
+    let violated = count_violations(summary);
+    let properties = Property::ALL.iter().map(|property| match violated.get(property.name()) {
         None if property.leans_on_disks() => {
-            format!("  property  {} holds{}", property.name(), until_deceived(summary))
+            format!("  property  {} holds{}", property.name(), lying_disk_caveat(summary))
         }
         None => format!("  property  {} holds", property.name()),
         Some(seeds) => format!("  property  {} VIOLATED in {seeds}", property.name()),
@@ -156,27 +160,31 @@ fn details(summary: &Summary) -> Vec<String> {
         let (fired, mattered) = (grouped(count.fired), grouped(count.mattered));
         format!("  fault     {:<14}{fired:>9} fired {mattered:>9} had an effect", kind.name())
     });
-    let never = summary.audit.never_reached().into_iter().map(|mark| format!("  coverage      never  {mark}"));
-    let (marks, situations) = (summary.audit.marks(), summary.audit.situations());
-    let marks = marks.iter().map(|(mark, count)| match situations[mark] {
-        0 => format!("  coverage  {:>9}  {mark}", grouped(*count)),
-        some => format!("  coverage  {:>9}  {mark} ({})", grouped(*count), counted(some as usize, "situation")),
+    let never = summary.audit.never_reached().into_iter().map(|point| format!("  coverage      never  {point}"));
+    let (points, situations) = (summary.audit.coverage_points(), summary.audit.situations());
+    let points = points.iter().map(|(point, count)| match situations[point] {
+        0 => format!("  coverage  {:>9}  {point}", grouped(*count)),
+        situation_count => {
+            format!("  coverage  {:>9}  {point} ({})", grouped(*count), counted(situation_count as usize, "situation"))
+        }
     });
-    properties.chain(faults).chain(never).chain(marks).collect()
+    properties.chain(faults).chain(never).chain(points).collect()
 }
 
 fn names(kinds: &[FaultKind]) -> String {
     kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ")
 }
 
-fn last_line(run: &Run, findings: &Findings<'_>) -> String {
-    let Findings { summary, diverged, uncovered, .. } = findings;
+fn last_line(run: &SweepArgs, results: &SweepResults<'_>) -> String {
+    let SweepResults { summary, diverged, uncovered, .. } = results;
     let (seeds, failures) = (units::seeds(summary.seeds), summary.failures());
     let interrupted = if summary.interrupted { " (interrupted)" } else { "" };
     if !diverged.is_empty() {
-        let of = diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>().join(" ");
+        let diverged_seeds = diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>().join(" ");
         let count = diverged.len();
-        return format!("NONDETERMINISTIC  {count} of {seeds} gave a different result when rerun: {of}{interrupted}");
+        return format!(
+            "NONDETERMINISTIC  {count} of {seeds} gave a different result when rerun: {diverged_seeds}{interrupted}"
+        );
     }
     if failures > 0 {
         let plural = if failures == 1 { "violation" } else { "violations" };
@@ -196,8 +204,8 @@ fn last_line(run: &Run, findings: &Findings<'_>) -> String {
     }
 }
 
-fn object(run: &Run, findings: &Findings<'_>) -> Value {
-    let Findings { summary, diverged, took, uncovered, .. } = findings;
+fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
+    let SweepResults { summary, diverged, took, uncovered, .. } = results;
     let faults: serde_json::Map<String, Value> = (summary.audit.kinds())
         .map(|(kind, count)| {
             let value = json!({"planned": count.planned, "fired": count.fired, "mattered": count.mattered});
@@ -212,7 +220,7 @@ fn object(run: &Run, findings: &Findings<'_>) -> Value {
             })
         })
         .collect();
-    let verdict = last_line(run, findings);
+    let verdict = last_line(run, results);
     json!({
         "t": "summary", "schema": "quorate.sim/1",
         "verdict": verdict.split(' ').next().unwrap_or_default().to_lowercase(),
@@ -220,10 +228,10 @@ fn object(run: &Run, findings: &Findings<'_>) -> Value {
         "scenario": run.selection.scenario.name(), "seeds": summary.seeds, "failures": summary.failures(),
         "events": summary.events, "deliveries": summary.deliveries, "operations": summary.operations,
         "sim_time_us": summary.sim_time, "us": took.as_micros() as u64,
-        "digest": format!("q:{:016x}", summary.digest), "run_twice": findings.verified,
+        "digest": format!("q:{:016x}", summary.digest), "run_twice": results.verified,
         "diverged": diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
         "uncovered": uncovered,
-        "broken": broken(summary), "faults": faults, "marks": summary.audit.marks(),
+        "broken": count_violations(summary), "faults": faults, "marks": summary.audit.coverage_points(),
         "situations": summary.audit.situations(),
         "unreached": summary.audit.never_reached(), "bad": bad, "interrupted": summary.interrupted,
     })

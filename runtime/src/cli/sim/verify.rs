@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use clap::Args;
-use quorate_sim::{Difference, differences, draw, run};
+use quorate_sim::{Difference, differences, generate, run};
 
 use super::select::{self, Selection};
-use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::{current_exe, panics};
 
 /// Maximum number of differing fields reported per node.
@@ -32,19 +32,19 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
-    pub(super) fn run(&self) -> Ended {
-        panics::quiet();
+    pub(super) fn run(&self) -> CommandResult {
+        panics::install_quiet_hook();
         // Ignore signals: a signal sent to both processes is meant for the parent, which ends this one by closing
         // stdin.
-        let heard = Arc::new(AtomicBool::new(false));
+        let signalled = Arc::new(AtomicBool::new(false));
         for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
-            signal_hook::flag::register(signal, Arc::clone(&heard)).or_exit(Exit::Io)?;
+            signal_hook::flag::register(signal, Arc::clone(&signalled)).or_exit(Exit::Io)?;
         }
         let options = self.selection.options();
         for line in io::stdin().lock().lines() {
             let line = line.or_exit(Exit::Io)?;
             let seed = select::seed(line.trim()).map_err(Failure::usage)?;
-            let report = run(&draw(seed, &options));
+            let report = run(&generate(seed, &options));
             writeln!(io::stdout().lock(), "{seed:#x} {:016x} {}", report.digest, report.events).or_exit(Exit::Io)?;
         }
         Ok(Exit::Ok)
@@ -52,13 +52,13 @@ impl Digests {
 }
 
 /// A child process of this program, controlled through pipes.
-struct Other {
+struct Subprocess {
     child: Child,
     input: Option<ChildStdin>,
     output: BufReader<ChildStdout>,
 }
 
-impl Other {
+impl Subprocess {
     fn start(arguments: &[&str], flags: &str) -> io::Result<Self> {
         let mut command = Command::new(current_exe::path()?);
         command.args(arguments).args(flags.split_whitespace()).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -68,20 +68,20 @@ impl Other {
         Ok(Self { child, input, output })
     }
 
-    fn say(&mut self, words: &str) -> io::Result<()> {
+    fn send_line(&mut self, line: &str) -> io::Result<()> {
         let input = self.input.as_mut().expect("the child's stdin is still open");
-        writeln!(input, "{words}")?;
+        writeln!(input, "{line}")?;
         input.flush()
     }
 
-    fn line(&mut self) -> io::Result<String> {
+    fn read_line(&mut self) -> io::Result<String> {
         let mut line = String::new();
         self.output.read_line(&mut line)?;
         Ok(line.trim_end().to_string())
     }
 
     /// Closes the child's stdin, waits for it to exit and returns its remaining output.
-    fn end(mut self) -> io::Result<String> {
+    fn finish(mut self) -> io::Result<String> {
         drop(self.input.take());
         let mut rest = String::new();
         self.output.read_to_string(&mut rest)?;
@@ -102,14 +102,14 @@ pub(super) fn verify(
     let flags = selection.flags();
     let verified = AtomicU64::new(0);
     let check = |chunk: &[(u64, u64)]| -> io::Result<BTreeSet<u64>> {
-        let mut other = Other::start(&["sim", "digests"], &flags)?;
+        let mut subprocess = Subprocess::start(&["sim", "digests"], &flags)?;
         let mut diverged = BTreeSet::new();
         for (seed, digest) in chunk {
             if stop.load(Ordering::Relaxed) {
                 break;
             }
-            other.say(&format!("{seed:#x}"))?;
-            let line = other.line()?;
+            subprocess.send_line(&format!("{seed:#x}"))?;
+            let line = subprocess.read_line()?;
             if line.is_empty() {
                 return Err(io::Error::other(format!(
                     "the process that was rerunning seed {seed:#x} exited unexpectedly"
@@ -120,36 +120,36 @@ pub(super) fn verify(
                 diverged.insert(*seed);
             }
         }
-        other.end().map(|_| diverged)
+        subprocess.finish().map(|_| diverged)
     };
     let chunks: Vec<&[(u64, u64)]> = seeds.chunks(seeds.len().div_ceil(processes.max(1)).max(1)).collect();
     let results: Vec<io::Result<BTreeSet<u64>>> = std::thread::scope(|scope| {
         let checks: Vec<_> = chunks.into_iter().map(|chunk| scope.spawn(move || check(chunk))).collect();
         checks.into_iter().map(|check| check.join().expect("the verification thread does not panic")).collect()
     });
-    let diverged = results.into_iter().try_fold(BTreeSet::new(), |mut all, some| {
-        all.append(&mut some?);
+    let diverged = results.into_iter().try_fold(BTreeSet::new(), |mut all, chunk_result| {
+        all.append(&mut chunk_result?);
         io::Result::Ok(all)
     })?;
     Ok((verified.into_inner(), diverged))
 }
 
 /// Describes where two processes diverge when they run the same seed.
-pub(super) fn parting(selection: &Selection, seed: u64) -> io::Result<String> {
+pub(super) fn describe_divergence(selection: &Selection, seed: u64) -> io::Result<String> {
     let subject = format!("{seed:#x}");
-    let parted = part([&subject, &subject], &selection.flags())?;
-    Ok(parted.unwrap_or_else(|| "no divergence was found when stepping through both runs\n".to_string()))
+    let divergence = find_divergence_across_processes([&subject, &subject], &selection.flags())?;
+    Ok(divergence.unwrap_or_else(|| "no divergence was found when stepping through both runs\n".to_string()))
 }
 
 /// Steps through two runs in lockstep, each in its own process, and describes the first difference. Returns `None` if
 /// they are identical.
-pub(crate) fn part(subjects: [&str; 2], flags: &str) -> io::Result<Option<String>> {
-    let start = |subject: &str| Other::start(&["replay", subject, "--interactive", "--until", "0"], flags);
+pub(crate) fn find_divergence_across_processes(subjects: [&str; 2], flags: &str) -> io::Result<Option<String>> {
+    let start = |subject: &str| Subprocess::start(&["replay", subject, "--interactive", "--until", "0"], flags);
     let [mut left, mut right] = [start(subjects[0])?, start(subjects[1])?];
     // Each process first prints two lines: its position and the next event.
-    let mut heads = [left.line()?, right.line()?];
-    left.line()?;
-    right.line()?;
+    let mut heads = [left.read_line()?, right.read_line()?];
+    left.read_line()?;
+    right.read_line()?;
     let mut steps = 0u64;
     while heads[0] == heads[1] {
         if heads[0].is_empty() {
@@ -161,25 +161,25 @@ pub(crate) fn part(subjects: [&str; 2], flags: &str) -> io::Result<Option<String
         if heads[0].starts_with("after event") && steps > 0 {
             return Ok(None);
         }
-        left.say("step")?;
-        right.say("step")?;
-        heads = [left.line()?, right.line()?];
+        left.send_line("step")?;
+        right.send_line("step")?;
+        heads = [left.read_line()?, right.read_line()?];
         steps += 1;
     }
-    for other in [&mut left, &mut right] {
+    for counterpart in [&mut left, &mut right] {
         for node in 1..=NODES_MAX {
-            other.say(&format!("show n{node}"))?;
+            counterpart.send_line(&format!("show n{node}"))?;
         }
     }
-    let place = match steps {
+    let position = match steps {
         0 => "the runs differ from the start".to_string(),
         step => format!("first differing event {step}"),
     };
-    let mut text = format!("{place}\n  first   {}\n  second  {}\n", heads[0], heads[1]);
-    let (left, right) = (states(&left.end()?), states(&right.end()?));
+    let mut text = format!("{position}\n  first   {}\n  second  {}\n", heads[0], heads[1]);
+    let (left, right) = (states(&left.finish()?), states(&right.finish()?));
     for (node, state) in &left {
-        let other = right.get(node).map(String::as_str).unwrap_or_default();
-        let fields = differences(state, other, FIELDS_MAX);
+        let counterpart = right.get(node).map(String::as_str).unwrap_or_default();
+        let fields = differences(state, counterpart, FIELDS_MAX);
         if !fields.is_empty() {
             writeln!(text, "  {node} differs").expect("writing to a String cannot fail");
         }

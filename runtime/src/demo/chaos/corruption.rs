@@ -9,42 +9,42 @@ use rand::{Rng, RngExt};
 
 /// The location of a bit to flip, and the original value of its byte.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Flip {
+pub(super) struct BitFlip {
     pub(super) file: PathBuf,
     pub(super) byte: u64,
-    was: u8,
+    original: u8,
     bit: u8,
 }
 
 /// Maximum number of attempts to find a nonzero byte. Most of a log's newest segment is still empty.
-const DRAWS: u32 = 64;
+const ATTEMPTS_MAX: u32 = 64;
 
-impl Flip {
+impl BitFlip {
     /// Picks a random bit of a nonzero byte in a file under `folder`. Returns `None` if no written data is found.
-    pub(super) fn draw(folder: &Path, rng: &mut impl Rng) -> io::Result<Option<Self>> {
+    pub(super) fn generate(folder: &Path, rng: &mut impl Rng) -> io::Result<Option<Self>> {
         let mut files = Vec::new();
         collect(folder, &mut files)?;
         files.sort();
-        for _ in 0..DRAWS {
+        for _ in 0..ATTEMPTS_MAX {
             let Some((file, length)) = files.get(rng.random_range(0..files.len().max(1))) else { return Ok(None) };
             let (byte, bit) = (rng.random_range(0..*length), rng.random_range(0..8));
             // A running node may delete files at any time.
-            let was = read(file, byte).unwrap_or(0);
-            if was != 0 {
-                return Ok(Some(Flip { file: file.clone(), byte, was, bit }));
+            let original = read(file, byte).unwrap_or(0);
+            if original != 0 {
+                return Ok(Some(BitFlip { file: file.clone(), byte, original, bit }));
             }
         }
         Ok(None)
     }
 
-    pub(super) fn turn(&self) -> io::Result<()> {
-        self.write(self.was ^ (1 << self.bit))
+    pub(super) fn apply(&self) -> io::Result<()> {
+        self.write(self.original ^ (1 << self.bit))
     }
 
     /// Restores the original byte. Does nothing if the file has been deleted or rewritten.
-    pub(super) fn turn_back(&self) -> io::Result<()> {
+    pub(super) fn revert(&self) -> io::Result<()> {
         match read(&self.file, self.byte) {
-            Ok(now) if now == self.was ^ (1 << self.bit) => self.write(self.was),
+            Ok(current) if current == self.original ^ (1 << self.bit) => self.write(self.original),
             _ => Ok(()),
         }
     }
@@ -82,25 +82,30 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     #[test]
-    fn a_bit_is_flipped_where_something_stands_and_can_be_turned_back() {
+    fn bit_is_flipped_in_written_data_and_can_be_reverted() {
         let folder = tempfile::tempdir().unwrap();
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        assert_eq!(Flip::draw(folder.path(), &mut rng).unwrap(), None, "an empty directory has nothing to corrupt");
-        let (below, mut content) = (folder.path().join("log"), vec![0; 64]);
+        assert_eq!(
+            BitFlip::generate(folder.path(), &mut rng).unwrap(),
+            None,
+            "an empty directory has nothing to corrupt"
+        );
+        let (subdirectory, mut content) = (folder.path().join("log"), vec![0; 64]);
         content[3..8].fill(0xff);
-        fs::create_dir(&below).unwrap();
-        fs::write(below.join("1"), &content).unwrap();
-        let flip = Flip::draw(folder.path(), &mut rng).unwrap().expect("64 attempts find a nonzero byte in 64 bytes");
-        flip.turn().unwrap();
-        let changed = fs::read(below.join("1")).unwrap();
+        fs::create_dir(&subdirectory).unwrap();
+        fs::write(subdirectory.join("1"), &content).unwrap();
+        let flip =
+            BitFlip::generate(folder.path(), &mut rng).unwrap().expect("64 attempts find a nonzero byte in 64 bytes");
+        flip.apply().unwrap();
+        let changed = fs::read(subdirectory.join("1")).unwrap();
         let ones = |bytes: &[u8]| bytes.iter().map(|byte| byte.count_ones()).sum::<u32>();
         assert_eq!(ones(&changed) + 1, ones(&content));
-        flip.turn_back().unwrap();
-        assert_eq!(fs::read(below.join("1")).unwrap(), content);
-        fs::write(below.join("1"), [1; 64]).unwrap();
-        flip.turn_back().unwrap();
-        assert_eq!(fs::read(below.join("1")).unwrap(), [1; 64], "a rewritten file is left unchanged");
-        fs::remove_file(below.join("1")).unwrap();
-        flip.turn_back().expect("a deleted file needs no restoring");
+        flip.revert().unwrap();
+        assert_eq!(fs::read(subdirectory.join("1")).unwrap(), content);
+        fs::write(subdirectory.join("1"), [1; 64]).unwrap();
+        flip.revert().unwrap();
+        assert_eq!(fs::read(subdirectory.join("1")).unwrap(), [1; 64], "a rewritten file is left unchanged");
+        fs::remove_file(subdirectory.join("1")).unwrap();
+        flip.revert().expect("a deleted file needs no restoring");
     }
 }

@@ -14,119 +14,125 @@ use rand::RngExt;
 use serde_json::Value;
 use tokio::task::spawn_local;
 
-use super::super::availability::Losses;
+use super::super::availability::KeyImpact;
 use super::super::cluster::Cluster;
 use super::super::proxy::Flow;
-use super::impact::Cost;
+use super::impact::FaultCost;
 use super::{Chaos, Kind, Undo};
 use crate::cli::http;
 use quorate_server::client::{Connection, Reply};
 
 /// Time within which a running node is expected to reply.
-const PATIENCE: Duration = Duration::from_secs(1);
-const ASK_AGAIN: Duration = Duration::from_millis(5);
+const TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// Minimum duration of a kill. By then, every request in flight to the killed node has failed.
-const LASTS: Duration = Duration::from_secs(3);
+const KILL_DURATION_MIN: Duration = Duration::from_secs(3);
 /// Minimum duration of a pause or partition. It is longer because peers can detect these only by timeouts.
-const SILENCE_LASTS: Duration = Duration::from_secs(5);
+const SILENT_FAULT_DURATION_MIN: Duration = Duration::from_secs(5);
 /// A cluster that commits no configuration change for this long is reported as stalled.
-const DECIDES_WITHIN: Duration = Duration::from_secs(30);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The fault currently being measured.
-pub(super) struct Turn {
+pub(super) struct MeasuredFault {
     kind: Kind,
-    began: Instant,
-    decided: Rc<Cell<Option<Duration>>>,
+    started_at: Instant,
+    commit_latency: Rc<Cell<Option<Duration>>>,
 }
 
 impl Chaos<'_> {
     /// Injects the least-used fault kind, provided that no fault is active and the cluster is healthy.
-    pub(super) async fn take_turn(&mut self) -> anyhow::Result<()> {
-        if self.turn.is_some() || !self.undo.is_empty() {
+    pub(super) async fn start_measured_fault(&mut self) -> anyhow::Result<()> {
+        if self.current_fault.is_some() || !self.undo.is_empty() {
             return Ok(());
         }
-        let Some((leader, epoch)) = whole(self.cluster).await else { return Ok(()) };
+        let Some((leader, epoch)) = agreed_leader_and_epoch(self.cluster).await else { return Ok(()) };
         let kind =
-            self.kinds.iter().min_by_key(|kind| self.done.count(*kind)).expect("at least one fault kind is enabled");
-        let victim = match kind.to_leader() {
+            self.kinds.iter().min_by_key(|kind| self.results.count(*kind)).expect("at least one fault kind is enabled");
+        let victim = match kind.leader_fault() {
             Some(_) => leader,
-            None => self.victim_but(leader),
+            None => self.victim_other_than(leader),
         };
-        self.witness.begin(victim);
+        self.monitor.begin(victim);
         let began = Instant::now();
-        let undo = self.strike_one(kind, victim).await?;
-        self.undo_in(DECIDES_WITHIN, undo);
-        self.done.counts[kind as usize] += 1;
+        let undo = self.inject_on_node(kind, victim).await?;
+        self.undo_in(COMMIT_TIMEOUT, undo);
+        self.results.counts[kind as usize] += 1;
         let decided = Rc::default();
-        self.turn = Some(Turn { kind, began, decided: Rc::clone(&decided) });
+        self.current_fault = Some(MeasuredFault { kind, started_at: began, commit_latency: Rc::clone(&decided) });
         let others = self.cluster.nodes.iter().enumerate().filter(|(node, _)| *node != victim);
-        let asked: Vec<_> = others.map(|(_, node)| Box::pin(next_change(node.client.clone(), epoch))).collect();
+        let requests: Vec<_> = others.map(|(_, node)| Box::pin(await_next_epoch(node.client.clone(), epoch))).collect();
         spawn_local(async move {
-            let asked = tokio::time::timeout(DECIDES_WITHIN, select_all(asked)).await;
-            decided.set(asked.ok().map(|_| began.elapsed()));
+            let requests = tokio::time::timeout(COMMIT_TIMEOUT, select_all(requests)).await;
+            decided.set(requests.ok().map(|_| began.elapsed()));
         });
         Ok(())
     }
 
     /// Returns the next victim that is not the leader.
-    fn victim_but(&mut self, leader: usize) -> usize {
+    fn victim_other_than(&mut self, leader: usize) -> usize {
         loop {
-            let victim = self.victim();
+            let victim = self.pick_victim();
             if victim != leader {
                 return victim;
             }
         }
     }
 
-    async fn strike_one(&mut self, kind: Kind, victim: usize) -> anyhow::Result<Undo> {
+    async fn inject_on_node(&mut self, kind: Kind, victim: usize) -> anyhow::Result<Undo> {
         let name = self.cluster.nodes[victim].name.clone();
-        let whom = if kind.to_leader().is_some() { format!("{name} (the leader)") } else { name };
-        Ok(match kind.to_leader().unwrap_or(kind) {
+        let target = if kind.leader_fault().is_some() { format!("{name} (the leader)") } else { name };
+        Ok(match kind.leader_fault().unwrap_or(kind) {
             Kind::Kill => {
                 self.cluster.nodes[victim].kill().await?;
-                (self.said)(&format!("kill -9 {whom}"));
-                Undo::Start(victim)
+                (self.log_event)(&format!("kill -9 {target}"));
+                Undo::Restart(victim)
             }
             Kind::Pause => {
-                self.cluster.nodes[victim].stop()?;
-                (self.said)(&format!("stop {whom}"));
-                Undo::Continue(victim)
+                self.cluster.nodes[victim].pause()?;
+                (self.log_event)(&format!("stop {target}"));
+                Undo::Resume(victim)
             }
             _ => {
-                let is_deaf = self.rng.random_range(0..2) == 0;
+                let blocks_inbound = self.rng.random_range(0..2) == 0;
                 for other in (0..self.cluster.nodes.len()).filter(|other| *other != victim) {
-                    let (from, to) = if is_deaf { (other, victim) } else { (victim, other) };
+                    let (from, to) = if blocks_inbound { (other, victim) } else { (victim, other) };
                     self.cluster.links.set(from, to, Flow::Stalled);
                 }
-                (self.said)(&format!("block all traffic {} {whom}", if is_deaf { "to" } else { "from" }));
+                (self.log_event)(&format!("block all traffic {} {target}", if blocks_inbound { "to" } else { "from" }));
                 Undo::Heal
             }
         })
     }
 
     /// Ends the current fault once its minimum duration has passed and a change has been committed or has timed out.
-    pub(super) fn end_turn(&mut self) {
-        let Some(Turn { kind, began, decided }) = &self.turn else { return };
-        let (kind, lasted, decided) = (*kind, began.elapsed(), decided.get());
-        let lasts = if kind.to_leader().unwrap_or(kind) == Kind::Kill { LASTS } else { SILENCE_LASTS };
-        if lasted < lasts || decided.is_none() && lasted < DECIDES_WITHIN {
+    pub(super) fn finish_measured_fault(&mut self) {
+        let Some(MeasuredFault { kind, started_at: began, commit_latency: decided }) = &self.current_fault else {
+            return;
+        };
+        let (kind, elapsed, decided) = (*kind, began.elapsed(), decided.get());
+        let duration_min = if kind.leader_fault().unwrap_or(kind) == Kind::Kill {
+            KILL_DURATION_MIN
+        } else {
+            SILENT_FAULT_DURATION_MIN
+        };
+        if elapsed < duration_min || decided.is_none() && elapsed < COMMIT_TIMEOUT {
             return;
         }
-        self.turn = None;
-        let noticed = self.witness.end();
+        self.current_fault = None;
+        let noticed = self.monitor.end();
         match decided {
             Some(decided) => {
-                let silence = |losses: Losses| losses.silence.as_millis();
+                let silence = |losses: KeyImpact| losses.write_gap.as_millis();
                 let (after, chains, others) = (decided.as_millis(), silence(noticed.chains), silence(noticed.others));
-                (self.said)(&format!(
+                (self.log_event)(&format!(
                     "configuration change committed after {after} ms; longest write stall on other nodes: {others} \
                      ms, for chain keys {chains} ms"
                 ));
-                self.done.costs.push(Cost { kind, decided, noticed });
+                self.results.costs.push(FaultCost { kind, commit_latency: decided, impact: noticed });
             }
             None => {
-                let seconds = DECIDES_WITHIN.as_secs();
-                self.done.findings.push(format!(
+                let seconds = COMMIT_TIMEOUT.as_secs();
+                self.results.findings.push(format!(
                     "the cluster committed no configuration change for {seconds} s (fault: {})",
                     kind.name()
                 ));
@@ -138,41 +144,41 @@ impl Chaos<'_> {
 
 /// Returns the leader's index and the epoch, if every node reports all members as up and all nodes agree on both
 /// values.
-async fn whole(cluster: &Cluster) -> Option<(usize, u64)> {
-    let asked = cluster.nodes.iter().map(|node| http::get(&node.admin, "/v1/status", None, PATIENCE));
-    let mut said = BTreeSet::new();
-    for answer in join_all(asked).await {
-        said.insert(seen(&serde_json::from_slice(&answer.ok()?.body).ok()?)?);
+async fn agreed_leader_and_epoch(cluster: &Cluster) -> Option<(usize, u64)> {
+    let requests = cluster.nodes.iter().map(|node| http::get(&node.admin, "/v1/status", None, TIMEOUT));
+    let mut views = BTreeSet::new();
+    for answer in join_all(requests).await {
+        views.insert(leader_and_epoch_if_healthy(&serde_json::from_slice(&answer.ok()?.body).ok()?)?);
     }
-    let (leader, epoch) = said.pop_first().filter(|_| said.is_empty())?;
+    let (leader, epoch) = views.pop_first().filter(|_| views.is_empty())?;
     Some((cluster.nodes.iter().position(|node| node.name == leader)?, epoch))
 }
 
 /// Returns the leader's name and the epoch from one node's status report, if the node is ready and reports all members
 /// as up.
-fn seen(report: &Value) -> Option<(String, u64)> {
+fn leader_and_epoch_if_healthy(report: &Value) -> Option<(String, u64)> {
     let members = report["members"].as_array()?;
     let node = members.iter().map(|member| &member["node"]).find(|node| node.is_object())?;
-    let is_whole = node["state"] == "ready" && members.iter().all(|member| member["state"] == "up");
-    let leader = node["leader"].as_str().filter(|_| is_whole)?;
+    let is_healthy = node["state"] == "ready" && members.iter().all(|member| member["state"] == "up");
+    let leader = node["leader"].as_str().filter(|_| is_healthy)?;
     Some((leader.to_owned(), report["epoch"].as_u64()?))
 }
 
 /// Asks a node repeatedly for a no-op configuration change until it reports an epoch greater than `known`.
-async fn next_change(address: String, known: u64) {
+async fn await_next_epoch(address: String, known: u64) {
     let mut connection = None;
     loop {
         if connection.is_none() {
-            connection = Connection::open(&address, PATIENCE).await.ok();
+            connection = Connection::open(&address, TIMEOUT).await.ok();
         }
         if let Some(open) = &mut connection {
-            match open.call(&[b"Q.EPOCH", b"NEXT"], PATIENCE).await {
+            match open.call(&[b"Q.EPOCH", b"NEXT"], TIMEOUT).await {
                 Ok(Reply::Integer(epoch)) if u64::try_from(epoch).is_ok_and(|epoch| epoch > known) => return,
                 Ok(_) => {}
                 Err(_) => connection = None,
             }
         }
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -182,11 +188,11 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_cluster_is_whole_when_a_node_sees_all_others_and_who_leads() {
+    fn status_is_healthy_only_if_ready_with_leader_and_all_members_up() {
         let report = |state: &str, other: &str, leader: Option<&str>| {
             let node = json!({ "state": state, "leader": leader });
             let members = json!([{ "state": other, "node": null }, { "state": "up", "node": node }]);
-            seen(&json!({ "epoch": 7, "members": members }))
+            leader_and_epoch_if_healthy(&json!({ "epoch": 7, "members": members }))
         };
         assert_eq!(report("ready", "up", Some("n1")), Some(("n1".to_owned(), 7)));
         assert_eq!(report("ready", "down", Some("n1")), None);

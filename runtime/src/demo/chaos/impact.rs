@@ -5,24 +5,24 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::super::availability::{Losses, Noticed};
+use super::super::availability::{FaultImpact, KeyImpact};
 use super::kinds::Kind;
-use crate::cli::units::show;
+use crate::cli::units::format_duration;
 
 /// The impact of one fault.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Cost {
+pub(super) struct FaultCost {
     pub(super) kind: Kind,
     /// The time until the cluster committed a configuration change again.
-    pub(super) decided: Duration,
-    pub(super) noticed: Noticed,
+    pub(super) commit_latency: Duration,
+    pub(super) impact: FaultImpact,
 }
 
 /// The impact of all measured faults.
 #[derive(Clone, Debug, Default)]
-pub(in super::super) struct Costs(Vec<Cost>);
+pub(in super::super) struct FaultCosts(Vec<FaultCost>);
 
-const SHARES: [(&str, usize); 3] = [("p50", 50), ("p99", 99), ("max", 100)];
+const PERCENTILES: [(&str, usize); 3] = [("p50", 50), ("p99", 99), ("max", 100)];
 
 /// Returns the given percentile of a sorted, non-empty list.
 fn percentile(sorted: &[Duration], percent: usize) -> Duration {
@@ -33,25 +33,25 @@ fn percentile(sorted: &[Duration], percent: usize) -> Duration {
 struct Row {
     kind: Kind,
     count: usize,
-    decided: Vec<Duration>,
-    chains: Part,
-    others: Part,
+    commit_latency: Vec<Duration>,
+    chains: KeyClassCosts,
+    others: KeyClassCosts,
 }
 
 /// The measurements for one class of keys.
-struct Part {
-    silences: Vec<Duration>,
+struct KeyClassCosts {
+    write_gaps: Vec<Duration>,
     errors: u64,
     unknown: u64,
 }
 
-impl Part {
-    fn of(losses: impl Iterator<Item = Losses> + Clone) -> Self {
-        let sum = |count: fn(Losses) -> u64| losses.clone().map(count).sum();
+impl KeyClassCosts {
+    fn of(impacts: impl Iterator<Item = KeyImpact> + Clone) -> Self {
+        let sum = |count: fn(KeyImpact) -> u64| impacts.clone().map(count).sum();
         Self {
-            silences: sorted(losses.clone().map(|losses| losses.silence)),
-            errors: sum(|losses| losses.errors),
-            unknown: sum(|losses| losses.unknown),
+            write_gaps: sorted(impacts.clone().map(|impacts| impacts.write_gap)),
+            errors: sum(|impacts| impacts.errors),
+            unknown: sum(|impacts| impacts.unknown),
         }
     }
 }
@@ -62,22 +62,22 @@ fn sorted(times: impl Iterator<Item = Duration>) -> Vec<Duration> {
     times
 }
 
-fn rows(costs: &[Cost]) -> Vec<Row> {
+fn rows(costs: &[FaultCost]) -> Vec<Row> {
     let of_kind = |kind: Kind| {
         let costs = costs.iter().filter(move |cost| cost.kind == kind);
         Row {
             kind,
             count: costs.clone().count(),
-            decided: sorted(costs.clone().map(|cost| cost.decided)),
-            chains: Part::of(costs.clone().map(|cost| cost.noticed.chains)),
-            others: Part::of(costs.map(|cost| cost.noticed.others)),
+            commit_latency: sorted(costs.clone().map(|cost| cost.commit_latency)),
+            chains: KeyClassCosts::of(costs.clone().map(|cost| cost.impact.chains)),
+            others: KeyClassCosts::of(costs.map(|cost| cost.impact.others)),
         }
     };
     Kind::ALL.into_iter().map(of_kind).filter(|row| row.count > 0).collect()
 }
 
-impl Costs {
-    pub(super) fn push(&mut self, cost: Cost) {
+impl FaultCosts {
+    pub(super) fn push(&mut self, cost: FaultCost) {
         self.0.push(cost);
     }
 
@@ -87,26 +87,34 @@ impl Costs {
         if rows.is_empty() {
             return String::new();
         }
-        let (decided, silence) = ("TIME TO NEXT CONFIG COMMIT", "LONGEST WRITE GAP ON OTHER NODES");
-        let mut text = format!("{:<27} {decided:<31}{silence:<35}ERRORS   UNKNOWN\n{:<28}", "", "");
-        let heads = SHARES.map(|(share, _)| format!("{share:<10}")).concat();
-        writeln!(text, "{heads} {heads}     OTHERS   TOTAL").expect(STRING);
-        for Row { kind, count, decided, chains, others } in rows {
-            writeln!(text, "{:<27} {}", format!("{count} {}", kind.counted()), shown(&decided).trim_end())
-                .expect(STRING);
-            for (keys, Part { silences, errors, unknown }) in [("chain keys", chains), ("other keys", others)] {
-                writeln!(text, "  {keys:<57}{}     {errors:<8} {unknown}", shown(&silences)).expect(STRING);
+        let (commit_latency, write_gap_header) = ("TIME TO NEXT CONFIG COMMIT", "LONGEST WRITE GAP ON OTHER NODES");
+        let mut text = format!("{:<27} {commit_latency:<31}{write_gap_header:<35}ERRORS   UNKNOWN\n{:<28}", "", "");
+        let headers = PERCENTILES.map(|(label, _)| format!("{label:<10}")).concat();
+        writeln!(text, "{headers} {headers}     OTHERS   TOTAL").expect(STRING_WRITE_IS_INFALLIBLE);
+        for Row { kind, count, commit_latency, chains, others } in rows {
+            writeln!(
+                text,
+                "{:<27} {}",
+                format!("{count} {}", kind.plural_label()),
+                format_percentiles(&commit_latency).trim_end()
+            )
+            .expect(STRING_WRITE_IS_INFALLIBLE);
+            for (keys, KeyClassCosts { write_gaps, errors, unknown }) in
+                [("chain keys", chains), ("other keys", others)]
+            {
+                writeln!(text, "  {keys:<57}{}     {errors:<8} {unknown}", format_percentiles(&write_gaps))
+                    .expect(STRING_WRITE_IS_INFALLIBLE);
             }
         }
         text
     }
 
     /// Returns the results as JSON.
-    pub(in super::super) fn object(&self) -> Value {
-        let part = |Part { silences, errors, unknown }| json!({ "write_gap_us": times(&silences), "errors": errors, "unknown": unknown });
-        let row = |Row { kind, count, decided, chains, others }| {
+    pub(in super::super) fn to_json(&self) -> Value {
+        let part = |KeyClassCosts { write_gaps, errors, unknown }| json!({ "write_gap_us": times(&write_gaps), "errors": errors, "unknown": unknown });
+        let row = |Row { kind, count, commit_latency, chains, others }| {
             let object = json!({
-                "count": count, "next_change_us": times(&decided), "chains": part(chains), "others": part(others),
+                "count": count, "next_change_us": times(&commit_latency), "chains": part(chains), "others": part(others),
             });
             (kind.name().to_owned(), object)
         };
@@ -114,16 +122,16 @@ impl Costs {
     }
 }
 
-fn shown(times: &[Duration]) -> String {
-    SHARES.map(|(_, share)| format!("{:<10}", show(percentile(times, share)))).concat()
+fn format_percentiles(times: &[Duration]) -> String {
+    PERCENTILES.map(|(_, percent)| format!("{:<10}", format_duration(percentile(times, percent)))).concat()
 }
 
-const STRING: &str = "writing to a String cannot fail";
+const STRING_WRITE_IS_INFALLIBLE: &str = "writing to a String cannot fail";
 
 fn times(times: &[Duration]) -> Value {
     let time =
-        |(name, share): &(&str, usize)| ((*name).to_owned(), json!(percentile(times, *share).as_micros() as u64));
-    SHARES.iter().map(time).collect()
+        |(name, percent): &(&str, usize)| ((*name).to_owned(), json!(percentile(times, *percent).as_micros() as u64));
+    PERCENTILES.iter().map(time).collect()
 }
 
 #[cfg(test)]
@@ -131,23 +139,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_has_its_own_figures() {
+    fn each_fault_kind_is_summarized_separately() {
         let cost = |kind, millis, errors| {
-            let others = Losses { silence: Duration::from_millis(millis / 10), errors, unknown: 1 };
-            let noticed = Noticed { others, ..Noticed::default() };
-            Cost { kind, decided: Duration::from_millis(millis), noticed }
+            let others = KeyImpact { write_gap: Duration::from_millis(millis / 10), errors, unknown: 1 };
+            let impact = FaultImpact { others, ..FaultImpact::default() };
+            FaultCost { kind, commit_latency: Duration::from_millis(millis), impact }
         };
-        let mut costs: Vec<Cost> = (1..=200).rev().map(|at| cost(Kind::Leader, at * 10, 0)).collect();
+        let mut costs: Vec<FaultCost> = (1..=200).rev().map(|at| cost(Kind::Leader, at * 10, 0)).collect();
         costs.push(cost(Kind::Kill, 20, 3));
-        let costs = Costs(costs);
-        let told = costs.object();
-        assert_eq!(told["leader"]["next_change_us"], json!({ "p50": 1_000_000, "p99": 1_980_000, "max": 2_000_000 }));
-        assert_eq!(told["leader"]["others"]["write_gap_us"]["p50"], 100_000);
-        assert_eq!((&told["kill"]["count"], &told["kill"]["others"]["errors"]), (&json!(1), &json!(3)));
-        assert_eq!(told["leader"]["others"]["unknown"], 200);
+        let costs = FaultCosts(costs);
+        let object = costs.to_json();
+        assert_eq!(object["leader"]["next_change_us"], json!({ "p50": 1_000_000, "p99": 1_980_000, "max": 2_000_000 }));
+        assert_eq!(object["leader"]["others"]["write_gap_us"]["p50"], 100_000);
+        assert_eq!((&object["kill"]["count"], &object["kill"]["others"]["errors"]), (&json!(1), &json!(3)));
+        assert_eq!(object["leader"]["others"]["unknown"], 200);
         let table = costs.table();
         assert!(table.lines().nth(5).unwrap().starts_with("200 kills of the leader"), "{table}");
         assert!(table.lines().nth(7).unwrap().ends_with(" 0        200"), "{table}");
-        assert_eq!(Costs::default().table(), "");
+        assert_eq!(FaultCosts::default().table(), "");
     }
 }

@@ -64,7 +64,7 @@ impl Kind {
     }
 
     /// Returns the plural label that follows a count in reports.
-    pub(in super::super) fn counted(self) -> &'static str {
+    pub(in super::super) fn plural_label(self) -> &'static str {
         match self {
             Self::Kill => "kills",
             Self::Pause => "pauses",
@@ -81,7 +81,7 @@ impl Kind {
     }
 
     /// Returns the underlying fault if this kind targets the leader, otherwise `None`.
-    pub(super) fn to_leader(self) -> Option<Self> {
+    pub(super) fn leader_fault(self) -> Option<Self> {
         match self {
             Self::Leader => Some(Self::Kill),
             Self::LeaderPause => Some(Self::Pause),
@@ -93,10 +93,10 @@ impl Kind {
     }
 
     /// Returns the reason why this machine cannot inject the fault, or `None` if it can.
-    pub(in super::super) fn missing(self) -> Option<&'static str> {
+    pub(in super::super) fn unsupported_reason(self) -> Option<&'static str> {
         match self {
             Self::Full if !cfg!(target_os = "linux") => Some("changing the limits of a running process requires Linux"),
-            Self::Clock if clock_library().is_none() => Some("libfaketime is not installed"),
+            Self::Clock if find_libfaketime().is_none() => Some("libfaketime is not installed"),
             Self::Kill | Self::Pause | Self::Cut | Self::Log | Self::Full | Self::Flip | Self::Clock => None,
             Self::Region | Self::Leader | Self::LeaderPause | Self::LeaderCut => None,
         }
@@ -104,15 +104,15 @@ impl Kind {
 }
 
 /// Looks for libfaketime, which gives a process its own wall clock, in the usual package locations.
-pub(in super::super) fn clock_library() -> Option<PathBuf> {
+pub(in super::super) fn find_libfaketime() -> Option<PathBuf> {
     let arch = std::env::consts::ARCH;
-    let places = [
+    let dirs = [
         format!("/usr/lib/{arch}-linux-gnu/faketime"),
         "/usr/lib64/faketime".to_owned(),
         "/usr/lib/faketime".to_owned(),
         "/usr/local/lib/faketime".to_owned(),
     ];
-    places.iter().map(|place| PathBuf::from(place).join("libfaketimeMT.so.1")).find(|path| path.exists())
+    dirs.iter().map(|dir| PathBuf::from(dir).join("libfaketimeMT.so.1")).find(|path| path.exists())
 }
 
 /// The enabled fault kinds.
@@ -126,8 +126,8 @@ impl Kinds {
 
     /// Returns whether faults are injected one at a time and their impact is measured. This is the case if any kind
     /// targets the leader.
-    pub(in super::super) fn take_turns(&self) -> bool {
-        self.iter().any(|kind| kind.to_leader().is_some())
+    pub(in super::super) fn is_sequential(&self) -> bool {
+        self.iter().any(|kind| kind.leader_fault().is_some())
     }
 
     pub(in super::super) fn iter(&self) -> impl Iterator<Item = Kind> {
@@ -135,10 +135,10 @@ impl Kinds {
     }
 
     /// Removes the kinds that this machine does not support and returns them, each with the reason.
-    pub(in super::super) fn drop_missing(&mut self) -> Vec<(Kind, &'static str)> {
-        let missing = self.0.iter().filter_map(|kind| Some((*kind, kind.missing()?))).collect();
-        self.0.retain(|kind| kind.missing().is_none());
-        missing
+    pub(in super::super) fn remove_unsupported(&mut self) -> Vec<(Kind, &'static str)> {
+        let unsupported = self.0.iter().filter_map(|kind| Some((*kind, kind.unsupported_reason()?))).collect();
+        self.0.retain(|kind| kind.unsupported_reason().is_none());
+        unsupported
     }
 }
 
@@ -149,7 +149,7 @@ impl FromStr for Kinds {
         for word in text.split(',').map(str::trim) {
             match Kind::ALL.into_iter().find(|kind| kind.name() == word) {
                 Some(kind) => kinds.push(kind),
-                None if word == "all" => kinds.extend(Kind::ALL.iter().filter(|kind| kind.to_leader().is_none())),
+                None if word == "all" => kinds.extend(Kind::ALL.iter().filter(|kind| kind.leader_fault().is_none())),
                 None => {
                     let names = Kind::ALL.map(Kind::name).join(", ");
                     return Err(format!("unknown fault '{word}'; expected one of {names}, all"));
@@ -157,8 +157,9 @@ impl FromStr for Kinds {
             }
         }
         let kinds = Kinds(kinds);
-        let is_measured = |kind: Kind| matches!(kind.to_leader().unwrap_or(kind), Kind::Kill | Kind::Pause | Kind::Cut);
-        let other = kinds.iter().find(|kind| kinds.take_turns() && !is_measured(*kind));
+        let is_measured =
+            |kind: Kind| matches!(kind.leader_fault().unwrap_or(kind), Kind::Kill | Kind::Pause | Kind::Cut);
+        let other = kinds.iter().find(|kind| kinds.is_sequential() && !is_measured(*kind));
         match other {
             Some(other) => {
                 Err(format!("leader faults can be combined with kill, pause and cut, but not '{}'", other.name()))
@@ -176,15 +177,15 @@ impl fmt::Display for Kinds {
 
 /// The set of fault kinds that were active during some interval, as a bit mask.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in super::super) struct AtWork(u16);
+pub(in super::super) struct ActiveFaults(u16);
 
-impl AtWork {
+impl ActiveFaults {
     pub(in super::super) fn of(kinds: impl IntoIterator<Item = Kind>) -> Self {
         Self(kinds.into_iter().fold(0, |bits, kind| bits | 1 << kind as u8))
     }
 
     #[must_use]
-    pub(in super::super) fn and(self, other: Self) -> Self {
+    pub(in super::super) fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
@@ -198,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_are_read_from_a_list() {
+    fn kinds_parse_from_comma_separated_list() {
         assert_eq!("kill, cut".parse(), Ok(Kinds(vec![Kind::Kill, Kind::Cut])));
         assert_eq!("all".parse(), Ok(Kinds(Kind::ALL[..8].to_vec())));
         let error = "flood".parse::<Kinds>().unwrap_err();
@@ -207,10 +208,10 @@ mod tests {
     }
 
     #[test]
-    fn faults_take_turns_where_the_leader_is_struck() {
+    fn leader_faults_enable_sequential_mode() {
         let kinds = |text: &str| text.parse::<Kinds>().unwrap();
-        assert!(!kinds("all").take_turns() && !kinds("kill,cut").take_turns());
-        assert!(kinds("leader").take_turns() && kinds("kill,pause,leader-cut").take_turns());
+        assert!(!kinds("all").is_sequential() && !kinds("kill,cut").is_sequential());
+        assert!(kinds("leader").is_sequential() && kinds("kill,pause,leader-cut").is_sequential());
         let error = "leader,all".parse::<Kinds>().unwrap_err();
         assert!(error.ends_with("but not 'log'"), "{error}");
     }

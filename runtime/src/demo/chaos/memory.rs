@@ -12,64 +12,64 @@ use std::time::Duration;
 use super::super::cluster::Cluster;
 
 /// Warm-up period. A node's peak memory during this time is its baseline.
-const WARM_AFTER: Duration = Duration::from_secs(120);
+const WARM_UP: Duration = Duration::from_secs(120);
 /// Minimum run length for the leak check: twice the warm-up period.
-const JUDGED_AFTER: Duration = Duration::from_secs(240);
+const RUN_LENGTH_MIN: Duration = Duration::from_secs(240);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of most recent samples whose median is the final value.
 const LAST_SAMPLES: usize = 60;
 /// Maximum final memory, as a percentage of the baseline.
-const PERCENT_MAX: u64 = 120;
+const FINAL_PERCENT_MAX: u64 = 120;
 
 /// Resident memory of each node, in bytes.
 #[derive(Clone, Debug, Default)]
-pub(in super::super) struct Memory {
+pub(in super::super) struct MemoryMonitor {
     /// Peak during the warm-up period.
-    pub(in super::super) early: Vec<u64>,
+    pub(in super::super) warm_up_peaks: Vec<u64>,
     /// The most recent samples, taken while the process was running.
-    last: Vec<VecDeque<u64>>,
-    sampled: Duration,
+    recent_samples: Vec<VecDeque<u64>>,
+    last_sampled_at: Duration,
 }
 
-impl Memory {
+impl MemoryMonitor {
     pub(super) fn sample(&mut self, at: Duration, cluster: &Cluster) {
-        if at >= self.sampled + SAMPLE_INTERVAL {
-            self.note(at, cluster.nodes.iter().map(|node| node.memory()));
+        if at >= self.last_sampled_at + SAMPLE_INTERVAL {
+            self.record(at, cluster.nodes.iter().map(|node| node.memory()));
         }
     }
 
-    fn note(&mut self, at: Duration, held: impl ExactSizeIterator<Item = Option<u64>>) {
-        self.sampled = at;
-        self.early.resize(held.len(), 0);
-        self.last.resize(held.len(), VecDeque::new());
-        for ((held, most), last) in held.zip(&mut self.early).zip(&mut self.last) {
-            let Some(held) = held else { continue };
-            if at < WARM_AFTER {
-                *most = held.max(*most);
+    fn record(&mut self, at: Duration, resident: impl ExactSizeIterator<Item = Option<u64>>) {
+        self.last_sampled_at = at;
+        self.warm_up_peaks.resize(resident.len(), 0);
+        self.recent_samples.resize(resident.len(), VecDeque::new());
+        for ((resident, peak), last) in resident.zip(&mut self.warm_up_peaks).zip(&mut self.recent_samples) {
+            let Some(resident) = resident else { continue };
+            if at < WARM_UP {
+                *peak = resident.max(*peak);
             }
-            last.push_front(held);
+            last.push_front(resident);
             last.truncate(LAST_SAMPLES);
         }
     }
 
     /// Returns each node's final memory: the median of its most recent samples.
-    pub(in super::super) fn end(&self) -> Vec<u64> {
+    pub(in super::super) fn final_bytes(&self) -> Vec<u64> {
         let median = |last: &VecDeque<u64>| {
             let mut sorted = Vec::from(last.clone());
             sorted.sort_unstable();
             sorted.get(sorted.len() / 2).copied().unwrap_or(0)
         };
-        self.last.iter().map(median).collect()
+        self.recent_samples.iter().map(median).collect()
     }
 
     /// Describes the first node whose final memory exceeds its baseline by more than the allowed margin, if any.
     pub(super) fn finding(&self) -> Option<String> {
-        if self.sampled < JUDGED_AFTER {
+        if self.last_sampled_at < RUN_LENGTH_MIN {
             return None;
         }
-        let end = self.end();
-        let mut pairs = self.early.iter().zip(&end).enumerate();
-        let (node, (early, end)) = pairs.find(|(_, (early, end))| **end * 100 > **early * PERCENT_MAX)?;
+        let end = self.final_bytes();
+        let mut pairs = self.warm_up_peaks.iter().zip(&end).enumerate();
+        let (node, (early, end)) = pairs.find(|(_, (early, end))| **end * 100 > **early * FINAL_PERCENT_MAX)?;
         let mib = |bytes: &u64| bytes >> 20;
         Some(format!(
             "possible memory leak: n{} uses {} MiB at the end, up from a warm-up peak of {} MiB",
@@ -87,16 +87,16 @@ mod tests {
     /// Runs the check on a run of `seconds` with two nodes. The second uses 100 MiB, and `mib` MiB from second `from`
     /// on.
     fn finding(from: u64, mib: u64, seconds: u64) -> Option<String> {
-        let mut memory = Memory::default();
+        let mut memory = MemoryMonitor::default();
         for second in 1..=seconds {
-            let held = [90, if second < from { 100 } else { mib }];
-            memory.note(Duration::from_secs(second), held.into_iter().map(|mib| Some(mib << 20)));
+            let resident = [90, if second < from { 100 } else { mib }];
+            memory.record(Duration::from_secs(second), resident.into_iter().map(|mib| Some(mib << 20)));
         }
         memory.finding()
     }
 
     #[test]
-    fn a_leak_is_found_in_a_long_run_only() {
+    fn leak_is_reported_only_after_long_run() {
         assert_eq!(finding(500, 120, 600), None);
         assert_eq!(
             finding(500, 130, 600).as_deref(),
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_in_the_last_seconds_is_no_leak() {
+    fn spike_in_last_seconds_is_not_reported_as_leak() {
         assert_eq!(finding(590, 160, 600), None);
     }
 }

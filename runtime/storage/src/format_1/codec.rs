@@ -44,7 +44,7 @@ pub(super) fn decode_record(mut bytes: Bytes) -> Option<Record> {
         1 => Content::Value(bytes),
         _ => return None,
     };
-    Some(Record::stamped(Version { hlc, dot }, content))
+    Some(Record::versioned(Version { hlc, dot }, content))
 }
 
 #[cfg(test)]

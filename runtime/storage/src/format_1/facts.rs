@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::cluster::placement::Placement;
-use quorate_core::cluster::{ClusterRow, ClusterState, Home, PartitionConfig};
+use quorate_core::cluster::{ClusterRow, ClusterState, PartitionConfig, ReplicaSlot};
 use quorate_core::io::storage_op::{self, IdentityRecord, IdentityStage, KnownPeer, Leases};
 use quorate_core::types::config::{self, ConfigError};
 use quorate_core::types::id::{Boot, ClusterId, EntryId, Incarnation, NodeId, PartitionId, Term};
@@ -35,12 +35,12 @@ pub(super) enum Fact {
 pub(super) struct Identity {
     me: NodeId,
     incarnation: Incarnation,
-    founding: Founding,
+    founding: Bootstrap,
     complete: bool,
 }
 
 #[derive(Deserialize)]
-struct Founding {
+struct Bootstrap {
     cluster: ClusterId,
     members: Vec<Member>,
     partitions: u16,
@@ -79,7 +79,7 @@ pub(crate) struct NodeState {
 }
 
 impl Facts {
-    pub(super) fn learn(&mut self, fact: Fact) {
+    pub(super) fn apply(&mut self, fact: Fact) {
         match fact {
             Fact::Identity(identity) => self.identity = Some(identity),
             Fact::Boot(boot) => self.boot = boot,
@@ -91,15 +91,15 @@ impl Facts {
     /// Translates the facts. Returns `None` if the node never stored its identity.
     pub(super) fn translate(self) -> Result<Option<NodeState>, ConfigError> {
         let Self { identity, boot, leases, peers } = self;
-        let Some(Identity { me, incarnation, founding, complete }) = identity else { return Ok(None) };
+        let Some(Identity { me, incarnation, founding: bootstrap, complete }) = identity else { return Ok(None) };
         let stage = if complete { IdentityStage::Member } else { IdentityStage::Founding };
-        let identity = IdentityRecord { me, incarnation, founding: founding.translate()?, stage };
+        let identity = IdentityRecord { me, incarnation, founding: bootstrap.translate()?, stage };
         Ok(Some(NodeState { identity, boot, leases, peers }))
     }
 }
 
-impl Founding {
-    fn translate(self) -> Result<config::Founding, ConfigError> {
+impl Bootstrap {
+    fn translate(self) -> Result<config::BootstrapConfig, ConfigError> {
         let member = |Member { id, zone, rack }| config::Member::new(id, zone, rack);
         let keyspace = |Keyspace { prefix, mode, n, r, w }| {
             let mode = match mode {
@@ -110,7 +110,7 @@ impl Founding {
         };
         let members = self.members.into_iter().map(member).collect();
         let keyspaces = self.keyspaces.into_iter().map(keyspace).collect();
-        config::Founding::checked(self.cluster, members, self.partitions, self.rf, keyspaces)
+        config::BootstrapConfig::checked(self.cluster, members, self.partitions, self.rf, keyspaces)
     }
 }
 
@@ -130,17 +130,18 @@ impl NodeState {
 /// such a keyspace has its own placement, on nodes that may hold none of its keys. The old replica sets are therefore
 /// stored as the result of a committed change in epoch 2. They depend only on the bootstrap record, so all nodes store
 /// the same rows.
-fn placement_rows(founding: &config::Founding) -> Vec<ClusterRow> {
-    let old = Placement::of(founding.members(), founding.partitions(), founding.rf(), &BTreeMap::new());
-    let cluster = ClusterState::founded(founding.clone());
-    let epoch = ClusterState::FOUNDED.next();
+fn placement_rows(bootstrap: &config::BootstrapConfig) -> Vec<ClusterRow> {
+    let old = Placement::of(bootstrap.members(), bootstrap.partitions(), bootstrap.rf(), &BTreeMap::new());
+    let cluster = ClusterState::bootstrapped(bootstrap.clone());
+    let epoch = ClusterState::BOOTSTRAP_EPOCH.next();
     let mut rows = Vec::new();
     for (group, n) in cluster.groups() {
-        for partition in (0..founding.partitions()).map(PartitionId) {
-            let holders = &old.homes(partition)[..usize::from(n)];
-            let today: BTreeSet<_> = cluster.replicas(group, partition).homes().map(|replica| replica.node).collect();
-            if holders.iter().any(|node| !today.contains(node)) {
-                let replica = |&node| Home { node, life: ClusterState::FOUNDED, counted: true };
+        for partition in (0..bootstrap.partitions()).map(PartitionId) {
+            let holders = &old.replicas(partition)[..usize::from(n)];
+            let current_replicas: BTreeSet<_> =
+                cluster.replicas(group, partition).replicas().map(|replica| replica.node).collect();
+            if holders.iter().any(|node| !current_replicas.contains(node)) {
+                let replica = |&node| ReplicaSlot { node, life: ClusterState::BOOTSTRAP_EPOCH, counted: true };
                 let old = holders.iter().map(replica).collect();
                 rows.push(ClusterRow::Partition(PartitionConfig { group, partition, epoch, old, new: Vec::new() }));
             }

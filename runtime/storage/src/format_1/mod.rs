@@ -20,7 +20,7 @@ use quorate_core::storage::wal::{self, Lost};
 use quorate_core::types::id::{Key, LogPosition};
 use quorate_core::types::version::Record;
 
-use crate::fault::{Fault, FaultKind, fenced};
+use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::lsm::{self, APPLIED_OF_FORMAT_1, FORMAT_ROW, LsmOptions};
 use crate::read_only::LogView;
 use crate::recovery::{StartError, check_manifest, start_error};
@@ -65,14 +65,14 @@ impl OldStore {
 
     /// Reads the facts, and the whole log after the tree's position.
     pub(super) fn summary(&self) -> Result<Summary, StartError> {
-        let mut facts = match fenced(|| self.tree.get(FACTS, SeqNo::MAX)).map_err(|fault| self.failed(fault))? {
+        let mut facts = match catch_faults(|| self.tree.get(FACTS, SeqNo::MAX)).map_err(|fault| self.failed(fault))? {
             Some(row) => postcard::from_bytes(&row).map_err(|_| self.damaged("the node's state cannot be decoded"))?,
             None => Facts::default(),
         };
         let (mut records, mut bytes) = (self.tree.approximate_len() as u64, self.tree.disk_space());
         let wal::Recovered { last, lost, .. } = self.replay(|operand| {
             match operand {
-                Operand::Fact(fact) => facts.learn(fact),
+                Operand::Fact(fact) => facts.apply(fact),
                 Operand::Merge(key, record) => {
                     records += 1;
                     bytes += (key.bytes().len() + record.encoded_bytes()) as u64;
@@ -93,9 +93,11 @@ impl OldStore {
         &self,
         mut on_record: impl FnMut(Key, Record) -> Result<(), StartError>,
     ) -> Result<(), StartError> {
-        let mut rows = fenced(|| Ok(self.tree.prefix(DATA, SeqNo::MAX, None))).map_err(|fault| self.failed(fault))?;
+        let mut rows =
+            catch_faults(|| Ok(self.tree.prefix(DATA, SeqNo::MAX, None))).map_err(|fault| self.failed(fault))?;
         loop {
-            let row = fenced(|| rows.next().map(Guard::into_inner).transpose()).map_err(|fault| self.failed(fault))?;
+            let row =
+                catch_faults(|| rows.next().map(Guard::into_inner).transpose()).map_err(|fault| self.failed(fault))?;
             let Some((name, value)) = row else { return Ok(()) };
             let key = Key::new(Bytes::copy_from_slice(&name[DATA.len()..])).ok();
             let Some((key, record)) = key.zip(decode_record(value.into())) else {
@@ -142,8 +144,8 @@ impl OldStore {
 
 fn open_tree(folder: &Path, options: &LsmOptions) -> Result<(AnyTree, LogPosition), Fault> {
     check_manifest(folder)?;
-    let tree = fenced(|| lsm::library(folder, options).open())?;
-    let row = |name: &[u8]| fenced(|| tree.get(name, SeqNo::MAX));
+    let tree = catch_faults(|| lsm::library_config(folder, options).open())?;
+    let row = |name: &[u8]| catch_faults(|| tree.get(name, SeqNo::MAX));
     if row(FORMAT_ROW)?.is_some() {
         // Migrating would replace this tree and drop all of its newer rows.
         let reason = "the log has format 1 and the tree a later format, as after starting release 303aaef on newer \

@@ -12,21 +12,21 @@ use quorate_core::storage::store::Piece;
 use quorate_core::types::row::{Row, RowRange};
 
 use super::decode;
-use crate::alarms::Troubles;
-use crate::compactor::name_damage;
-use crate::fault::{Fault, FaultKind, fenced};
-use crate::loss::Loss;
+use crate::alarms::Alarms;
+use crate::compactor::report_corruption;
+use crate::fault::{Fault, FaultKind, catch_faults};
+use crate::loss::LostRange;
 
 /// A snapshot of the tree at one log position, which another thread can read concurrently with the store.
-pub struct Moment {
+pub struct TreeSnapshot {
     pub(super) tree: AnyTree,
     pub(super) folder: PathBuf,
-    pub(super) troubles: Troubles,
-    pub(super) lost: Arc<BTreeMap<u32, Loss>>,
+    pub(super) alarms: Alarms,
+    pub(super) lost: Arc<BTreeMap<u32, LostRange>>,
     pub(super) position: LogPosition,
 }
 
-impl Moment {
+impl TreeSnapshot {
     /// Returns the snapshot's log position.
     pub fn position(&self) -> LogPosition {
         self.position
@@ -64,10 +64,10 @@ impl Moment {
         };
         let mut to = range.encode().to_vec();
         to.resize(to.len() + Row::KEY_BYTES_MAX, 0xff);
-        let piece = fenced(read)
-            .map_err(|fault| unreadable(&self.tree, &self.folder, &self.troubles, [&from, &to], &fault))??;
+        let piece = catch_faults(read)
+            .map_err(|fault| on_read_failure(&self.tree, &self.folder, &self.alarms, [&from, &to], &fault))??;
         let to = piece.resume.as_ref().map_or(to, |resume| range.row(resume.clone()).encode().to_vec());
-        match self.lost.values().any(|loss| loss.takes(range, &from, &to)) {
+        match self.lost.values().any(|loss| loss.affects(range, &from, &to)) {
             true => Err(StoreError::Corrupt),
             false => Ok(piece),
         }
@@ -76,10 +76,10 @@ impl Moment {
 
 /// Converts a failed read between the row keys `from` and `to` into a store error. For corruption, also raises an alarm
 /// for the table responsible.
-pub(super) fn unreadable(
+pub(super) fn on_read_failure(
     tree: &AnyTree,
     folder: &Path,
-    troubles: &Troubles,
+    alarms: &Alarms,
     [from, to]: [&[u8]; 2],
     fault: &Fault,
 ) -> StoreError {
@@ -87,16 +87,16 @@ pub(super) fn unreadable(
         // A transient failure, such as too many open files or no memory. A later read may succeed.
         FaultKind::Passing => StoreError::Io,
         FaultKind::Refused | FaultKind::Damaged => {
-            let holds = |table: &&lsm_tree::Table| {
+            let overlaps = |table: &&lsm_tree::Table| {
                 let range = &table.metadata.key_range;
                 range.min().as_ref() <= to && range.max().as_ref() >= from
             };
-            let tables = fenced(|| {
+            let tables = catch_faults(|| {
                 let version = tree.current_version();
-                Ok(version.iter_tables().filter(holds).map(lsm_tree::Table::id).collect())
+                Ok(version.iter_tables().filter(overlaps).map(lsm_tree::Table::id).collect())
             });
             let tables: Vec<TableId> = tables.unwrap_or_default();
-            name_damage(tree, folder, &tables, fault, troubles);
+            report_corruption(tree, folder, &tables, fault, alarms);
             StoreError::Corrupt
         }
     }

@@ -10,7 +10,7 @@ use lsm_tree::{AbstractTree, Guard, SeqNo};
 use quorate_console::format::grouped;
 use quorate_console::info;
 use quorate_core::cluster::ClusterState;
-use quorate_core::io::storage_op::{Done, Fact, Step, StoreOp, StoreOutcome};
+use quorate_core::io::storage_op::{Fact, Step, StepOutcome, StoreOp, StoreOutcome};
 use quorate_core::storage::store::{self, Store, Tree, TreeBatch};
 use quorate_core::storage::wal;
 use quorate_core::types::id::{Key, LogPosition, Owner, StoreToken};
@@ -18,9 +18,9 @@ use quorate_core::types::row::{Row, RowKind, RowValue};
 use quorate_core::types::version::Record;
 
 use super::Layout;
-use crate::alarms::Troubles;
-use crate::disk::{FileDisk, is_passing, make_directory};
-use crate::fault::{Fault, FaultKind, fenced};
+use crate::alarms::Alarms;
+use crate::disk::{FileDisk, is_transient, make_directory};
+use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::format_1::{NodeState, OldStore, Summary};
 use crate::lsm::{APPLIED_OF_FORMAT_1, LsmOptions, LsmTree, TreeOpenError};
 use crate::recovery::{DiskOptions, StartError};
@@ -75,7 +75,7 @@ impl TreeWriter {
         let mut tree = open_tree(&layout.new_tree, &options.tree)?;
         // Positions continue above the old log's, since a node's durable position never goes back.
         tree.apply(TreeBatch { applied: summary.last, ..TreeBatch::default() }).map_err(io::Error::other)?;
-        let cluster = ClusterState::founded(node.identity.founding.clone());
+        let cluster = ClusterState::bootstrapped(node.identity.founding.clone());
         let progress = Progress::new("copied", summary.records);
         Ok(Self { tree, cluster, memtable_bytes: options.memtable_bytes, rows: 0, progress })
     }
@@ -93,7 +93,7 @@ impl TreeWriter {
     /// Merges a record with the tree's existing record for its key.
     fn merge(&mut self, key: Key, record: Record) -> io::Result<()> {
         let done = self.apply(Step::Merge { row: self.row_of(key)?, record })?;
-        self.rows += u64::from(matches!(done, Done::Merged { old, .. } if old.is_absent()));
+        self.rows += u64::from(matches!(done, StepOutcome::Merged { old, .. } if old.is_absent()));
         self.on_record()
     }
 
@@ -104,18 +104,19 @@ impl TreeWriter {
         }
         // Release 303aaef checks no format number and would overwrite the log. It stops first if this row is invalid.
         let position = self.tree.cut().map_err(io::Error::other)?;
-        fenced(|| Ok(self.tree.inner().insert(APPLIED_OF_FORMAT_1, [], position.0))).map_err(io_error)?;
+        catch_faults(|| Ok(self.tree.inner().insert(APPLIED_OF_FORMAT_1, [], position.0))).map_err(io_error)?;
         self.flush()?;
         Ok(self.tree)
     }
 
     fn row_of(&self, key: Key) -> io::Result<Row> {
-        let place = self.cluster.place(&key).ok_or_else(|| io::Error::other("a stored key belongs to no keyspace"))?;
-        Ok(Row::data(place.group, place.partition, key))
+        let partition_ref =
+            self.cluster.locate(&key).ok_or_else(|| io::Error::other("a stored key belongs to no keyspace"))?;
+        Ok(Row::data(partition_ref.group, partition_ref.partition, key))
     }
 
-    fn apply(&mut self, step: Step) -> io::Result<Done> {
-        match store::carry_out(&mut self.tree, StoreOp::step(step)) {
+    fn apply(&mut self, step: Step) -> io::Result<StepOutcome> {
+        match store::execute(&mut self.tree, StoreOp::step(step)) {
             StoreOutcome::Applied { done, .. } => Ok(done.first),
             StoreOutcome::Failed { error } => Err(io::Error::other(error)),
             StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => unreachable!("a step is applied or fails"),
@@ -129,9 +130,9 @@ impl TreeWriter {
 
     /// Flushes, then compacts until nothing is due, so that the number of overlapping tables stays bounded.
     fn flush(&mut self) -> io::Result<()> {
-        self.tree.exchange_memtable();
+        self.tree.rotate_memtable();
         let tree = self.tree.inner();
-        let flushed = fenced(|| {
+        let flushed = catch_faults(|| {
             // There are no readers, so every overwritten row can go.
             tree.flush(&tree.get_flush_lock(), SeqNo::MAX)?;
             loop {
@@ -175,14 +176,14 @@ fn write_log(layout: &Layout, tree: LsmTree, fact: Fact, options: &DiskOptions) 
         salt: options.log.salt,
         ..wal::Options::default()
     };
-    let mut disk =
-        FileDisk::open(&layout.new_log).map_err(|error| with_cause(error.is_for_want_of_room(), error.to_string()))?;
+    let mut disk = FileDisk::open(&layout.new_log)
+        .map_err(|error| with_cause(error.is_resource_exhausted(), error.to_string()))?;
     let (mut store, _) = Store::open(&mut disk, tree, options).map_err(io::Error::other)?;
-    let ended = store.submit(StoreToken { owner: Owner::Host, number: 0 }, StoreOp::step(Step::Fact(Box::new(fact))));
-    assert!(ended.is_none(), "a new log accepts a record");
+    let outcome = store.submit(StoreToken { owner: Owner::Host, number: 0 }, StoreOp::step(Step::Fact(Box::new(fact))));
+    assert!(outcome.is_none(), "a new log accepts a record");
     let batch = store.seal().expect("a record is waiting");
     batch.write(&mut disk).and_then(|()| batch.sync(&mut disk)).map_err(|error| match disk.last_failure() {
-        Some(failure) => with_cause(is_passing(&failure.error), failure.to_string()),
+        Some(failure) => with_cause(is_transient(&failure.error), failure.to_string()),
         None => io::Error::other(error),
     })
 }
@@ -191,7 +192,7 @@ fn write_log(layout: &Layout, tree: LsmTree, fact: Fact, options: &DiskOptions) 
 fn verify(layout: &Layout, rows: u64, options: &LsmOptions) -> io::Result<()> {
     let tree = open_tree(&layout.new_tree, options)?.inner();
     let mut progress = Progress::new("verified", rows);
-    let read = fenced(|| {
+    let read = catch_faults(|| {
         tree.prefix([RowKind::Data as u8], SeqNo::MAX, None).try_for_each(|row| row.key().map(|_| progress.advance()))
     });
     read.map_err(io_error)?;
@@ -204,7 +205,7 @@ fn verify(layout: &Layout, rows: u64, options: &LsmOptions) -> io::Result<()> {
 pub(super) fn open_tree(folder: &Path, options: &LsmOptions) -> io::Result<LsmTree> {
     // No record is read twice, so a record cache would only take memory.
     let options = LsmOptions { record_cache_bytes: 0, ..options.clone() };
-    LsmTree::open(folder, &options, &Troubles::default()).map_err(|error| match error {
+    LsmTree::open(folder, &options, &Alarms::default()).map_err(|error| match error {
         TreeOpenError::Fault(fault) => io_error(fault),
         TreeOpenError::Format { .. } => io::Error::other(error),
     })

@@ -6,17 +6,17 @@ use std::path::Path;
 
 use super::Layout;
 use super::build::open_tree;
-use crate::disk::segment_of;
+use crate::disk::parse_segment_name;
 use crate::lsm::LsmOptions;
 use crate::read_only::names_in;
 use crate::recovery::{StartError, TABLES, is_tree_file};
-use crate::salvage::clear;
+use crate::salvage::remove_dir_if_exists;
 use crate::table_index;
 
 /// Deletes the copy of a migration that was not committed.
 pub(super) fn discard(layout: &Layout) -> io::Result<()> {
-    clear(&layout.new_tree)?;
-    clear(&layout.new_log)
+    remove_dir_if_exists(&layout.new_tree)?;
+    remove_dir_if_exists(&layout.new_log)
 }
 
 /// Commits the migration: from now on, the new copy is authoritative.
@@ -54,7 +54,7 @@ fn install_tree(layout: &Layout) -> io::Result<()> {
     for name in names_in(new_tree)? {
         move_entry(&name, new_tree, tree)?;
     }
-    clear(new_tree)?;
+    remove_dir_if_exists(new_tree)?;
     sync(tree)
 }
 
@@ -62,18 +62,18 @@ fn install_tree(layout: &Layout) -> io::Result<()> {
 /// old one.
 fn install_log(layout: &Layout) -> io::Result<()> {
     let Layout { log, committed_log, .. } = layout;
-    if let Some(segment) = names_in(committed_log)?.iter().find(|name| segment_of(name).is_some()) {
+    if let Some(segment) = names_in(committed_log)?.iter().find(|name| parse_segment_name(name).is_some()) {
         delete_segments(log)?;
         move_entry(segment, committed_log, log)?;
     }
     sync(log)?;
-    clear(committed_log)?;
+    remove_dir_if_exists(committed_log)?;
     sync(log)
 }
 
 /// Durably deletes all segments in a directory.
 pub(super) fn delete_segments(log: &Path) -> io::Result<()> {
-    for name in names_in(log)?.iter().filter(|name| segment_of(name).is_some()) {
+    for name in names_in(log)?.iter().filter(|name| parse_segment_name(name).is_some()) {
         fs::remove_file(log.join(name))?;
     }
     sync(log)

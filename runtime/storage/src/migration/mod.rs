@@ -18,13 +18,13 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use quorate_console::format::{grouped, show, size};
+use quorate_console::format::{format_duration, grouped, size};
 use quorate_console::info;
 use quorate_core::io::storage_op::IdentityRecord;
 use quorate_core::storage::store::OpenError;
 use quorate_core::storage::wal::{self, Lost};
 
-use crate::disk::{DirectoryError, DirectoryLock, is_passing};
+use crate::disk::{DirectoryError, DirectoryLock, is_transient};
 use crate::format_1::{OldStore, Summary};
 use crate::marker;
 use crate::read_only::LogView;
@@ -75,7 +75,7 @@ impl Stage {
         match wal::foreign_format(&mut log) {
             Ok(None) => Ok(Self::Current),
             Ok(Some(1)) => Ok(Self::Pending),
-            Ok(Some(theirs)) => Err(OpenError::Log(wal::OpenError::Format { theirs }).into()),
+            Ok(Some(found_format)) => Err(OpenError::Log(wal::OpenError::Format { theirs: found_format }).into()),
             Err(error) => Err(log.explain(OpenError::Log(error))),
         }
     }
@@ -126,11 +126,11 @@ impl Migration {
             // The log holds only a torn first write, which acknowledged nothing.
             return install::delete_segments(&layout.log).map_err(|error| layout.failed(error));
         };
-        let (begun, shown) = (Instant::now(), layout.data_dir.display());
+        let (started, dir_name) = (Instant::now(), layout.data_dir.display());
         install::discard(&layout).map_err(|error| layout.failed(error))?;
         check_space(&layout.data_dir, summary.bytes)?;
         let (bytes, formats) = (size(summary.bytes), marker::current());
-        info!(ev = "disk.migrate", "migrating {shown} ({bytes}) from format 1 to {formats}");
+        info!(ev = "disk.migrate", "migrating {dir_name} ({bytes}) from format 1 to {formats}");
         let rows = build::build(&layout, &old, &summary, node, options).inspect_err(|_| {
             // This frees space early. If it fails, the next attempt deletes the partial copy.
             let _ = install::discard(&layout);
@@ -138,10 +138,10 @@ impl Migration {
         drop(old);
         install::commit(&layout).map_err(|error| layout.failed(error))?;
         install::install(&layout, &options.tree)?;
-        let (records, took) = (grouped(rows), show(begun.elapsed()));
+        let (records, took) = (grouped(rows), format_duration(started.elapsed()));
         info!(
             ev = "disk.migrate",
-            "migrated {shown}: {records} records in {took}; release 303aaef can no longer open it"
+            "migrated {dir_name}: {records} records in {took}; release 303aaef can no longer open it"
         );
         Ok(())
     }
@@ -168,7 +168,7 @@ impl Layout {
 /// Fails if the disk has no space for a copy of `bytes` of data, so that retries do not fill it repeatedly.
 pub fn check_space(data_dir: &Path, bytes: u64) -> Result<(), DirectoryError> {
     let layout = Layout::of(data_dir);
-    let Some(Space { free_bytes, .. }) = Space::around(&layout.tree) else { return Ok(()) };
+    let Some(Space { free_bytes, .. }) = Space::of_folder(&layout.tree) else { return Ok(()) };
     // The partial copy of an interrupted attempt is deleted first, which frees an unknown amount.
     if free_bytes >= bytes || layout.new_tree.exists() {
         return Ok(());
@@ -181,7 +181,7 @@ pub fn check_space(data_dir: &Path, bytes: u64) -> Result<(), DirectoryError> {
 /// Builds the error for a failure to write the new copy. It never counts as corruption, because the data itself is
 /// intact.
 fn failed(data_dir: &Path, cause: io::Error) -> DirectoryError {
-    let kind = if is_passing(&cause) { ErrorKind::StorageFull } else { cause.kind() };
+    let kind = if is_transient(&cause) { ErrorKind::StorageFull } else { cause.kind() };
     let source = io::Error::new(kind, format!("{cause}; no data was lost, and the migration can be tried again"));
     DirectoryError::Io { operation: "migrate", path: data_dir.to_owned(), source }
 }

@@ -33,7 +33,7 @@ fn main() {
     let mut next = 1;
     for file in files {
         let text = fs::read_to_string(&file).expect("the source file is readable");
-        let mut finder = Finder { text: &text, bugs: Vec::new() };
+        let mut finder = MutantFinder { text: &text, bugs: Vec::new() };
         // Do not mutate tests, or the coverage point tables, which affect no behavior.
         let name = file.strip_prefix(source).expect("the file is under SOURCE").to_string_lossy().into_owned();
         if !name.contains("tests") && !["coverage_points.rs", "types/coverage.rs", "compat.rs"].contains(&name.as_str())
@@ -74,7 +74,7 @@ fn list(folder: &Path, into: &mut Vec<PathBuf>) {
     }
 }
 
-struct Bug {
+struct Mutant {
     number: usize,
     operator: &'static str,
     /// The byte range of the mutated code.
@@ -94,7 +94,7 @@ enum Form {
 
 /// Returns the text of a range with its mutants inserted, and the number of mutants consumed. The inserted code
 /// contains no line breaks.
-fn plant(text: &str, (from, to): (usize, usize), bugs: &[Bug]) -> (String, usize) {
+fn plant(text: &str, (from, to): (usize, usize), bugs: &[Mutant]) -> (String, usize) {
     let (mut out, mut at, mut used) = (String::new(), from, 0);
     while let Some(bug) = bugs.get(used).filter(|bug| bug.range.1 <= to) {
         out += &text[at..bug.range.0];
@@ -111,12 +111,12 @@ fn plant(text: &str, (from, to): (usize, usize), bugs: &[Bug]) -> (String, usize
     (out + &text[at..to], used)
 }
 
-struct Finder<'text> {
+struct MutantFinder<'text> {
     text: &'text str,
-    bugs: Vec<Bug>,
+    bugs: Vec<Mutant>,
 }
 
-impl Finder<'_> {
+impl MutantFinder<'_> {
     fn range(&self, span: Span) -> (usize, usize) {
         let range = span.byte_range();
         // These ranges are byte offsets only because the parser saw the whole file at once.
@@ -136,7 +136,7 @@ impl Finder<'_> {
 
     fn add(&mut self, operator: &'static str, span: Span, on: String, form: Form) {
         let range = self.range(span);
-        self.bugs.push(Bug { number: 0, operator, range, on, form });
+        self.bugs.push(Mutant { number: 0, operator, range, on, form });
     }
 
     fn condition(&mut self, condition: &Expr) {
@@ -179,7 +179,7 @@ impl Finder<'_> {
                 let both = (self.range(first).0, self.range(second).1);
                 let on = format!("{} {}", self.at(second), self.at(first));
                 let form = Form::Statement;
-                self.bugs.push(Bug { number: 0, operator: "swapped", range: both, on, form });
+                self.bugs.push(Mutant { number: 0, operator: "swapped", range: both, on, form });
             }
         }
     }
@@ -214,7 +214,7 @@ fn is_test(attributes: &[syn::Attribute]) -> bool {
     attributes.iter().any(of_tests)
 }
 
-impl<'ast> Visit<'ast> for Finder<'_> {
+impl<'ast> Visit<'ast> for MutantFinder<'_> {
     fn visit_item_mod(&mut self, item: &'ast syn::ItemMod) {
         if !is_test(&item.attrs) {
             visit::visit_item_mod(self, item);

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn state_with_another_ending_is_not_guessed_at() {
+    fn state_with_unknown_trailer_is_rejected() {
         for state in [&b""[..], b"\x00", b"\x01\x02\x03\x04", b"\x00\x01\x02\x80"] {
             assert_eq!(read_events_and_digest(state), None, "{state:?}");
         }

@@ -84,7 +84,7 @@ impl Session {
             edits: self.edits.clone(),
         };
         let header = serde_json::to_vec(&header).expect("the header is serializable");
-        seal(&header, &postcard::to_allocvec(&*self.world).expect("the world is serializable"))
+        encode(&header, &postcard::to_allocvec(&*self.world).expect("the world is serializable"))
     }
 
     /// Continues exactly the run that [`Self::save`] wrote with the same `core`. [`Self::resume`] also accepts snapshots
@@ -115,7 +115,7 @@ impl Session {
     }
 }
 
-fn seal(header: &[u8], state: &[u8]) -> Vec<u8> {
+fn encode(header: &[u8], state: &[u8]) -> Vec<u8> {
     let body = [&(header.len() as u64).to_le_bytes(), header, state].concat();
     [&MAGIC[..], &xxh3_64(&body).to_le_bytes(), &body].concat()
 }
@@ -157,18 +157,18 @@ fn restore(header: Header, state: Option<&[u8]>) -> Result<(Session, Option<Reru
     if let Some(mut world) = state.and_then(|state| postcard::from_bytes::<Box<World>>(state).ok())
         && (world.events, world.digest.value()) == (events, digest)
     {
-        world.tell_judge_again();
+        world.rebuild_online_checker();
         return Ok((Session { world, edits }, None));
     }
     let Ok(mut session) = Session::new(&plan) else { return Err(SnapshotError::OtherBuild { core }) };
     for EditAt { event, edit } in edits {
-        session.walk_to(event);
+        session.run_to_event(event);
         if session.events() < event {
             break;
         }
         session.apply(edit);
     }
-    session.walk_to(events);
+    session.run_to_event(events);
     let is_identical = (session.events(), session.digest()) == (events, digest);
     Ok((session, Some(Rerun { core, saved_events: events, saved_digest: digest, is_identical })))
 }
@@ -176,12 +176,12 @@ fn restore(header: Header, state: Option<&[u8]>) -> Result<(Session, Option<Reru
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{DrawOptions, EVENTS_MAX, draw};
+    use crate::{EVENTS_MAX, GenerateOptions, generate};
     use serde_json::{Value, json};
 
     fn session_at_event_100() -> Session {
-        let mut session = Session::new(&draw(1, &DrawOptions::default())).unwrap();
-        session.walk_to(100);
+        let mut session = Session::new(&generate(1, &GenerateOptions::default())).unwrap();
+        session.run_to_event(100);
         session
     }
 
@@ -190,7 +190,7 @@ mod tests {
         let (header, _) = parse(&session_at_event_100().save("old")).unwrap();
         let mut header = serde_json::to_value(header).unwrap();
         change(&mut header);
-        seal(header.to_string().as_bytes(), b"\xff\xff")
+        encode(header.to_string().as_bytes(), b"\xff\xff")
     }
 
     #[test]
@@ -215,7 +215,7 @@ mod tests {
     fn rerun_that_ends_before_the_saved_event_is_reported() {
         let bytes = snapshot_with(|header| header["events"] = json!(EVENTS_MAX));
         let (session, rerun) = Session::resume(&bytes, "new").unwrap();
-        assert_eq!(session.next_moment(), None);
+        assert_eq!(session.next_event(), None);
         assert!(!rerun.unwrap().is_identical);
     }
 

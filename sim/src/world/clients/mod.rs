@@ -9,12 +9,12 @@
 
 mod requests;
 
-use super::context::{Context, Said};
-use super::event::{Call, Event, Heard, OpName};
+use super::context::{Context, NodeOutput};
+use super::event::{Call, CallResult, Event, OpId};
 use super::machine::hosts::Hosts;
 use crate::history::{Ending, OpRecord};
-use crate::oracle::Seen;
-use crate::rng::{Dice, Purpose, Stream};
+use crate::oracle::Observation;
+use crate::rng::{Purpose, SplitMix, Stream};
 use crate::table::Table;
 use bytes::Bytes;
 use quorate_core::Input;
@@ -22,8 +22,8 @@ use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::types::id::{CallId, NodeId};
 use quorate_core::types::keyspace::Versions;
 use quorate_core::types::version::{CausalContext, Summary, Version};
-use quorate_traces::{Do, FaultKind, Latency, Level, Op, Patience, Plan, Retry};
-use requests::forged;
+use quorate_traces::{FaultKind, Latency, Level, Op, OpKind, Plan, Retry, Timeouts};
+use requests::forged_version;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(crate) struct Clients {
     /// The seed from which client latencies are derived.
     seed: u64,
     latency: Latency,
-    patience: Patience,
+    timeout: Timeouts,
     /// The plan's operations, followed by those added during the run.
     #[serde(with = "crate::as_json")]
     ops: Arc<Vec<Op>>,
@@ -57,9 +57,9 @@ struct Client {
     waiting: VecDeque<u32>,
     active: Option<u32>,
     /// Whether any of the client's operations sends a causal context. Only then are contexts stored.
-    presents: bool,
+    sends_context: bool,
     /// For each chain key, the value that the client last saw, or `None` if the key was absent.
-    held: BTreeMap<u32, Option<Bytes>>,
+    last_values: BTreeMap<u32, Option<Bytes>>,
     /// For each key, the version that the client last saw and the context token that it received. The token must stand
     /// for that version.
     seen: BTreeMap<u32, (Summary, CausalContext)>,
@@ -95,11 +95,11 @@ struct Progress {
     outstanding: Vec<u32>,
     attempts: u32,
     /// The number of messages between client and node so far.
-    words: u32,
+    messages: u32,
     /// Whether any of the calls may have taken effect.
-    uncertain: bool,
+    may_have_effect: bool,
     /// The version named in a response with an unknown outcome.
-    named: Option<Version>,
+    named_version: Option<Version>,
     retried: bool,
     /// The client's causal context at the start of the operation, if it sends one. All calls send the same.
     context: Option<(Summary, CausalContext)>,
@@ -113,18 +113,18 @@ impl Clients {
         let plan: &Plan = &cx.plan;
         let count = plan.ops.iter().map(|op| op.client + 1).max().unwrap_or(0);
         let mut clients = vec![Client::default(); count as usize];
-        plan.ops.iter().filter(|op| op.context).for_each(|op| clients[op.client as usize].presents = true);
+        plan.ops.iter().filter(|op| op.context).for_each(|op| clients[op.client as usize].sends_context = true);
         Self {
             clients,
-            seed: Stream::new(plan.shape.seed, Purpose::Client, 0).word(),
+            seed: Stream::new(plan.shape.seed, Purpose::Client, 0).next_u64(),
             latency: plan.shape.net.client_latency,
-            patience: plan.shape.patience.clone(),
+            timeout: plan.shape.patience.clone(),
             ops: Arc::new(plan.ops.clone()),
             planned: plan.ops.len() as u32,
             last_planned_end: 0,
             next_number: plan.ops.iter().map(|op| op.op).max().unwrap_or(0) + 1,
-            op_keys: plan.ops.iter().map(|op| cx.keys.number(&op.key.0) as u32).collect(),
-            progress: Table::of(Progress::default(), plan.ops.len()),
+            op_keys: plan.ops.iter().map(|op| cx.keys.index_of(&op.key.0) as u32).collect(),
+            progress: Table::filled(Progress::default(), plan.ops.len()),
             calls: Table::default(),
         }
     }
@@ -132,17 +132,17 @@ impl Clients {
     /// Schedules all operations of the plan.
     pub(crate) fn schedule(&self, cx: &mut Context) {
         for (index, op) in self.ops.iter().enumerate() {
-            cx.at(op.at, 0, Event::Op { op: OpName { index: index as u32, number: op.op } });
+            cx.schedule_at(op.at, 0, Event::Op { op: OpId { index: index as u32, number: op.op } });
         }
     }
 
     /// Derives latencies from another seed from now on.
     pub(crate) fn reseed(&mut self, seed: u64) {
-        self.seed = Stream::new(seed, Purpose::Client, 0).word();
+        self.seed = Stream::new(seed, Purpose::Client, 0).next_u64();
     }
 
-    fn op_name(&self, op: u32) -> OpName {
-        OpName { index: op, number: self.ops[op as usize].op }
+    fn op_id(&self, op: u32) -> OpId {
+        OpId { index: op, number: self.ops[op as usize].op }
     }
 
     fn call_name(&self, call: u32) -> Call {
@@ -165,7 +165,7 @@ impl Clients {
     }
 
     /// Returns the number of operations that have not ended.
-    pub(crate) fn open(&self) -> usize {
+    pub(crate) fn open_count(&self) -> usize {
         self.progress.iter().filter(|progress| progress.ending.is_none()).count()
     }
 
@@ -177,9 +177,9 @@ impl Clients {
     /// other operations.
     fn op_latency(&mut self, op: u32) -> u64 {
         let progress = &mut self.progress[op as usize];
-        progress.words += 1;
-        let identity = u64::from(self.ops[op as usize].op) << 20 ^ u64::from(progress.words);
-        Dice(self.seed ^ identity.rotate_left(24)).latency(&self.latency)
+        progress.messages += 1;
+        let identity = u64::from(self.ops[op as usize].op) << 20 ^ u64::from(progress.messages);
+        SplitMix(self.seed ^ identity.rotate_left(24)).latency(&self.latency)
     }
 
     /// Starts an operation that has become due, or queues it if its client is busy.
@@ -192,38 +192,40 @@ impl Clients {
     }
 
     fn begin_op(&mut self, cx: &mut Context, hosts: &Hosts, op: u32) {
-        let asked = &self.ops[op as usize];
-        self.clients[asked.client as usize].active = Some(op);
-        let via = asked.via.0 - 1;
-        let (gone, retry, is_forged) = (asked.gone, asked.retry, asked.forged.is_some());
+        let planned_op = &self.ops[op as usize];
+        self.clients[planned_op.client as usize].active = Some(op);
+        let via = planned_op.via.0 - 1;
+        let (gone, retry, is_forged) = (planned_op.gone, planned_op.retry, planned_op.forged.is_some());
         let context = self.context_of(op, cx.now);
-        let asked = &self.ops[op as usize];
-        let expected = match asked.what {
-            Do::Swap => self.clients[asked.client as usize].held.get(&self.op_keys[op as usize]).cloned().flatten(),
+        let planned_op = &self.ops[op as usize];
+        let expected = match planned_op.what {
+            OpKind::Swap => {
+                self.clients[planned_op.client as usize].last_values.get(&self.op_keys[op as usize]).cloned().flatten()
+            }
             _ => None,
         };
         self.progress[op as usize] =
             Progress { invoke: cx.now, via, context: context.clone(), expected, ..Progress::default() };
-        let (need, context) = (self.need(cx, op), context.map(|(seen, _)| seen));
-        let Op { lasts, level, .. } = self.ops[op as usize];
-        let is_sloppy = cx.keys[self.op_keys[op as usize] as usize].space.sloppy
+        let (need, context) = (self.required_replicas(cx, op), context.map(|(seen, _)| seen));
+        let Op { lasts: ttl, level, .. } = self.ops[op as usize];
+        let is_sloppy = cx.keys[self.op_keys[op as usize] as usize].keyspace.sloppy
             && !matches!(level, Level::All | Level::Homes(_) | Level::EachQuorum);
-        cx.see(Seen::Began { op, record: &self.record_of(cx, op), need, is_sloppy, context, lasts });
-        let call = self.call(cx, hosts, op, via);
+        cx.observe(Observation::OpStarted { op, record: &self.record_of(cx, op), need, is_sloppy, context, ttl });
+        let call = self.send_call(cx, hosts, op, via);
         if is_forged {
             cx.audit.fired(FaultKind::ClientForged);
         }
         if let Some(after) = gone {
             cx.audit.fired(FaultKind::ClientGone);
-            cx.at(cx.now + after, via as usize, Event::GaveUp { call });
+            cx.schedule_at(cx.now + after, via as usize, Event::ClientTimeout { call });
         }
         if let Some(Retry::SameId { after }) = retry {
-            cx.at(cx.now + after, via as usize, Event::Again { op: self.op_name(op) });
+            cx.schedule_at(cx.now + after, via as usize, Event::Retry { op: self.op_id(op) });
         }
     }
 
     /// Sends one call for `op` to node `via`.
-    fn call(&mut self, cx: &mut Context, hosts: &Hosts, op: u32, via: u32) -> Call {
+    fn send_call(&mut self, cx: &mut Context, hosts: &Hosts, op: u32, via: u32) -> Call {
         let call = self.calls.len() as u32;
         let generation = hosts.generation(via as usize);
         let progress = &mut self.progress[op as usize];
@@ -232,27 +234,27 @@ impl Clients {
         progress.outstanding.push(call);
         progress.via = via;
         self.calls.push(CallRecord { op, node: via, generation, attempt, open: false });
-        cx.see(Seen::Called { op });
+        cx.observe(Observation::CallSent { op });
         let (latency, call) = (self.op_latency(op), self.call_name(call));
-        cx.at(cx.now + latency, via as usize, Event::Ask { call });
-        let Patience { client, request, .. } = self.patience;
+        cx.schedule_at(cx.now + latency, via as usize, Event::CallArrives { call });
+        let Timeouts { client, request, .. } = self.timeout;
         // Operations added during the run, such as the final reads, wait for their responses even if the plan's clients
         // time out early.
-        let patience = if op < self.planned { client } else { client.max(10 * request) };
-        cx.at(cx.now + patience, via as usize, Event::GaveUp { call });
+        let timeout = if op < self.planned { client } else { client.max(10 * request) };
+        cx.schedule_at(cx.now + timeout, via as usize, Event::ClientTimeout { call });
         call
     }
 
     /// Handles the arrival of a call. Returns the input for the node, if the process is still running.
-    pub(crate) fn ask(&mut self, cx: &mut Context, hosts: &Hosts, call: u32) -> Option<Input> {
+    pub(crate) fn on_call_arrived(&mut self, cx: &mut Context, hosts: &Hosts, call: u32) -> Option<Input> {
         let CallRecord { op, node, generation, .. } = self.calls[call as usize];
-        if !hosts.runs(node as usize, generation) {
-            self.hear_later(cx, call, Heard::NoConnection);
+        if !hosts.is_running(node as usize, generation) {
+            self.schedule_result(cx, call, CallResult::NoConnection);
             return None;
         }
         let request = self.request(cx, op, call);
         self.calls[call as usize].open = true;
-        cx.see(Seen::Arrived { call: call as usize });
+        cx.observe(Observation::CallArrived { call: call as usize });
         Some(Input::Client { call: self.id_of(call), request })
     }
 
@@ -262,48 +264,49 @@ impl Clients {
     }
 
     /// Handles a node's reply or crash, which reaches the affected clients after a delay.
-    pub(crate) fn told(&mut self, cx: &mut Context, said: Said) {
-        match said {
-            Said::Answer { call, heard } => {
+    pub(crate) fn on_node_output(&mut self, cx: &mut Context, output: NodeOutput) {
+        match output {
+            NodeOutput::Reply { call, reply: result } => {
                 self.calls[call as usize].open = false;
-                self.hear_later(cx, call, heard);
+                self.schedule_result(cx, call, result);
             }
-            Said::Reset { node } => {
+            NodeOutput::Reset { node } => {
                 for call in 0..self.calls.len() {
                     if self.calls[call].node == node && self.calls[call].open {
                         self.calls[call].open = false;
-                        cx.see(Seen::Reset { call });
-                        self.hear_later(cx, call as u32, Heard::Reset);
+                        cx.observe(Observation::CallReset { call });
+                        self.schedule_result(cx, call as u32, CallResult::Reset);
                     }
                 }
             }
-            Said::AsksIn { .. } | Said::Configured { .. } | Said::Started { .. } => {
+            NodeOutput::JoinRequest { .. } | NodeOutput::Configured { .. } | NodeOutput::Started { .. } => {
                 unreachable!("these outputs are routed to the configuration service")
             }
         }
     }
 
-    fn hear_later(&mut self, cx: &mut Context, call: u32, heard: Heard) {
+    fn schedule_result(&mut self, cx: &mut Context, call: u32, result: CallResult) {
         let CallRecord { op, node, .. } = self.calls[call as usize];
         let at = cx.now + self.op_latency(op);
-        cx.at(at, node as usize, Event::Answer { call: self.call_name(call), heard });
+        cx.schedule_at(at, node as usize, Event::CallReturns { call: self.call_name(call), result });
     }
 
     /// Handles the result of a call at its client.
-    pub(crate) fn hear(&mut self, cx: &mut Context, hosts: &Hosts, call: u32, heard: Heard) {
+    pub(crate) fn on_call_result(&mut self, cx: &mut Context, hosts: &Hosts, call: u32, result: CallResult) {
         let op = self.calls[call as usize].op;
         let progress = &mut self.progress[op as usize];
         let Some(at) = progress.outstanding.iter().position(|&open| open == call) else { return };
         progress.outstanding.swap_remove(at);
-        match heard {
-            Heard::Reset => progress.uncertain = true,
-            Heard::NoConnection => {}
-            Heard::Response(response) => {
+        match result {
+            CallResult::Reset => progress.may_have_effect = true,
+            CallResult::NoConnection => {}
+            CallResult::Response(response) => {
                 let ClientResponse { outcome, version, context, acks, via: _, hints, superseded: _, lasts: _ } =
                     *response;
                 let refused = matches!(outcome, Outcome::Refused(_));
-                if self.ops[op as usize].forged.is_some_and(|ahead| refused || version > forged(cx.now, ahead)) {
-                    cx.mattered(FaultKind::ClientForged);
+                if self.ops[op as usize].forged.is_some_and(|ahead| refused || version > forged_version(cx.now, ahead))
+                {
+                    cx.fault_had_effect(FaultKind::ClientForged);
                 }
                 let progress = &mut self.progress[op as usize];
                 (progress.acks, progress.hints) = (acks, hints);
@@ -320,37 +323,38 @@ impl Clients {
                         return self.finish(cx, hosts, op, Ending::Ok, Some((version, context)));
                     }
                     Outcome::Unknown => {
-                        progress.uncertain = true;
-                        progress.named = Some(version).filter(|version| !version.is_absent()).or(progress.named);
+                        progress.may_have_effect = true;
+                        progress.named_version =
+                            Some(version).filter(|version| !version.is_absent()).or(progress.named_version);
                     }
                     Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) => {}
                 }
             }
         }
-        self.consider(cx, hosts, op);
+        self.retry_or_finish(cx, hosts, op);
     }
 
     /// Continues an operation that has not succeeded: waits for its other calls, retries it, or ends it.
-    fn consider(&mut self, cx: &mut Context, hosts: &Hosts, op: u32) {
-        let (progress, asked) = (&mut self.progress[op as usize], &self.ops[op as usize]);
+    fn retry_or_finish(&mut self, cx: &mut Context, hosts: &Hosts, op: u32) {
+        let (progress, planned_op) = (&mut self.progress[op as usize], &self.ops[op as usize]);
         if !progress.outstanding.is_empty() {
             return;
         }
-        let is_known = progress.named.is_some() || asked.id && progress.uncertain;
-        if let (Some(Retry::Present { after, .. }), true, false) = (asked.retry, is_known, progress.retried) {
+        let is_retry_safe = progress.named_version.is_some() || planned_op.id && progress.may_have_effect;
+        if let (Some(Retry::Present { after, .. }), true, false) = (planned_op.retry, is_retry_safe, progress.retried) {
             progress.retried = true;
-            return cx.at(cx.now + after, 0, Event::Again { op: self.op_name(op) });
+            return cx.schedule_at(cx.now + after, 0, Event::Retry { op: self.op_id(op) });
         }
-        let is_read = asked.what == Do::Get;
-        let (ending, named) = match progress.uncertain && !is_read {
-            true => (Ending::Unknown, progress.named),
+        let is_read = planned_op.what == OpKind::Get;
+        let (ending, named_version) = match progress.may_have_effect && !is_read {
+            true => (Ending::Unknown, progress.named_version),
             false => (Ending::Failed, None),
         };
-        self.finish(cx, hosts, op, ending, named.map(|version| (version, CausalContext::EMPTY)));
+        self.finish(cx, hosts, op, ending, named_version.map(|version| (version, CausalContext::EMPTY)));
     }
 
     /// Retries an operation.
-    pub(crate) fn again(&mut self, cx: &mut Context, hosts: &Hosts, op: u32) {
+    pub(crate) fn retry(&mut self, cx: &mut Context, hosts: &Hosts, op: u32) {
         let progress = &self.progress[op as usize];
         if progress.ending.is_some() {
             return;
@@ -358,16 +362,16 @@ impl Clients {
         match self.ops[op as usize].retry {
             Some(Retry::Present { via, .. }) => {
                 cx.audit.fired(FaultKind::ClientRetry);
-                cx.mattered(FaultKind::ClientRetry);
-                self.call(cx, hosts, op, via.0 - 1);
+                cx.fault_had_effect(FaultKind::ClientRetry);
+                self.send_call(cx, hosts, op, via.0 - 1);
             }
             Some(Retry::SameId { .. }) => {
                 let Some(&first) = progress.outstanding.first() else { return };
                 let CallRecord { node, generation, .. } = self.calls[first as usize];
                 cx.audit.fired(FaultKind::ClientRetry);
                 if hosts.generation(node as usize) == generation {
-                    cx.mattered(FaultKind::ClientRetry);
-                    self.call(cx, hosts, op, node);
+                    cx.fault_had_effect(FaultKind::ClientRetry);
+                    self.send_call(cx, hosts, op, node);
                 }
             }
             None => unreachable!("only operations with a retry policy are retried"),
@@ -375,28 +379,28 @@ impl Clients {
     }
 
     /// Handles a client's timeout for a call.
-    pub(crate) fn gave_up(&mut self, cx: &mut Context, hosts: &Hosts, call: u32) {
+    pub(crate) fn on_timeout(&mut self, cx: &mut Context, hosts: &Hosts, call: u32) {
         let CallRecord { op, node, .. } = self.calls[call as usize];
         let progress = &mut self.progress[op as usize];
         let Some(at) = progress.outstanding.iter().position(|&open| open == call) else { return };
         progress.outstanding.swap_remove(at);
-        progress.uncertain = true;
+        progress.may_have_effect = true;
         if self.ops[op as usize].gone.is_some() {
-            cx.mattered(FaultKind::ClientGone);
+            cx.fault_had_effect(FaultKind::ClientGone);
         }
         let at = cx.now + self.op_latency(op);
-        cx.at(at, node as usize, Event::Gone { call: self.call_name(call) });
-        self.consider(cx, hosts, op);
+        cx.schedule_at(at, node as usize, Event::ClientGone { call: self.call_name(call) });
+        self.retry_or_finish(cx, hosts, op);
     }
 
     /// Returns the input that tells a node that a call was abandoned, if the process is still running.
-    pub(crate) fn gone(&mut self, cx: &mut Context, hosts: &Hosts, call: u32) -> Option<Input> {
+    pub(crate) fn on_client_gone(&mut self, cx: &mut Context, hosts: &Hosts, call: u32) -> Option<Input> {
         let CallRecord { node, generation, .. } = self.calls[call as usize];
-        if !hosts.runs(node as usize, generation) {
+        if !hosts.is_running(node as usize, generation) {
             return None;
         }
         self.calls[call as usize].open = false;
-        cx.see(Seen::Gone { call: call as usize });
+        cx.observe(Observation::CallAbandoned { call: call as usize });
         Some(Input::ClientGone { call: self.id_of(call) })
     }
 
@@ -420,27 +424,27 @@ impl Clients {
         if op < self.planned {
             self.last_planned_end = cx.now;
         }
-        let (facts, is_read) = (&cx.keys[key as usize], self.ops[op as usize].what == Do::Get);
+        let (info, is_read) = (&cx.keys[key as usize], self.ops[op as usize].what == OpKind::Get);
         // Trust the token only where the version alone cannot express what the client has seen.
-        let tells = |(version, context): &(Version, CausalContext)| match facts.versions {
+        let summary_of = |(version, context): &(Version, CausalContext)| match info.versions {
             Versions::Home if is_read => context.summary().clone(),
             Versions::Clock if ending == Ending::Ok => context.summary().clone(),
-            Versions::Home | Versions::Clock | Versions::Quorum | Versions::Head => facts.summary_of(*version),
+            Versions::Home | Versions::Clock | Versions::Quorum | Versions::Head => info.summary_of(*version),
         };
-        let summary = seen.as_ref().map(tells);
-        if let (Ending::Ok, Some((version, context)), true) = (ending, seen, self.clients[client].presents) {
+        let summary = seen.as_ref().map(summary_of);
+        if let (Ending::Ok, Some((version, context)), true) = (ending, seen, self.clients[client].sends_context) {
             self.clients[client].seen.insert(key, (Summary::of(version), context));
         }
-        cx.see(Seen::Ended { op, record: &self.record_of(cx, op), seen: summary, values: &values });
+        cx.observe(Observation::OpEnded { op, record: &self.record_of(cx, op), seen: summary, values: &values });
         if cx.keys[key as usize].is_chained() {
-            self.remember(op, ending);
+            self.remember_chain_value(op, ending);
         }
         // The online checker is not told the order that a chain's head assigns, so chain keys always get the full
         // check.
-        let is_in_doubt = cx.keys[key as usize].is_chained() || cx.oracles.is_in_doubt(key);
-        if is_in_doubt && !cx.is_broken() && cx.oracles.is_judged(&cx.keys, key) {
+        let needs_full_check = cx.keys[key as usize].is_chained() || cx.oracles.needs_full_check(key);
+        if needs_full_check && !cx.has_violation() && cx.oracles.must_be_linearizable(&cx.keys, key) {
             let history = self.history(cx);
-            cx.judge(&history, key);
+            cx.check_key_history(&history, key);
         }
         let client = &mut self.clients[client];
         client.active = None;
@@ -450,21 +454,21 @@ impl Clients {
     }
 
     /// Records the value that the client last saw for a chain key.
-    fn remember(&mut self, op: u32, ending: Ending) {
-        let (asked, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
-        let held = match (asked.what, ending, &progress.found) {
+    fn remember_chain_value(&mut self, op: u32, ending: Ending) {
+        let (planned_op, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
+        let held = match (planned_op.what, ending, &progress.found) {
             (_, _, Some(found)) => found.clone(),
-            (Do::Get, Ending::Ok, _) => progress.values.first().cloned(),
-            (Do::Put | Do::Swap, Ending::Ok, _) => asked.value.as_ref().map(|value| value.0.clone()),
-            (Do::Delete, Ending::Ok, _) => None,
+            (OpKind::Get, Ending::Ok, _) => progress.values.first().cloned(),
+            (OpKind::Put | OpKind::Swap, Ending::Ok, _) => planned_op.value.as_ref().map(|value| value.0.clone()),
+            (OpKind::Delete, Ending::Ok, _) => None,
             _ => return,
         };
-        self.clients[asked.client as usize].held.insert(self.op_keys[op as usize], held);
+        self.clients[planned_op.client as usize].last_values.insert(self.op_keys[op as usize], held);
     }
 
     /// Adds an operation beyond the plan, due now and with its own client. It writes `value`, or reads if that is
     /// `None`.
-    pub(crate) fn add(
+    pub(crate) fn add_op(
         &mut self,
         cx: &mut Context,
         hosts: &Hosts,
@@ -478,7 +482,7 @@ impl Clients {
             at: cx.now,
             op: self.next_number,
             client: self.clients.len() as u32,
-            what: if value.is_some() { Do::Put } else { Do::Get },
+            what: if value.is_some() { OpKind::Put } else { OpKind::Get },
             key: quorate_traces::names::Blob(cx.keys[key as usize].key.bytes().clone()),
             value: value.map(quorate_traces::names::Blob),
             lasts: None,
@@ -501,22 +505,22 @@ impl Clients {
 
     /// Returns the history of all operations that have started.
     pub(crate) fn history(&self, cx: &Context) -> Vec<OpRecord> {
-        let begun = |(_, progress): &(usize, &Progress)| progress.invoke > 0 || progress.ending.is_some();
-        let begun = self.progress.iter().enumerate().filter(begun);
-        begun.map(|(op, _)| self.record_of(cx, op as u32)).collect()
+        let started = |(_, progress): &(usize, &Progress)| progress.invoke > 0 || progress.ending.is_some();
+        let started = self.progress.iter().enumerate().filter(started);
+        started.map(|(op, _)| self.record_of(cx, op as u32)).collect()
     }
 
     pub(crate) fn record_of(&self, cx: &Context, op: u32) -> OpRecord {
-        let (asked, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
+        let (planned_op, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
         OpRecord {
-            op: asked.op,
-            client: asked.client,
+            op: planned_op.op,
+            client: planned_op.client,
             key: self.op_keys[op as usize],
-            what: asked.what,
-            value: match asked.what {
-                Do::Get => progress.values.first().cloned(),
-                Do::Put | Do::Swap => asked.value.as_ref().map(|value| value.0.clone()),
-                Do::Delete | Do::Expire => None,
+            what: planned_op.what,
+            value: match planned_op.what {
+                OpKind::Get => progress.values.first().cloned(),
+                OpKind::Put | OpKind::Swap => planned_op.value.as_ref().map(|value| value.0.clone()),
+                OpKind::Delete | OpKind::Expire => None,
             },
             invoke: progress.invoke,
             ret: progress.ret,

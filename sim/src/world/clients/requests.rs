@@ -2,106 +2,105 @@
 
 use super::Clients;
 use crate::world::context::Context;
-use crate::world::machine::clock::WALL_START;
+use crate::world::machine::clock::WALL_CLOCK_START;
 use quorate_core::io::input::{ClientRequest, Command, Lifetime};
 use quorate_core::types::chain_update::{Attempt, Condition, Edit};
 use quorate_core::types::id::{Boot, ClientId, Incarnation, OperationId};
 use quorate_core::types::keyspace::{Consistency, Need, Regional};
 use quorate_core::types::time::{Duration, WallTime};
 use quorate_core::types::version::{CausalContext, Dot, Hlc, Summary, Version};
-use quorate_traces::{Do, Lasts, Level};
+use quorate_traces::{Level, OpKind, Ttl};
 
 impl Clients {
     /// Returns the replicas whose responses an operation requires. This is computed independently of the core: if the
     /// core confused R and W, it would otherwise be checked against its own mistake.
-    pub(super) fn need(&self, cx: &Context, op: u32) -> Need {
-        let (asked, facts) = (&self.ops[op as usize], &cx.keys[self.op_keys[op as usize] as usize]);
+    pub(super) fn required_replicas(&self, cx: &Context, op: u32) -> Need {
+        let (planned_op, info) = (&self.ops[op as usize], &cx.keys[self.op_keys[op as usize] as usize]);
         // Clamp the count. A level that the node refuses requires no replicas, and the result is then unused.
-        let homes = |homes: u8| Need::Homes(homes.clamp(1, facts.n()));
-        let need = |is_read| match asked.level {
-            _ if facts.register => homes(facts.majority()),
-            Level::Keyspace => homes(if is_read { facts.space.r } else { facts.space.w }),
-            Level::One => homes(1),
-            Level::Two => homes(2),
-            Level::Quorum => homes(facts.majority()),
-            Level::All => homes(facts.n()),
-            Level::Homes(count) => homes(count),
+        let replicas = |replicas: u8| Need::Homes(replicas.clamp(1, info.replication_factor()));
+        let need = |is_read| match planned_op.level {
+            _ if info.is_register => replicas(info.majority()),
+            Level::Keyspace => replicas(if is_read { info.keyspace.r } else { info.keyspace.w }),
+            Level::One => replicas(1),
+            Level::Two => replicas(2),
+            Level::Quorum => replicas(info.majority()),
+            Level::All => replicas(info.replication_factor()),
+            Level::Homes(count) => replicas(count),
             Level::LocalOne => Need::Regional(Regional::LocalOne),
             Level::LocalQuorum => Need::Regional(Regional::LocalQuorum),
             Level::EachQuorum => Need::Regional(Regional::EachQuorum),
         };
-        match asked.what {
-            Do::Get => need(true),
-            Do::Put | Do::Delete | Do::Swap => need(false),
-            Do::Expire => need(true).max(need(false)),
+        match planned_op.what {
+            OpKind::Get => need(true),
+            OpKind::Put | OpKind::Delete | OpKind::Swap => need(false),
+            OpKind::Expire => need(true).max(need(false)),
         }
     }
 
     /// Returns the causal context that an operation starting at `now` sends, if any: the versions that its client read,
     /// and the token for them.
     pub(super) fn context_of(&self, op: u32, now: u64) -> Option<(Summary, CausalContext)> {
-        let asked = &self.ops[op as usize];
-        if let Some(ahead) = asked.forged {
-            let seen = Summary::of(forged(now, ahead));
+        let planned_op = &self.ops[op as usize];
+        if let Some(ahead) = planned_op.forged {
+            let seen = Summary::of(forged_version(now, ahead));
             return Some((seen.clone(), CausalContext::of(seen)));
         }
-        let seen = || self.clients[asked.client as usize].seen.get(&self.op_keys[op as usize]).cloned();
-        asked.context.then(seen).flatten()
+        let seen = || self.clients[planned_op.client as usize].seen.get(&self.op_keys[op as usize]).cloned();
+        planned_op.context.then(seen).flatten()
     }
 
     pub(super) fn request(&self, cx: &Context, op: u32, call: u32) -> ClientRequest {
-        let (asked, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
+        let (planned_op, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
         let context = progress.context.as_ref().map(|(_, context)| context.clone());
         // Only a retry presents the version assigned to the first attempt, even if the client has timed out in the
         // meantime.
-        let presented = progress.named.filter(|_| self.calls[call as usize].attempt > 0);
-        let command = match asked.what {
-            Do::Get => Command::Get { context, newest_only: false },
-            Do::Put => {
-                let value = asked.value.as_ref().map(|value| value.0.clone()).unwrap_or_default();
-                let lasts = match asked.lasts {
+        let presented = progress.named_version.filter(|_| self.calls[call as usize].attempt > 0);
+        let command = match planned_op.what {
+            OpKind::Get => Command::Get { context, newest_only: false },
+            OpKind::Put => {
+                let value = planned_op.value.as_ref().map(|value| value.0.clone()).unwrap_or_default();
+                let ttl = match planned_op.lasts {
                     None => Lifetime::Forever,
-                    Some(Lasts::For(micros)) => Lifetime::For(Duration::from_micros(micros)),
-                    Some(Lasts::AsBefore) => Lifetime::AsBefore,
+                    Some(Ttl::For(micros)) => Lifetime::For(Duration::from_micros(micros)),
+                    Some(Ttl::AsBefore) => Lifetime::AsBefore,
                 };
-                Command::Put { value, lasts, context, presented }
+                Command::Put { value, lasts: ttl, context, presented }
             }
-            Do::Delete => Command::Delete { context, presented },
-            Do::Swap => {
+            OpKind::Delete => Command::Delete { context, presented },
+            OpKind::Swap => {
                 let when = progress.expected.clone().map_or(Condition::Absent, Condition::Value);
-                let value = asked.value.as_ref().map(|value| value.0.clone()).unwrap_or_default();
+                let value = planned_op.value.as_ref().map(|value| value.0.clone()).unwrap_or_default();
                 // Request the previous value only without a request ID, because a retry could not return it.
-                Command::Attempt(Attempt { when, then: Edit::Put(value), tells: !asked.id })
+                Command::Attempt(Attempt { when, then: Edit::Put(value), tells: !planned_op.id })
             }
-            Do::Expire => {
-                let after = asked.lasts.and_then(|lasts| match lasts {
-                    Lasts::For(micros) => Some(Duration::from_micros(micros)),
-                    Lasts::AsBefore => None,
+            OpKind::Expire => {
+                let after = planned_op.lasts.and_then(|ttl| match ttl {
+                    Ttl::For(micros) => Some(Duration::from_micros(micros)),
+                    Ttl::AsBefore => None,
                 });
                 Command::Expire { after }
             }
         };
-        let consistency = consistency(asked.level);
-        let facts = &cx.keys[self.op_keys[op as usize] as usize];
-        let id = asked.id.then(|| {
-            let client = match facts.is_chained() {
+        let consistency = consistency(planned_op.level);
+        let info = &cx.keys[self.op_keys[op as usize] as usize];
+        let id = planned_op.id.then(|| {
+            let client = match info.is_chained() {
                 // Build the client IDs as if one node had issued them all.
-                true => {
-                    ClientId { incarnation: Incarnation(1), boot: Boot(1), number: asked.client.into() }.to_string()
-                }
-                false => format!("c{}", asked.client),
+                true => ClientId { incarnation: Incarnation(1), boot: Boot(1), number: planned_op.client.into() }
+                    .to_string(),
+                false => format!("c{}", planned_op.client),
             };
             OperationId::checked(client.into(), u64::from(op) + 1).expect("the client ID is short enough")
         });
-        let key = facts.key.clone();
+        let key = info.key.clone();
         ClientRequest { id, key, timeout: None, consistency, command }
     }
 }
 
 /// Returns a version that no node assigned, `ahead` microseconds ahead of real time.
-pub(super) fn forged(now: u64, ahead: i64) -> Version {
-    let wall = WallTime::from_micros((WALL_START + now).saturating_add_signed(ahead));
-    Version { hlc: Hlc::of_wall(wall), dot: Dot::default() }
+pub(super) fn forged_version(now: u64, ahead: i64) -> Version {
+    let wall_clock = WallTime::from_micros((WALL_CLOCK_START + now).saturating_add_signed(ahead));
+    Version { hlc: Hlc::of_wall_clock(wall_clock), dot: Dot::default() }
 }
 
 fn consistency(level: Level) -> Consistency {
@@ -111,7 +110,7 @@ fn consistency(level: Level) -> Consistency {
         Level::Two => Consistency::Two,
         Level::Quorum => Consistency::Quorum,
         Level::All => Consistency::All,
-        Level::Homes(homes) => Consistency::Homes(homes),
+        Level::Homes(replicas) => Consistency::Homes(replicas),
         Level::LocalOne => Consistency::Regional(Regional::LocalOne),
         Level::LocalQuorum => Consistency::Regional(Regional::LocalQuorum),
         Level::EachQuorum => Consistency::Regional(Regional::EachQuorum),

@@ -9,7 +9,7 @@ use quorate_traces::ClockPlan;
 use serde::{Deserialize, Serialize};
 
 /// The correct wall-clock time at the start of a run, in microseconds since 1970.
-pub(crate) const WALL_START: u64 = 1_700_000_000_000_000;
+pub(crate) const WALL_CLOCK_START: u64 = 1_700_000_000_000_000;
 
 /// The two clocks of one machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub(crate) struct HostClock {
     /// The real time of the last change to the clocks. The next two fields are their readings at that time.
     since: u64,
     monotonic: u64,
-    wall: u64,
+    wall_clock: u64,
     drift_ppm: i64,
     tick: u64,
     frozen: bool,
@@ -26,21 +26,21 @@ pub(crate) struct HostClock {
 impl HostClock {
     /// Creates the clocks as they are at the start of the run.
     pub(crate) fn new(plan: &ClockPlan) -> Self {
-        let wall = WALL_START.saturating_add_signed(plan.skew);
-        Self { since: 0, monotonic: 0, wall, drift_ppm: plan.drift_ppm, tick: plan.tick.max(1), frozen: false }
+        let wall_clock = WALL_CLOCK_START.saturating_add_signed(plan.skew);
+        Self { since: 0, monotonic: 0, wall_clock, drift_ppm: plan.drift_ppm, tick: plan.tick.max(1), frozen: false }
     }
 
     /// Returns both readings at real time `at`.
     pub(crate) fn read(&self, at: u64) -> Now {
-        let passed = self.passed(at);
-        let wall = if self.frozen { self.wall } else { self.wall.saturating_add(passed) };
+        let local_elapsed = self.local_elapsed(at);
+        let wall_clock = if self.frozen { self.wall_clock } else { self.wall_clock.saturating_add(local_elapsed) };
         Now {
-            monotonic: Instant::from_micros(self.monotonic.saturating_add(passed)),
-            wall: WallTime::from_micros(wall - wall % self.tick),
+            monotonic: Instant::from_micros(self.monotonic.saturating_add(local_elapsed)),
+            wall: WallTime::from_micros(wall_clock - wall_clock % self.tick),
         }
     }
 
-    fn passed(&self, at: u64) -> u64 {
+    fn local_elapsed(&self, at: u64) -> u64 {
         let elapsed = at.saturating_sub(self.since);
         if self.drift_ppm == 0 {
             return elapsed;
@@ -49,7 +49,7 @@ impl HostClock {
     }
 
     /// Returns the first real time, not before `at`, at which the monotonic clock reaches `deadline`.
-    pub(crate) fn when(&self, deadline: Instant, at: u64) -> u64 {
+    pub(crate) fn real_time_of(&self, deadline: Instant, at: u64) -> u64 {
         let ahead = deadline.as_micros().saturating_sub(self.monotonic);
         let elapsed = match self.drift_ppm {
             0 => ahead,
@@ -70,7 +70,7 @@ impl HostClock {
     /// Steps the wall clock by `by` microseconds.
     pub(crate) fn step(&mut self, at: u64, by: i64) {
         self.rebase(at);
-        self.wall = self.wall.saturating_add_signed(by);
+        self.wall_clock = self.wall_clock.saturating_add_signed(by);
     }
 
     /// Freezes the wall clock, or lets it continue from its frozen value.
@@ -80,16 +80,16 @@ impl HostClock {
     }
 
     /// Sets the wall clock to the correct time, and removes any drift, freeze and coarse ticks.
-    pub(crate) fn mend(&mut self, at: u64) {
+    pub(crate) fn correct(&mut self, at: u64) {
         self.rebase(at);
-        (self.wall, self.drift_ppm, self.tick, self.frozen) = (WALL_START.saturating_add(at), 0, 1, false);
+        (self.wall_clock, self.drift_ppm, self.tick, self.frozen) = (WALL_CLOCK_START.saturating_add(at), 0, 1, false);
     }
 
     fn rebase(&mut self, at: u64) {
-        let passed = self.passed(at);
-        self.monotonic = self.monotonic.saturating_add(passed);
+        let local_elapsed = self.local_elapsed(at);
+        self.monotonic = self.monotonic.saturating_add(local_elapsed);
         if !self.frozen {
-            self.wall = self.wall.saturating_add(passed);
+            self.wall_clock = self.wall_clock.saturating_add(local_elapsed);
         }
         self.since = at;
     }
@@ -100,13 +100,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deadlines_are_met_neither_early_nor_late_at_any_speed() {
+    fn deadlines_are_exact_at_any_drift() {
         for drift_ppm in [-500_000, -37, 0, 41, 1_000_000] {
             let mut clock = HostClock::new(&ClockPlan { skew: 5, drift_ppm, tick: 1 });
             clock.set_drift(1_003, drift_ppm / 2);
             for deadline in [0, 1, 999, 5_000, 1_234_567] {
                 let deadline = Instant::from_micros(deadline);
-                let at = clock.when(deadline, 1_003);
+                let at = clock.real_time_of(deadline, 1_003);
                 assert!(clock.read(at).monotonic >= deadline, "{drift_ppm}");
                 assert!(at == 1_003 || clock.read(at - 1).monotonic < deadline, "{drift_ppm}");
             }
@@ -114,17 +114,17 @@ mod tests {
     }
 
     #[test]
-    fn the_wall_steps_freezes_and_ticks_while_monotonic_time_goes_on() {
+    fn wall_clock_faults_do_not_affect_monotonic_time() {
         let mut clock = HostClock::new(&ClockPlan { skew: 0, drift_ppm: 0, tick: 1_000 });
         clock.step(10_000, -3_600_000_000);
         clock.set_frozen(20_000, true);
         let frozen = clock.read(30_500);
-        assert_eq!(frozen.wall.as_micros(), WALL_START + 20_000 - 3_600_000_000);
+        assert_eq!(frozen.wall.as_micros(), WALL_CLOCK_START + 20_000 - 3_600_000_000);
         assert_eq!(frozen.monotonic.as_micros(), 30_500);
         clock.set_frozen(40_000, false);
-        assert_eq!(clock.read(41_999).wall.as_micros(), WALL_START + 21_000 - 3_600_000_000);
-        clock.mend(50_000);
-        assert_eq!(clock.read(50_007).wall.as_micros(), WALL_START + 50_007);
+        assert_eq!(clock.read(41_999).wall.as_micros(), WALL_CLOCK_START + 21_000 - 3_600_000_000);
+        clock.correct(50_000);
+        assert_eq!(clock.read(50_007).wall.as_micros(), WALL_CLOCK_START + 50_007);
         assert_eq!(clock.read(50_007).monotonic.as_micros(), 50_007);
     }
 }

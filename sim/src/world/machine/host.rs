@@ -10,13 +10,13 @@ use super::tree::SimTree;
 use crate::audit::Role;
 use crate::rng::{Purpose, Stream};
 use crate::world::event::Event;
-use crate::world::machine::votes::Promise;
+use crate::world::machine::votes::RaftPromise;
 use quorate_core::cluster::ClusterState;
 use quorate_core::storage::store::{OpenError, Store};
 use quorate_core::storage::wal::{self, Batch, DiskError, Prepare};
-use quorate_core::types::config::{Config, Founding};
+use quorate_core::types::config::{BootstrapConfig, Config};
 use quorate_core::types::id::{Incarnation, LogPosition, NodeId};
-use quorate_core::{Effect, Node, Standing};
+use quorate_core::{Effect, IdentityStatus, Node};
 use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -27,7 +27,7 @@ pub(crate) struct Host {
     pub(crate) id: NodeId,
     pub(crate) clock: HostClock,
     pub(crate) disk: SimDisk,
-    pub(crate) stream: Stream,
+    pub(crate) rng: Stream,
     pub(crate) process: Process,
     /// The number of processes that have ended on this machine. Events for an earlier generation are dropped.
     pub(crate) generation: u32,
@@ -38,17 +38,17 @@ pub(crate) struct Host {
     pub(crate) paused_until: Option<u64>,
     pub(crate) backlog: VecDeque<Event>,
     /// The extra latency added to every disk operation.
-    pub(crate) slow_by: u64,
+    pub(crate) extra_disk_latency: u64,
     /// The processing time per input, and the time until which the machine is busy with the last one.
     pub(crate) slow_inputs: (u64, u64),
     /// The number of inputs deferred since the last one was accepted.
-    pub(crate) put_off: u32,
+    pub(crate) deferred_inputs: u32,
     /// The downtime after a disk error stops the process.
     pub(crate) down_after_stop: u64,
     /// A crash that is waiting for its crash point.
     pub(crate) pending_crash: Option<PendingCrash>,
     /// Whether damage was injected into the disk. If so, the node may recover less than it had, and may be fenced.
-    pub(crate) harmed: bool,
+    pub(crate) is_disk_damaged: bool,
     /// Whether bit rot may look like a torn WAL tail, because it hit a commit marker or there was none.
     pub(crate) may_hide_rot: bool,
     /// The durable WAL position when the last process died. Zero once the files were truncated or replaced.
@@ -60,7 +60,7 @@ pub(crate) struct Host {
     /// Whether the node has ever been a full member.
     pub(crate) was_member: bool,
     /// Whether the node is in the bootstrap configuration, and so bootstraps when its disk is empty.
-    pub(crate) is_founder: bool,
+    pub(crate) is_bootstrap_node: bool,
     /// Whether the first process has started. Before that, the machine does not exist.
     pub(crate) is_created: bool,
     /// Backups of the disk and tree, by the number of the fault that will restore them.
@@ -78,9 +78,9 @@ pub(crate) enum Process {
 
 /// The Merkle hashes that a node sent to a peer, and the log position of its tree at that time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Compared {
-    pub(crate) with: NodeId,
-    pub(crate) sums: Vec<u64>,
+pub(crate) struct SentHashes {
+    pub(crate) peer: NodeId,
+    pub(crate) hashes: Vec<u64>,
     pub(crate) at: LogPosition,
 }
 
@@ -96,26 +96,26 @@ pub(crate) struct Running {
     pub(crate) keys_waiting: VecDeque<Vec<Option<u32>>>,
     /// The time of the next scheduled wake-up.
     pub(crate) wake: Option<u64>,
-    pub(crate) mark_asked: bool,
+    pub(crate) is_marker_scheduled: bool,
     /// Whether the newest synced batch is a commit marker.
-    pub(crate) is_marked: bool,
+    pub(crate) ends_with_marker: bool,
     pub(crate) flushing: bool,
     pub(crate) batches_unflushed: u32,
     /// The transport's state for each other machine.
-    pub(crate) acquaintances: Vec<Acquaintance>,
+    pub(crate) peers: Vec<PeerLink>,
     /// The Merkle hashes that the node last sent, if it had no pending disk writes at the time.
-    pub(crate) compared: Option<Compared>,
+    pub(crate) sent_hashes: Option<SentHashes>,
 }
 
 /// A process's transport-level view of another machine.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Acquaintance {
+pub(crate) struct PeerLink {
     /// The generation of the last process heard from on that machine.
     pub(in crate::world) process: Option<u32>,
     /// The number of consecutive checks that found the machine unreachable.
-    pub(in crate::world) quiet: u8,
+    pub(in crate::world) missed_checks: u8,
     /// When the node last received that machine's wall-clock reading, and how far ahead it was.
-    pub(in crate::world) told: Option<(u64, i64)>,
+    pub(in crate::world) last_wall_clock_report: Option<(u64, i64)>,
 }
 
 /// A crash that is waiting for its crash point.
@@ -130,7 +130,7 @@ pub(crate) struct PendingCrash {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
     /// It bootstrapped as a member of a new cluster, on an empty disk.
-    Founded,
+    Bootstrapped,
     /// It recovered its state from disk.
     Recovered,
     /// It started without an identity.
@@ -140,7 +140,7 @@ pub(crate) enum Start {
 /// The action to take when a disk holds no identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EmptyDisk {
-    Found,
+    Bootstrap,
     StayBlank,
 }
 
@@ -151,25 +151,25 @@ impl Host {
             id: NodeId(index + 1),
             clock: HostClock::new(&shape.clocks[index as usize]),
             disk: SimDisk::new(u64::MAX),
-            stream: Stream::new(seed, Purpose::Disk, u64::from(index)),
+            rng: Stream::new(seed, Purpose::Disk, u64::from(index)),
             process: Process::Down { tree: SimTree::default() },
             generation: 0,
             config: None,
             stopped_at: 0,
             paused_until: None,
             backlog: VecDeque::new(),
-            slow_by: 0,
+            extra_disk_latency: 0,
             slow_inputs: (0, 0),
-            put_off: 0,
+            deferred_inputs: 0,
             down_after_stop: 0,
             pending_crash: None,
-            harmed: false,
+            is_disk_damaged: false,
             may_hide_rot: false,
             synced: LogPosition::ZERO,
             incarnation: Incarnation(0),
             open_failures: 0,
             was_member: false,
-            is_founder: index < shape.cluster.nodes,
+            is_bootstrap_node: index < shape.cluster.nodes,
             is_created: false,
             backups: Vec::new(),
         }
@@ -198,8 +198,8 @@ impl Host {
     pub(crate) fn role(&self) -> Role {
         match self.running().map(|running| &running.node) {
             Some(node) if node.leader().1 == Some(self.id) => Role::Leader,
-            Some(node) if node.standing() == Standing::Member => Role::Member,
-            Some(_) | None => Role::Outsider,
+            Some(node) if node.standing() == IdentityStatus::Member => Role::Member,
+            Some(_) | None => Role::NotServing,
         }
     }
 
@@ -224,7 +224,7 @@ impl Host {
     /// Fails if the store cannot be opened. The machine then stays down.
     pub(crate) fn start(
         &mut self,
-        founding: &Founding,
+        bootstrap: &BootstrapConfig,
         config: &Config,
         plan: &DiskPlan,
         seed: u64,
@@ -233,24 +233,26 @@ impl Host {
         let Process::Down { tree } = &mut self.process else {
             panic!("a machine can be started only while it is down")
         };
-        let options = log_options(plan, self.stream.word(), config.counters_from);
+        let options = log_options(plan, self.rng.next_u64(), config.counters_from);
         let (store, opened) = Store::open(&mut self.disk, tree.clone(), options)?;
         self.open_failures = 0;
         self.is_created = true;
         // Each process gets its own random numbers, as a real one does. They distinguish two processes that claim the
         // same boot number.
-        let node_seed = Stream::new(seed, Purpose::Node, u64::from(self.id.0)).word();
+        let node_seed = Stream::new(seed, Purpose::Node, u64::from(self.id.0)).next_u64();
         let node_seed = node_seed.wrapping_add(u64::from(self.generation));
         let (node, start) = if !opened.lost.is_empty() {
-            (Node::shut_out(), Start::Blank)
+            (Node::fenced(), Start::Blank)
         } else if opened.facts.identity.is_some() {
             let node = Node::recover(config.clone(), node_seed, &opened.facts, opened.recovered);
             (node, Start::Recovered)
         } else {
             match empty {
-                EmptyDisk::Found => (Node::found(self.id, founding.clone(), config.clone(), node_seed), Start::Founded),
+                EmptyDisk::Bootstrap => {
+                    (Node::bootstrap(self.id, bootstrap.clone(), config.clone(), node_seed), Start::Bootstrapped)
+                }
                 EmptyDisk::StayBlank => {
-                    (Node::blank(self.id, founding.clone(), config.clone(), node_seed), Start::Blank)
+                    (Node::join(self.id, bootstrap.clone(), config.clone(), node_seed), Start::Blank)
                 }
             }
         };
@@ -265,19 +267,19 @@ impl Host {
             preparing: None,
             keys_waiting: VecDeque::new(),
             wake: None,
-            mark_asked: false,
-            is_marked: false,
+            is_marker_scheduled: false,
+            ends_with_marker: false,
             flushing: false,
             batches_unflushed: 0,
-            acquaintances: Vec::new(),
-            compared: None,
+            peers: Vec::new(),
+            sent_hashes: None,
         }));
         Ok((start, opened.lost))
     }
 
     /// Returns the previous durable WAL position and the recovered one, if this process recovered less than the last
     /// one had synced.
-    pub(crate) fn fallen_back(&self) -> Option<(LogPosition, LogPosition)> {
+    pub(crate) fn lost_synced_range(&self) -> Option<(LogPosition, LogPosition)> {
         let recovered = self.running()?.store.synced();
         (recovered < self.synced).then_some((self.synced, recovered))
     }
@@ -289,13 +291,13 @@ impl Host {
 
     /// Returns the time at which a slow machine can accept its next input, if it is busy at `now`. Otherwise accepts
     /// the input.
-    pub(crate) fn busy(&mut self, now: u64) -> Option<u64> {
-        let (each, until) = &mut self.slow_inputs;
+    pub(crate) fn busy_until(&mut self, now: u64) -> Option<u64> {
+        let (per_input, until) = &mut self.slow_inputs;
         if now < *until {
-            self.put_off += 1;
+            self.deferred_inputs += 1;
             return Some(*until);
         }
-        (*until, self.put_off) = (now + *each, 0);
+        (*until, self.deferred_inputs) = (now + *per_input, 0);
         None
     }
 
@@ -304,18 +306,18 @@ impl Host {
         let Process::Up(running) = &mut self.process else { return };
         self.synced = running.store.synced();
         let mut tree = std::mem::take(running.store.tree_mut());
-        let stream = &mut self.stream;
+        let rng = &mut self.rng;
         let kept = match fate {
             // The process died but the machine did not, so the tree's writes survive in the page cache.
             DiskFate::KeepUnsynced => tree.unflushed(),
             DiskFate::LoseUnsynced => 0,
-            DiskFate::AnySubset => stream.below(tree.unflushed() as u64 + 1) as usize,
+            DiskFate::AnySubset => rng.below(tree.unflushed() as u64 + 1) as usize,
         };
-        tree.throw_back(kept);
+        tree.roll_back(kept);
         match fate {
             DiskFate::LoseUnsynced => self.disk.crash_keeping(|_, _| false),
             DiskFate::KeepUnsynced => self.disk.crash_keeping(|_, _| true),
-            DiskFate::AnySubset => self.disk.crash(|below| stream.below(below)),
+            DiskFate::AnySubset => self.disk.crash(|below| rng.below(below)),
         }
         self.process = Process::Down { tree };
         self.generation += 1;
@@ -350,7 +352,7 @@ impl Host {
     /// Returns whether the disk is so damaged that the store cannot be opened, and the operator has stopped trying.
     pub(crate) fn is_given_up(&self) -> bool {
         const TRIES: u32 = 8;
-        self.harmed && self.open_failures >= TRIES
+        self.is_disk_damaged && self.open_failures >= TRIES
     }
 
     /// Backs up the data that is durable now, like a copy of the disk after a crash.
@@ -360,7 +362,7 @@ impl Host {
         let tree = match &self.process {
             Process::Up(running) => {
                 let mut tree = running.store.tree().clone();
-                tree.throw_back(0);
+                tree.roll_back(0);
                 tree
             }
             Process::Down { tree } => tree.clone(),
@@ -375,7 +377,7 @@ impl Host {
 
     /// Counts one input toward a pending crash. If the crash happens during this input, returns how many of its effects
     /// are still carried out.
-    pub(crate) fn fatal_effects(&mut self, effects: &[Effect]) -> Option<usize> {
+    pub(crate) fn effects_before_crash(&mut self, effects: &[Effect]) -> Option<usize> {
         let crash = self.pending_crash.as_mut()?;
         match &mut crash.point {
             CrashPoint::Handling { after: 0, effects } => Some(*effects as usize),
@@ -384,7 +386,7 @@ impl Host {
                 None
             }
             CrashPoint::AfterPromise => {
-                effects.iter().position(|effect| Promise::of(effect).is_some()).map(|at| at + 1)
+                effects.iter().position(|effect| RaftPromise::of(effect).is_some()).map(|at| at + 1)
             }
             CrashPoint::Now | CrashPoint::BeforeWrite | CrashPoint::BeforeSync | CrashPoint::BeforeReport => None,
         }
@@ -399,8 +401,8 @@ impl Running {
 
     /// Returns whether every WAL record is followed by a later batch, so that damage to it cannot be mistaken for a
     /// torn tail.
-    pub(crate) fn is_proven(&self) -> bool {
-        self.is_idle() && !self.store.mark_due()
+    pub(crate) fn is_damage_detectable(&self) -> bool {
+        self.is_idle() && !self.store.is_commit_marker_due()
     }
 
     /// Completes a flush of the tree, and deletes the WAL segments that it made obsolete.

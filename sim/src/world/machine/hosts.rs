@@ -4,54 +4,54 @@
 //! message delivery. They share one type because a crash affects all three.
 
 use super::host::{Host, Process};
-use crate::oracle::Sent;
+use crate::oracle::MessageCounts;
 use crate::table::Table;
 use crate::world::context::Context;
 use crate::world::event::Event;
 use crate::world::network::Network;
-use crate::world::rollback_detection::Witnesses;
-use quorate_core::types::config::{Config, Founding};
+use crate::world::rollback_detection::RollbackDetection;
+use quorate_core::types::config::{BootstrapConfig, Config};
 use quorate_core::types::id::{Epoch, NodeId, Term};
 use quorate_core::types::row::{Row, RowKind, RowRange};
-use quorate_core::{Effects, Standing};
+use quorate_core::{Effects, IdentityStatus};
 use quorate_traces::{Fault, FaultKind, FaultRecord, NodeTrace};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The retry delay for a flush that found the disk full.
-const FLUSH_AGAIN: u64 = 20_000;
+const FLUSH_RETRY_DELAY: u64 = 20_000;
 /// The maximum number of inputs that compete for a slow machine's next turn; all but one are deferred again. Further
 /// inputs wait in a queue, or a flood of n messages would take n² events.
-const PUT_OFF_MAX: u32 = 256;
+const DEFERRED_INPUTS_MAX: u32 = 256;
 
 /// The machines of a run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Hosts {
     pub(crate) all: Table<Host, 1>,
     pub(crate) network: Network,
-    pub(crate) founding: Founding,
+    pub(crate) bootstrap: BootstrapConfig,
     pub(crate) config: Config,
-    pub(crate) flying: Flying,
+    pub(crate) in_flight: InFlightCounts,
     /// The queries of the final reads that have already been dropped once, by link, boot and request. `None` while no
     /// queries are to be dropped.
-    pub(crate) asked: Option<BTreeSet<(u32, u32, u64, u64)>>,
+    pub(crate) dropped_queries: Option<BTreeSet<(u32, u32, u64, u64)>>,
     /// The pairs of members that have found their replicas equal since the cluster became idle. `None` before then.
-    pub(in crate::world) same_at_rest: Option<BTreeSet<(u32, NodeId)>>,
+    pub(in crate::world) equal_when_idle: Option<BTreeSet<(u32, NodeId)>>,
     /// Tracks which peers would detect a disk rollback, in runs where one can happen.
-    pub(in crate::world) witnesses: Option<Witnesses>,
+    pub(in crate::world) rollback_detection: Option<RollbackDetection>,
     /// The number of messages delivered.
     pub(crate) deliveries: u64,
     /// The counts of messages sent, whether or not they arrived.
-    pub(crate) sent: Sent,
+    pub(crate) sent: MessageCounts,
     /// The time of healing, and the message counts at that time.
-    pub(crate) healed: (u64, Sent),
+    pub(crate) healed: (u64, MessageCounts),
     /// The arrival time of the last message sent before healing. A fault's effects can last until then.
-    pub(crate) held_until: u64,
+    pub(crate) last_delayed_arrival: u64,
     /// A reusable buffer for a node's effects. Empty between inputs.
     #[serde(skip)]
     pub(crate) effects: Effects,
     /// Whether a configuration service admits joining nodes. Without one, such a node never becomes a member.
-    lets_in: bool,
+    admits_joiners: bool,
     /// The node being recorded, and its trace so far.
     #[serde(skip)]
     pub(crate) recording: Option<(usize, Option<NodeTrace>)>,
@@ -59,45 +59,45 @@ pub(crate) struct Hosts {
 
 /// Counts of the messages in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Flying {
+pub(crate) struct InFlightCounts {
     /// Messages that a request waits for, or that change a node's data.
     pub(crate) foreground: u64,
     /// Messages that periodic protocols send even when the cluster is idle.
     pub(crate) background: u64,
 }
 
-impl Flying {
-    pub(crate) fn of(&mut self, background: bool) -> &mut u64 {
+impl InFlightCounts {
+    pub(crate) fn counter_mut(&mut self, background: bool) -> &mut u64 {
         if background { &mut self.background } else { &mut self.foreground }
     }
 }
 
 /// Returns whether a node may start on an earlier state of its disk without noticing.
-fn may_fall_back(faults: &[FaultRecord]) -> bool {
+fn may_roll_back(faults: &[FaultRecord]) -> bool {
     faults.iter().any(|record| matches!(record.fault, Fault::Rot { .. } | Fault::Restore { marked: false, .. }))
 }
 
 impl Hosts {
     /// Creates the machines, all of them down, and a fault-free network.
-    pub(crate) fn new(cx: &Context, founding: Founding, config: Config) -> Self {
+    pub(crate) fn new(cx: &Context, bootstrap: BootstrapConfig, config: Config) -> Self {
         let shape = &cx.plan.shape;
         let (nodes, seed) = (shape.cluster.machines(), shape.seed);
-        let places = (shape.cluster.racks, shape.cluster.regions);
+        let failure_domains = (shape.cluster.racks, shape.cluster.regions);
         Self {
             all: (0..nodes).map(|node| Host::new(shape, node)).collect(),
-            network: Network::new(seed, nodes, places, &shape.net, &shape.scheduler, &cx.plan.directives),
-            founding,
+            network: Network::new(seed, nodes, failure_domains, &shape.net, &shape.scheduler, &cx.plan.directives),
+            bootstrap,
             config,
-            flying: Flying::default(),
-            asked: None,
-            same_at_rest: None,
-            witnesses: may_fall_back(&cx.plan.faults).then(Witnesses::default),
+            in_flight: InFlightCounts::default(),
+            dropped_queries: None,
+            equal_when_idle: None,
+            rollback_detection: may_roll_back(&cx.plan.faults).then(RollbackDetection::default),
             deliveries: 0,
-            sent: Sent::default(),
-            healed: (0, Sent::default()),
-            held_until: 0,
+            sent: MessageCounts::default(),
+            healed: (0, MessageCounts::default()),
+            last_delayed_arrival: 0,
             effects: Effects::default(),
-            lets_in: shape.service.is_some(),
+            admits_joiners: shape.service.is_some(),
             recording: None,
         }
     }
@@ -112,60 +112,65 @@ impl Hosts {
     }
 
     /// Returns whether the process with this generation is running.
-    pub(crate) fn runs(&self, node: usize, generation: u32) -> bool {
+    pub(crate) fn is_running(&self, node: usize, generation: u32) -> bool {
         self.all[node].running().is_some() && self.all[node].generation == generation
     }
 
     /// Returns whether every machine is still on its first process.
-    pub(crate) fn nobody_died(&self) -> bool {
+    pub(crate) fn has_had_no_crash(&self) -> bool {
         self.all.iter().all(|host| host.generation == 0)
     }
 
     /// Returns whether a node is currently a full member.
     pub(crate) fn is_member(&self, node: usize) -> bool {
         let running = self.all[node].running();
-        running.is_some_and(|running| running.node.standing() == Standing::Member)
+        running.is_some_and(|running| running.node.standing() == IdentityStatus::Member)
     }
 
     /// Returns whether a node may be permanently unavailable.
-    pub(crate) fn is_out(&self, node: usize) -> bool {
+    pub(crate) fn may_be_lost(&self, node: usize) -> bool {
         let standing = self.all[node].running().map(|running| running.node.standing());
         // A node restored from a backup taken before bootstrap waits for all bootstrap nodes again, one of which may be
         // gone.
-        let waits_again = standing == Some(Standing::Founding) && self.all[node].harmed;
-        self.is_gone(node) || waits_again && (0..self.len()).any(|other| self.is_gone(other))
+        let waits_for_bootstrap = standing == Some(IdentityStatus::Founding) && self.all[node].is_disk_damaged;
+        self.is_gone(node) || waits_for_bootstrap && (0..self.len()).any(|other| self.is_gone(other))
     }
 
     fn is_gone(&self, node: usize) -> bool {
         let host = &self.all[node];
         match host.running().map(|running| running.node.standing()) {
-            Some(Standing::Joining) => !self.lets_in,
-            Some(Standing::Blank(_)) => true,
-            Some(Standing::Starting | Standing::Founding | Standing::Returning | Standing::Member) => false,
+            Some(IdentityStatus::Joining) => !self.admits_joiners,
+            Some(IdentityStatus::Blank(_)) => true,
+            Some(
+                IdentityStatus::Starting
+                | IdentityStatus::Founding
+                | IdentityStatus::Returning
+                | IdentityStatus::Member,
+            ) => false,
             None => host.is_given_up() || !host.is_created,
         }
     }
 
     /// Returns whether a replica can serve `row`: neither the node nor the row is permanently lost.
-    pub(crate) fn has(&self, home: usize, row: &Row) -> bool {
-        let is_chained = self.is_chain(home, row.range);
+    pub(crate) fn can_serve_row(&self, replica: usize, row: &Row) -> bool {
+        let is_chained = self.is_chain(replica, row.range);
         // A chain's data is unusable without its update log.
         let updates = RowRange { kind: RowKind::Chain, ..row.range };
-        let tree = self.all[home].tree();
-        !(self.is_out(home) || tree.is_damaged(row) || is_chained && tree.is_damaged_in(updates))
+        let tree = self.all[replica].tree();
+        !(self.may_be_lost(replica) || tree.is_damaged(row) || is_chained && tree.is_damaged_in(updates))
     }
 
     /// Returns whether a replica will never hold a complete partition, because the node is permanently unavailable or
     /// rows of any kind are damaged.
-    pub(crate) fn lacks(&self, home: usize, range: RowRange) -> bool {
-        let is_chained = self.is_chain(home, range);
+    pub(crate) fn is_partition_incomplete(&self, replica: usize, range: RowRange) -> bool {
+        let is_chained = self.is_chain(replica, range);
         let kinds = RowKind::ALL.into_iter().filter(|kind| *kind != RowKind::Chain || is_chained);
-        let tree = self.all[home].tree();
-        self.is_out(home) || kinds.map(|kind| RowRange { kind, ..range }).any(|range| tree.is_damaged_in(range))
+        let tree = self.all[replica].tree();
+        self.may_be_lost(replica) || kinds.map(|kind| RowRange { kind, ..range }).any(|range| tree.is_damaged_in(range))
     }
 
-    fn is_chain(&self, home: usize, range: RowRange) -> bool {
-        let cluster = self.all[home].cluster();
+    fn is_chain(&self, replica: usize, range: RowRange) -> bool {
+        let cluster = self.all[replica].cluster();
         cluster.is_some_and(|cluster| cluster.is_chain(range.group))
     }
 
@@ -176,26 +181,26 @@ impl Hosts {
 
     /// Returns the node that considers itself Raft leader in the highest term.
     pub(crate) fn leader(&self) -> Option<u32> {
-        let led = self.all.iter().filter_map(|host| {
+        let leaders = self.all.iter().filter_map(|host| {
             let (term, leader) = host.running()?.node.leader();
             (leader == Some(host.id)).then_some((term, host.id.0 - 1))
         });
-        led.max().map(|(_, leader)| leader)
+        leaders.max().map(|(_, leader)| leader)
     }
 
     /// Returns whether the nodes run Raft elections, even if there is no leader at the moment.
-    pub(crate) fn elect(&self) -> bool {
+    pub(crate) fn uses_elections(&self) -> bool {
         self.all.iter().filter_map(Host::running).any(|running| running.node.leader().0 > Term(self.config.epochs_from))
     }
 
     /// Returns whether every bootstrap node has been a full member. Before that, disk damage would block bootstrap
     /// forever.
-    pub(crate) fn is_founded(&self) -> bool {
-        self.all.iter().all(|host| host.was_member || !host.is_founder)
+    pub(crate) fn is_bootstrapped(&self) -> bool {
+        self.all.iter().all(|host| host.was_member || !host.is_bootstrap_node)
     }
 
     /// Returns the first full member at or after index `from`, wrapping around. Other nodes cannot coordinate requests.
-    pub(crate) fn coordinator(&self, from: usize) -> Option<NodeId> {
+    pub(crate) fn next_member(&self, from: usize) -> Option<NodeId> {
         let nodes = self.len();
         let around = (0..nodes).map(|step| (from + step) % nodes);
         around.into_iter().find(|&node| self.is_member(node)).map(|node| NodeId(node as u32 + 1))
@@ -204,25 +209,25 @@ impl Hosts {
     /// Returns `event` if its machine can handle it now. Otherwise drops it if its process is gone, or queues or
     /// reschedules it.
     pub(crate) fn admit(&mut self, cx: &mut Context, event: Event) -> Option<Event> {
-        let Some((node, generation)) = event.taker() else { return Some(event) };
+        let Some((node, generation)) = event.recipient() else { return Some(event) };
         let host = &self.all[node];
         if generation.is_some_and(|generation| host.generation != generation) {
             return None;
         }
         // A paused node handles all its events when it resumes.
         if host.paused_until.is_some() {
-            cx.mattered(FaultKind::Pause);
+            cx.fault_had_effect(FaultKind::Pause);
             self.all[node].backlog.push_back(event);
             return None;
         }
         if host.is_slow()
-            && let Some(later) = self.all[node].busy(cx.now)
+            && let Some(later) = self.all[node].busy_until(cx.now)
         {
-            cx.mattered(FaultKind::SlowNode);
+            cx.fault_had_effect(FaultKind::SlowNode);
             let host = &mut self.all[node];
-            match host.put_off > PUT_OFF_MAX && host.running().is_some() {
+            match host.deferred_inputs > DEFERRED_INPUTS_MAX && host.running().is_some() {
                 true => host.backlog.push_back(event),
-                false => cx.at(later, node, event),
+                false => cx.schedule_at(later, node, event),
             }
             return None;
         }
@@ -230,7 +235,7 @@ impl Hosts {
             // Release one queued event for each one accepted, or all of them once the machine is no longer slow.
             let host = &mut self.all[node];
             let count = if host.is_slow() { 1 } else { host.backlog.len() };
-            host.backlog.drain(..count).for_each(|event| cx.at(cx.now, node, event));
+            host.backlog.drain(..count).for_each(|event| cx.schedule_at(cx.now, node, event));
         }
         Some(event)
     }
@@ -238,7 +243,7 @@ impl Hosts {
     pub(crate) fn pause(&mut self, cx: &mut Context, node: usize, until: u64) {
         let host = &mut self.all[node];
         host.paused_until = Some(host.paused_until.unwrap_or(0).max(until));
-        cx.at(until, node, Event::Resume { node: node as u32 });
+        cx.schedule_at(until, node, Event::Resume { node: node as u32 });
     }
 
     pub(crate) fn resume(&mut self, cx: &mut Context, node: usize) {
@@ -249,18 +254,18 @@ impl Hosts {
         host.paused_until = None;
         // The queued events all become due at once, in arbitrary order.
         for event in std::mem::take(&mut host.backlog) {
-            cx.at(cx.now, node, event);
+            cx.schedule_at(cx.now, node, event);
         }
     }
 
     /// Starts the bootstrap nodes, and schedules the first start of the machines that join later.
-    pub(crate) fn begin(&mut self, cx: &mut Context) {
-        let founders = cx.plan.shape.cluster.nodes as usize;
-        for node in founders..self.len() {
-            let at = cx.plan.shape.cluster.joins[node - founders];
-            cx.at(at, node, Event::Restart { node: node as u32, generation: 0 });
+    pub(crate) fn start_all(&mut self, cx: &mut Context) {
+        let bootstrap_nodes = cx.plan.shape.cluster.nodes as usize;
+        for node in bootstrap_nodes..self.len() {
+            let at = cx.plan.shape.cluster.joins[node - bootstrap_nodes];
+            cx.schedule_at(at, node, Event::Restart { node: node as u32, generation: 0 });
         }
-        (0..founders).for_each(|node| self.start(cx, node));
+        (0..bootstrap_nodes).for_each(|node| self.start(cx, node));
     }
 
     /// Starts a process on a machine that is down, unless its generation has changed since the restart was scheduled.
@@ -277,65 +282,65 @@ impl Hosts {
         if let Process::Up(running) = process {
             if disk.is_full() {
                 // Tables need disk space too. Their data stays in memory and in the WAL, and the flush is retried.
-                cx.mark("host: flush postponed because the disk is full");
+                cx.hit_coverage_point("host: flush postponed because the disk is full");
                 running.store.set_full(true);
-                let again = Event::Flushed { node: node as u32, generation: *generation, position };
-                return cx.at(cx.now + FLUSH_AGAIN, node, again);
+                let retry = Event::Flushed { node: node as u32, generation: *generation, position };
+                return cx.schedule_at(cx.now + FLUSH_RETRY_DELAY, node, retry);
             }
             running.flushed(position, disk);
         }
-        self.note_reached(cx, node);
+        self.collect_coverage(cx, node);
     }
 
     /// Ends all faults on machines and links, and schedules a restart of the machines that are down.
     pub(crate) fn heal(&mut self, cx: &mut Context) {
         self.network.heal();
         for node in 0..self.len() {
-            self.make_room(cx, node);
+            self.free_disk_space(cx, node);
             let host = &mut self.all[node];
             host.disk.set_lying(false);
             host.disk.disarm();
-            host.slow_by = 0;
+            host.extra_disk_latency = 0;
             host.slow_inputs = (0, 0);
             host.pending_crash = None;
-            host.clock.mend(cx.now);
+            host.clock.correct(cx.now);
             if host.paused_until.is_some() {
                 host.paused_until = Some(cx.now);
                 self.resume(cx, node);
             }
             let host = &mut self.all[node];
             if host.running().is_none() && host.is_created {
-                let (generation, later) = (host.generation, host.stream.below(10_000));
-                cx.at(cx.now + later, node, Event::Restart { node: node as u32, generation });
+                let (generation, later) = (host.generation, host.rng.below(10_000));
+                cx.schedule_at(cx.now + later, node, Event::Restart { node: node as u32, generation });
             }
         }
     }
 
     /// Returns whether `node` is a running member with no hints left to replay.
-    pub(crate) fn keeps_nothing_for_others(&self, node: NodeId) -> bool {
+    pub(crate) fn has_replayed_all_hints(&self, node: NodeId) -> bool {
         let node = node.0 as usize - 1;
         self.is_member(node) && self.all[node].running().is_some_and(|running| running.node.hints().is_empty())
     }
 
     /// Returns whether the cluster is quiescent: no foreground messages are in flight, and no node has work pending.
     /// Periodic traffic does not count.
-    pub(crate) fn are_at_rest(&self) -> bool {
+    pub(crate) fn is_quiescent(&self) -> bool {
         let idle = |host: &Host| host.running().is_none_or(|running| running.is_idle());
-        self.flying.foreground == 0 && self.all.iter().all(idle) && !self.hints_wait()
+        self.in_flight.foreground == 0 && self.all.iter().all(idle) && !self.has_pending_hints()
     }
 
     /// Returns whether any node holds hints for a replica that could accept them, or may still have to store some.
-    fn hints_wait(&self) -> bool {
-        if self.all.iter().filter_map(Host::running).any(|running| running.node.is_trailing()) {
+    fn has_pending_hints(&self) -> bool {
+        if self.all.iter().filter_map(Host::running).any(|running| running.node.has_background_writes()) {
             return true;
         }
-        let keepers = self.all.iter().enumerate().filter(|(keeper, _)| self.is_whole(*keeper));
-        let homes = keepers.filter_map(|(_, host)| Some(host.running()?.node.hints())).flatten();
-        homes.into_iter().any(|(home, _)| self.is_whole(home.0 as usize - 1))
+        let holders = self.all.iter().enumerate().filter(|(holder, _)| self.is_intact_member(*holder));
+        let replicas = holders.filter_map(|(_, host)| Some(host.running()?.node.hints())).flatten();
+        replicas.into_iter().any(|(replica, _)| self.is_intact_member(replica.0 as usize - 1))
     }
 
     /// Returns whether a node is a full member with no damaged rows.
-    pub(crate) fn is_whole(&self, node: usize) -> bool {
+    pub(crate) fn is_intact_member(&self, node: usize) -> bool {
         self.is_member(node) && !self.all[node].tree().is_damaged_anywhere()
     }
 
@@ -344,7 +349,7 @@ impl Hosts {
         use crate::rng::{Purpose, Stream};
         self.network.reseed(seed);
         for (index, host) in self.all.iter_mut().enumerate() {
-            host.stream = Stream::new(seed, Purpose::Disk, index as u64);
+            host.rng = Stream::new(seed, Purpose::Disk, index as u64);
         }
     }
 }

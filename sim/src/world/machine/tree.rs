@@ -26,7 +26,7 @@ pub(crate) struct SimTree {
     live: MapTree,
     flushed: MapTree,
     /// The batches applied since the last flush, oldest first.
-    since: Vec<Shared<TreeBatch>>,
+    unflushed_batches: Vec<Shared<TreeBatch>>,
     damaged: Vec<Damage>,
     /// The losses that the node has written off, each with its log position.
     written_off: Vec<(LogPosition, WrittenOff)>,
@@ -68,24 +68,25 @@ impl SimTree {
     }
 
     /// Returns the damage that has not been written off for `range`.
-    fn losses(&self, range: RowRange) -> impl Iterator<Item = &Damage> {
-        let off = move |damage: &Damage| {
-            let is = |(_, off): &(LogPosition, WrittenOff)| {
-                off.up_to >= damage.number && off.partitions.contains(&(range.group, range.partition))
+    fn active_damage(&self, range: RowRange) -> impl Iterator<Item = &Damage> {
+        let is_written_off = move |damage: &Damage| {
+            let covers = |(_, is_written_off): &(LogPosition, WrittenOff)| {
+                is_written_off.up_to >= damage.number
+                    && is_written_off.partitions.contains(&(range.group, range.partition))
             };
-            self.written_off.iter().any(is)
+            self.written_off.iter().any(covers)
         };
-        self.damaged.iter().filter(move |damage| !range.kind.is_own() && !off(damage))
+        self.damaged.iter().filter(move |damage| !range.kind.is_own() && !is_written_off(damage))
     }
 
     /// Returns whether a row is unreadable.
     pub(crate) fn is_damaged(&self, row: &Row) -> bool {
-        !self.damaged.is_empty() && self.losses(row.range).any(|lost| lost.first <= *row && *row <= lost.last)
+        !self.damaged.is_empty() && self.active_damage(row.range).any(|lost| lost.first <= *row && *row <= lost.last)
     }
 
     /// Returns whether any part of `range` is unreadable.
     pub(crate) fn is_damaged_in(&self, range: RowRange) -> bool {
-        self.losses(range).any(|lost| lost.first.range <= range && range <= lost.last.range)
+        self.active_damage(range).any(|lost| lost.first.range <= range && range <= lost.last.range)
     }
 
     /// Returns whether any row is unreadable.
@@ -106,26 +107,26 @@ impl SimTree {
 
     /// Returns the number of batches that a crash may undo.
     pub(crate) fn unflushed(&self) -> usize {
-        self.since.len()
+        self.unflushed_batches.len()
     }
 
     /// Records that everything through `position` is on disk and survives a crash.
     pub(crate) fn flushed(&mut self, position: LogPosition) {
-        let covered = self.since.iter().take_while(|batch| batch.applied <= position).count();
+        let covered = self.unflushed_batches.iter().take_while(|batch| batch.applied <= position).count();
         self.flush(covered);
     }
 
     /// Simulates a crash that keeps only the first `kept` batches since the last flush.
-    pub(crate) fn throw_back(&mut self, kept: usize) {
-        self.flush(kept.min(self.since.len()));
-        self.since.clear();
+    pub(crate) fn roll_back(&mut self, kept: usize) {
+        self.flush(kept.min(self.unflushed_batches.len()));
+        self.unflushed_batches.clear();
         self.live = self.flushed.clone();
         let applied = self.live.applied();
         self.written_off.retain(|(at, _)| *at <= applied);
     }
 
     fn flush(&mut self, count: usize) {
-        for batch in self.since.drain(..count) {
+        for batch in self.unflushed_batches.drain(..count) {
             self.flushed.change(batch.into_inner());
         }
     }
@@ -138,11 +139,13 @@ impl Tree for SimTree {
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
         let piece = self.live.scan(range, after, bytes_max)?;
-        let behind = |row: &Row| (row.range, Some(&row.key)) > (range, after);
-        let within = |row: &Row| {
+        let is_after_start = |row: &Row| (row.range, Some(&row.key)) > (range, after);
+        let is_before_end = |row: &Row| {
             row.range < range || (row.range == range && piece.resume.as_ref().is_none_or(|end| row.key <= *end))
         };
-        match !self.damaged.is_empty() && self.losses(range).any(|lost| behind(&lost.last) && within(&lost.first)) {
+        match !self.damaged.is_empty()
+            && self.active_damage(range).any(|lost| is_after_start(&lost.last) && is_before_end(&lost.first))
+        {
             true => Err(StoreError::Corrupt),
             false => Ok(piece),
         }
@@ -150,7 +153,7 @@ impl Tree for SimTree {
 
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         self.live.change(batch.clone());
-        self.since.push(Shared::new(batch));
+        self.unflushed_batches.push(Shared::new(batch));
         Ok(())
     }
 
@@ -159,14 +162,14 @@ impl Tree for SimTree {
     }
 
     fn lost(&self) -> Vec<LostRows> {
-        let is_over =
+        let is_active =
             |damage: &&Damage| !self.written_off.iter().any(|(_, off)| off.is_all && off.up_to >= damage.number);
         let lost = |Damage { number, first, last }: &Damage| LostRows {
             number: *number,
             first: first.encode(),
             last: last.encode(),
         };
-        self.damaged.iter().filter(is_over).map(lost).collect()
+        self.damaged.iter().filter(is_active).map(lost).collect()
     }
 
     fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
@@ -180,9 +183,14 @@ impl Tree for SimTree {
         }
         let has_value =
             |row: &&Row| self.live.value(row).and_then(RowValue::record).is_some_and(|held| !held.is_deleted());
-        let keys_more = -(lost.iter().filter(|row| row.range.kind == RowKind::Data).filter(has_value).count() as i64);
+        let key_count_delta =
+            -(lost.iter().filter(|row| row.range.kind == RowKind::Data).filter(has_value).count() as i64);
         self.written_off.push((at, off.clone()));
-        self.apply(TreeBatch { rows: lost.into_iter().map(|row| (row, None)).collect(), applied: at, keys_more })
+        self.apply(TreeBatch {
+            rows: lost.into_iter().map(|row| (row, None)).collect(),
+            applied: at,
+            keys_more: key_count_delta,
+        })
     }
 }
 
@@ -208,25 +216,25 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_leaves_any_cut_since_the_last_flush() {
+    fn crash_keeps_any_prefix_of_unflushed_batches() {
         let mut tree = SimTree::default();
-        let mut cuts = vec![];
+        let mut states = vec![];
         for (at, keys) in [(1, &["a"][..]), (2, &["b"]), (3, &["c", "a"]), (4, &["b"])] {
             tree.apply(batch(at, keys)).unwrap();
-            cuts.push(tree.live.clone());
+            states.push(tree.live.clone());
         }
         tree.flushed(LogPosition(1));
         assert_eq!(tree.unflushed(), 3);
-        for (kept, cut) in cuts.iter().enumerate().take(4) {
-            let mut thrown = tree.clone();
-            thrown.throw_back(kept);
-            assert_eq!((&thrown.live, thrown.cut().unwrap()), (cut, cut.applied()));
-            assert_eq!(thrown.unflushed(), 0);
+        for (kept, state) in states.iter().enumerate().take(4) {
+            let mut crashed = tree.clone();
+            crashed.roll_back(kept);
+            assert_eq!((&crashed.live, crashed.cut().unwrap()), (state, state.applied()));
+            assert_eq!(crashed.unflushed(), 0);
         }
     }
 
     #[test]
-    fn a_clone_keeps_what_it_had_when_the_other_goes_on() {
+    fn clone_is_unaffected_by_later_writes() {
         let mut tree = SimTree::default();
         tree.apply(batch(1, &["a", "b", "c"])).unwrap();
         let before = tree.clone();

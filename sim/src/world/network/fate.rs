@@ -14,7 +14,7 @@ pub(crate) fn kind_of(body: &Body) -> u8 {
 
 /// The stable identifier of a message: its link, its kind, and its number among that kind on that link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Name {
+pub(crate) struct MessageId {
     /// The sender's zero-based index.
     pub(crate) from: u32,
     /// The receiver's zero-based index.
@@ -25,9 +25,9 @@ pub(crate) struct Name {
     pub(crate) count: u32,
 }
 
-impl Name {
+impl MessageId {
     /// Converts the identifier to the form used in traces.
-    pub(crate) fn public(&self) -> quorate_traces::MessageName {
+    pub(crate) fn to_trace_name(&self) -> quorate_traces::MessageName {
         quorate_traces::MessageName {
             from: quorate_core::types::id::NodeId(self.from + 1),
             to: quorate_core::types::id::NodeId(self.to + 1),
@@ -39,13 +39,13 @@ impl Name {
 
 /// The delivery outcome of one message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Fate {
+pub(crate) struct DeliveryOutcome {
     /// The arrival time, or `None` if it is lost.
     pub(crate) first: Option<u64>,
     /// The arrival time of a duplicate, if any.
     pub(crate) second: Option<u64>,
     /// The bit that is flipped in the first copy, modulo the message length.
-    pub(crate) flipped: Option<u64>,
+    pub(crate) flipped_bit: Option<u64>,
     /// The fault with the greatest effect on the message.
-    pub(crate) because: Option<FaultKind>,
+    pub(crate) cause: Option<FaultKind>,
 }

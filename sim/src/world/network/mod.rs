@@ -13,17 +13,17 @@
 mod fate;
 mod impairments;
 
-pub(crate) use fate::{Fate, KINDS, Name, kind_of};
+pub(crate) use fate::{DeliveryOutcome, KINDS, MessageId, kind_of};
 pub(crate) use impairments::Impairments;
 
-use crate::rng::{Dice, Purpose, Stream};
+use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_traces::{Act, Directive, FaultKind, MessageName, NetworkPlan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum queueing delay in microseconds. A message that would wait longer is dropped, as by a full buffer.
-const QUEUE_MAX: u64 = 1_000_000;
+const QUEUE_DELAY_MAX_MICROS: u64 = 1_000_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Link {
@@ -32,7 +32,7 @@ struct Link {
     last_arrival: u64,
     busy_until: u64,
     /// The value of `counts` at the last connection reset.
-    broken_at: Box<[u32]>,
+    counts_at_reset: Box<[u32]>,
 }
 
 /// All links between the nodes.
@@ -44,13 +44,13 @@ pub(crate) struct Network {
     plan: Arc<NetworkPlan>,
     racks: u32,
     regions: u32,
-    held_back: Option<(u32, u64)>,
+    scheduler_delay: Option<(u32, u64)>,
     links: Vec<Option<Box<Link>>>,
-    decided: BTreeMap<Name, (Act, u64)>,
+    directives_by_message: BTreeMap<MessageId, (Act, u64)>,
     /// The number of directives that have matched a message.
     pub(crate) matched: u64,
     /// The random drops and duplications of individual messages, if recording is enabled.
-    pub(crate) noted: Option<Vec<(Name, Act, u64)>>,
+    pub(crate) recorded_decisions: Option<Vec<(MessageId, Act, u64)>>,
     /// The active network faults.
     pub(crate) impairments: Impairments,
 }
@@ -65,7 +65,7 @@ impl Network {
         scheduler: &Scheduler,
         directives: &[Directive],
     ) -> Self {
-        let held_back = match *scheduler {
+        let scheduler_delay = match *scheduler {
             Scheduler::DelayBounded { per_million, by } => Some((per_million, by)),
             Scheduler::Latency | Scheduler::Uniform { .. } | Scheduler::Pct { .. } => None,
         };
@@ -75,33 +75,33 @@ impl Network {
             plan: Arc::new(plan.clone()),
             racks: racks.max(1),
             regions: regions.max(1),
-            held_back,
+            scheduler_delay,
             links: vec![None; (nodes * nodes) as usize],
-            decided: BTreeMap::new(),
+            directives_by_message: BTreeMap::new(),
             matched: 0,
-            noted: None,
+            recorded_decisions: None,
             impairments: Impairments::new(nodes),
         };
-        directives.iter().for_each(|directive| network.direct(directive));
+        directives.iter().for_each(|directive| network.add_directive(directive));
         network
     }
 
     /// Adds a directive for a message that has not been sent yet. A kind unknown to this build matches nothing.
-    pub(crate) fn direct(&mut self, directive: &Directive) {
+    pub(crate) fn add_directive(&mut self, directive: &Directive) {
         let message = &directive.message;
         let kind = KINDS.iter().position(|&kind| kind == message.kind);
-        let ends = message.from.0.checked_sub(1).zip(message.to.0.checked_sub(1));
-        if let (Some(kind), Some((from, to))) = (kind, ends) {
-            let name = Name { from, to, kind: kind as u8, count: message.count };
-            self.decided.insert(name, (directive.act, directive.by.unwrap_or(0)));
+        let endpoints = message.from.0.checked_sub(1).zip(message.to.0.checked_sub(1));
+        if let (Some(kind), Some((from, to))) = (kind, endpoints) {
+            let name = MessageId { from, to, kind: kind as u8, count: message.count };
+            self.directives_by_message.insert(name, (directive.act, directive.by.unwrap_or(0)));
         }
     }
 
     /// Returns whether the message has been sent, even if it was lost.
     pub(crate) fn has_sent(&self, message: &MessageName) -> bool {
         let kind = KINDS.iter().position(|&kind| kind == message.kind);
-        let ends = message.from.0.checked_sub(1).zip(message.to.0.checked_sub(1));
-        let (Some(kind), Some((from, to))) = (kind, ends) else { return false };
+        let endpoints = message.from.0.checked_sub(1).zip(message.to.0.checked_sub(1));
+        let (Some(kind), Some((from, to))) = (kind, endpoints) else { return false };
         let link = self.links.get(self.link(from, to) as usize).and_then(Option::as_ref);
         link.is_some_and(|link| link.counts[kind] >= message.count)
     }
@@ -110,7 +110,7 @@ impl Network {
     /// all progress.
     pub(crate) fn heal(&mut self) {
         self.impairments.clear();
-        self.held_back = None;
+        self.scheduler_delay = None;
     }
 
     /// Reseeds the random streams of all links.
@@ -125,7 +125,14 @@ impl Network {
     }
 
     /// Sends a message of `bytes` bytes at time `now`, and returns its name and delivery.
-    pub(crate) fn send(&mut self, now: u64, from: u32, to: u32, kind: u8, bytes: usize) -> (Name, Fate) {
+    pub(crate) fn send(
+        &mut self,
+        now: u64,
+        from: u32,
+        to: u32,
+        kind: u8,
+        bytes: usize,
+    ) -> (MessageId, DeliveryOutcome) {
         let index = from * self.nodes + to;
         let seed = self.seed;
         let link = self.links[index as usize].get_or_insert_with(|| {
@@ -135,14 +142,14 @@ impl Network {
                 counts: [0; KINDS.len()].into(),
                 last_arrival: 0,
                 busy_until: 0,
-                broken_at: [0; KINDS.len()].into(),
+                counts_at_reset: [0; KINDS.len()].into(),
             })
         });
         link.counts[usize::from(kind)] += 1;
-        let name = Name { from, to, kind, count: link.counts[usize::from(kind)] };
+        let name = MessageId { from, to, kind, count: link.counts[usize::from(kind)] };
         // Consume exactly one word per message, regardless of the active faults.
-        let mut dice = Dice(link.stream.word());
-        let mut at = now + dice.latency(&self.plan.latency).max(1);
+        let mut rng = SplitMix(link.stream.next_u64());
+        let mut at = now + rng.latency(&self.plan.latency).max(1);
         let rack = |node: u32| node % self.racks;
         if rack(from) != rack(to) {
             at += self.plan.rack_penalty;
@@ -151,9 +158,9 @@ impl Network {
             at += self.plan.region_penalty;
         }
         let impairments = &self.impairments;
-        at += impairments.slowed(index);
-        if let Some((per_million, by)) = self.held_back
-            && dice.chance(per_million)
+        at += impairments.extra_latency(index);
+        if let Some((per_million, by)) = self.scheduler_delay
+            && rng.with_probability_ppm(per_million)
         {
             at += by;
         }
@@ -164,68 +171,68 @@ impl Network {
         if let Some(limit) = limit {
             let sending = bytes as u64 * 1_000_000 / limit.max(1);
             let sent = link.busy_until.max(now) + sending;
-            is_full = sent - now > QUEUE_MAX;
+            is_full = sent - now > QUEUE_DELAY_MAX_MICROS;
             if !is_full {
                 link.busy_until = sent;
                 at += sent - now;
             }
         }
-        let mut fate = Fate { first: Some(at), ..Fate::default() };
+        let mut delivery = DeliveryOutcome { first: Some(at), ..DeliveryOutcome::default() };
         if throttle.is_some() {
-            fate.because = Some(FaultKind::Throttle);
+            delivery.cause = Some(FaultKind::Throttle);
         }
-        if impairments.slowed(index) > 0 {
-            fate.because = Some(FaultKind::SlowLink);
+        if impairments.extra_latency(index) > 0 {
+            delivery.cause = Some(FaultKind::SlowLink);
         }
         if is_full {
-            fate = Fate { because: fate.because, ..Fate::default() };
+            delivery = DeliveryOutcome { cause: delivery.cause, ..DeliveryOutcome::default() };
         } else {
-            impairments.touch(&mut fate, (kind, bytes), &mut dice, now);
+            impairments.apply(&mut delivery, (kind, bytes), &mut rng, now);
         }
-        if let Some(noted) = &mut self.noted
-            && let Some((act, by)) = decided_by_rates(&fate, at)
+        if let Some(recorded_decisions) = &mut self.recorded_decisions
+            && let Some((act, by)) = equivalent_directive(&delivery, at)
         {
-            noted.push((name, act, by));
+            recorded_decisions.push((name, act, by));
         }
-        if let Some(&(act, by)) = self.decided.get(&name) {
+        if let Some(&(act, by)) = self.directives_by_message.get(&name) {
             self.matched += 1;
-            direct(&mut fate, act, by, at);
+            apply_directive(&mut delivery, act, by, at);
         }
-        if let Some(kind) = impairments.cut(index) {
-            fate = Fate { because: Some(kind), ..Fate::default() };
+        if let Some(kind) = impairments.blocking_fault(index) {
+            delivery = DeliveryOutcome { cause: Some(kind), ..DeliveryOutcome::default() };
         }
         if self.plan.fifo
-            && let Some(first) = &mut fate.first
+            && let Some(first) = &mut delivery.first
         {
             *first = (*first).max(link.last_arrival + 1);
             link.last_arrival = *first;
         }
-        (name, fate)
+        (name, delivery)
     }
 
     /// Resets the connection between two nodes. Messages in flight are lost, but replayed duplicates may still arrive.
-    pub(crate) fn break_connection(&mut self, a: u32, b: u32) {
+    pub(crate) fn reset_connection(&mut self, a: u32, b: u32) {
         for index in [self.link(a, b), self.link(b, a)] {
             if let Some(link) = &mut self.links[index as usize] {
-                link.broken_at.copy_from_slice(&link.counts);
+                link.counts_at_reset.copy_from_slice(&link.counts);
             }
         }
     }
 
     /// Returns whether the message was sent before the last reset of its connection.
-    pub(crate) fn was_broken(&self, name: &Name) -> bool {
+    pub(crate) fn was_sent_before_reset(&self, name: &MessageId) -> bool {
         let link = &self.links[self.link(name.from, name.to) as usize];
-        link.as_ref().is_some_and(|link| name.count <= link.broken_at[usize::from(name.kind)])
+        link.as_ref().is_some_and(|link| name.count <= link.counts_at_reset[usize::from(name.kind)])
     }
 
     /// Returns the fault that blocks the message's link at its arrival, if any.
-    pub(crate) fn cut_at_arrival(&self, name: &Name) -> Option<FaultKind> {
-        self.impairments.cut(name.from * self.nodes + name.to)
+    pub(crate) fn partition_at_arrival(&self, name: &MessageId) -> Option<FaultKind> {
+        self.impairments.blocking_fault(name.from * self.nodes + name.to)
     }
 
     /// Returns whether two nodes are partitioned in either direction.
-    pub(crate) fn is_cut(&self, a: u32, b: u32) -> bool {
-        [self.link(a, b), self.link(b, a)].into_iter().any(|link| self.impairments.cut(link).is_some())
+    pub(crate) fn is_partitioned(&self, a: u32, b: u32) -> bool {
+        [self.link(a, b), self.link(b, a)].into_iter().any(|link| self.impairments.blocking_fault(link).is_some())
     }
 
     /// Returns the index of a link in the per-link tables.
@@ -235,20 +242,26 @@ impl Network {
 }
 
 /// Converts a random drop or duplication to the equivalent directive.
-fn decided_by_rates(fate: &Fate, at: u64) -> Option<(Act, u64)> {
-    match (fate.because?, fate.second) {
+fn equivalent_directive(delivery: &DeliveryOutcome, at: u64) -> Option<(Act, u64)> {
+    match (delivery.cause?, delivery.second) {
         (FaultKind::Loss | FaultKind::Filter | FaultKind::Corrupt | FaultKind::LargeLost, _) => Some((Act::Drop, 0)),
         (FaultKind::Duplicate | FaultKind::Replay, Some(second)) => Some((Act::Repeat, second - at)),
         _ => None,
     }
 }
 
-fn direct(fate: &mut Fate, act: Act, by: u64, at: u64) {
+fn apply_directive(delivery: &mut DeliveryOutcome, act: Act, by: u64, at: u64) {
     match act {
-        Act::Drop => *fate = Fate::default(),
-        Act::Delay => *fate = Fate { first: Some(at.saturating_add(by)), ..Fate::default() },
-        Act::Repeat => *fate = Fate { first: Some(at), second: Some(at.saturating_add(by.max(1))), ..Fate::default() },
-        Act::Deliver => *fate = Fate { first: Some(at), ..Fate::default() },
+        Act::Drop => *delivery = DeliveryOutcome::default(),
+        Act::Delay => *delivery = DeliveryOutcome { first: Some(at.saturating_add(by)), ..DeliveryOutcome::default() },
+        Act::Repeat => {
+            *delivery = DeliveryOutcome {
+                first: Some(at),
+                second: Some(at.saturating_add(by.max(1))),
+                ..DeliveryOutcome::default()
+            }
+        }
+        Act::Deliver => *delivery = DeliveryOutcome { first: Some(at), ..DeliveryOutcome::default() },
     }
 }
 
@@ -272,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_keeps_its_order_and_datagrams_do_not() {
+    fn only_fifo_links_preserve_order() {
         for fifo in [true, false] {
             let mut network = network(fifo);
             let arrivals: Vec<u64> = (0..50).filter_map(|at| network.send(at, 0, 1, 5, 100).1.first).collect();
@@ -281,23 +294,23 @@ mod tests {
     }
 
     #[test]
-    fn a_directive_meets_its_message_and_no_other() {
+    fn directive_affects_only_its_message() {
         let mut network = network(false);
         let query = KINDS.iter().position(|kind| *kind == "Query").unwrap() as u8;
-        let fates: Vec<bool> = (0..5).map(|at| network.send(at, 0, 1, query, 9).1.first.is_some()).collect();
-        assert_eq!(fates, [true, true, false, true, true]);
+        let delivered: Vec<bool> = (0..5).map(|at| network.send(at, 0, 1, query, 9).1.first.is_some()).collect();
+        assert_eq!(delivered, [true, true, false, true, true]);
         assert_eq!(network.matched, 1);
     }
 
     #[test]
-    fn what_is_switched_on_changes_no_other_draw() {
-        let (mut calm, mut stormy) = (network(false), network(false));
-        stormy.impairments.loss = 500_000;
+    fn enabling_loss_does_not_change_latencies() {
+        let (mut healthy, mut lossy) = (network(false), network(false));
+        lossy.impairments.loss = 500_000;
         let mut lost = 0;
         for at in 0..200 {
-            let (quiet, wet) = (calm.send(at, 0, 2, 5, 10).1, stormy.send(at, 0, 2, 5, 10).1);
-            match wet.first {
-                Some(first) => assert_eq!(quiet.first, Some(first)),
+            let (without_loss, with_loss) = (healthy.send(at, 0, 2, 5, 10).1, lossy.send(at, 0, 2, 5, 10).1);
+            match with_loss.first {
+                Some(first) => assert_eq!(without_loss.first, Some(first)),
                 None => lost += 1,
             }
         }

@@ -5,11 +5,11 @@ use crate::format::read::ReadError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Column {
     Client,
-    Called,
-    Phase,
+    Function,
+    EventType,
     Key,
     Value,
-    Answer,
+    Output,
     Expected,
     Seen,
     Invoke,
@@ -25,7 +25,7 @@ pub(super) enum Column {
 }
 
 /// The accepted names of each column, in lower case and without spaces or units.
-const NAMES: [(Column, &[&str]); 17] = [
+const COLUMN_NAMES: [(Column, &[&str]); 17] = [
     (
         Column::Client,
         &[
@@ -42,11 +42,11 @@ const NAMES: [(Column, &[&str]); 17] = [
             "user",
         ],
     ),
-    (Column::Called, &["op", "operation", "f", "action", "command", "method", "call", "optype", "operationtype"]),
-    (Column::Phase, &["type", "event", "phase"]),
+    (Column::Function, &["op", "operation", "f", "action", "command", "method", "call", "optype", "operationtype"]),
+    (Column::EventType, &["type", "event", "phase"]),
     (Column::Key, &["key", "k", "keyname", "object", "register"]),
     (Column::Value, &["value", "v", "to", "new", "newvalue", "argument", "arg", "input", "val", "writevalue"]),
-    (Column::Answer, &["output", "response", "answer", "returned", "readvalue"]),
+    (Column::Output, &["output", "response", "answer", "returned", "readvalue"]),
     (Column::Expected, &["from", "expected", "old", "oldvalue"]),
     (Column::Seen, &["seen", "actual", "found"]),
     (
@@ -107,11 +107,11 @@ pub(super) fn column(name: &str) -> Option<(Column, Option<&'static str>)> {
     if matches!(lower.as_str(), "" | "-") {
         return Some((Column::Skip, None));
     }
-    let words: Vec<&str> =
-        lower.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
-    let unit = UNITS.into_iter().find(|unit| words.len() > 1 && words.last() == Some(unit));
-    let plain = words[..words.len() - usize::from(unit.is_some())].concat();
-    let column = NAMES.iter().find(|(_, names)| names.contains(&plain.as_str()))?.0;
+    let parts: Vec<&str> =
+        lower.split(|character: char| !character.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    let unit = UNITS.into_iter().find(|unit| parts.len() > 1 && parts.last() == Some(unit));
+    let normalized = parts[..parts.len() - usize::from(unit.is_some())].concat();
+    let column = COLUMN_NAMES.iter().find(|(_, names)| names.contains(&normalized.as_str()))?.0;
     Some((column, unit))
 }
 
@@ -123,32 +123,33 @@ pub(crate) fn is_header(text: &[u8]) -> bool {
 /// Returns the number of lines before the header row, and the row itself. It is the first line, unless a spreadsheet
 /// put title lines above the table.
 pub(super) fn header(text: &[u8]) -> Option<(usize, &[u8])> {
-    const TITLES_MAX: usize = 10;
+    const TITLE_LINES_MAX: usize = 10;
     let end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
     let lines = text.split(|byte| *byte == end).map(<[u8]>::trim_ascii_end).enumerate();
-    let mut lines = lines.filter(|(_, line)| !line.is_empty() && separator_said(line).is_none());
+    let mut lines = lines.filter(|(_, line)| !line.is_empty() && declared_separator(line).is_none());
     let first = lines.next()?;
     // Below a title, every name must be known, because the line could otherwise be a data row.
-    let names_columns = |line: &[u8], all: bool| {
+    let is_header_row = |line: &[u8], all: bool| {
         let line = String::from_utf8_lossy(line);
         SEPARATORS.into_iter().any(|separator| {
             let names = || line.split(char::from(separator)).map(|name| column(name.trim().trim_matches('"')));
             let found: Vec<Column> = names().flatten().map(|(column, _)| column).collect();
             let known = found.iter().filter(|column| **column != Column::Skip).count();
-            let calls = found.iter().any(|column| matches!(column, Column::Called | Column::Phase));
-            calls && if all { known > 2 && names().all(|name| name.is_some()) } else { known > 1 }
+            let has_operation_column =
+                found.iter().any(|column| matches!(column, Column::Function | Column::EventType));
+            has_operation_column && if all { known > 2 && names().all(|name| name.is_some()) } else { known > 1 }
         })
     };
-    if names_columns(first.1, false) {
+    if is_header_row(first.1, false) {
         return Some(first);
     }
-    lines.take(TITLES_MAX).find(|(_, line)| names_columns(line, true))
+    lines.take(TITLE_LINES_MAX).find(|(_, line)| is_header_row(line, true))
 }
 
 pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// Parses the `sep=` line with which spreadsheets declare the separator.
-pub(super) fn separator_said(line: &[u8]) -> Option<u8> {
+pub(super) fn declared_separator(line: &[u8]) -> Option<u8> {
     match line.trim_ascii() {
         [b's', b'e', b'p', b'=', separator] => Some(*separator),
         _ => None,
@@ -161,20 +162,21 @@ pub(super) struct Table {
     pub(super) names: Vec<String>,
     pub(super) unit: Option<&'static str>,
     /// Whether a comma may be the decimal separator.
-    pub(super) comma: bool,
+    pub(super) allows_decimal_comma: bool,
     /// Names of the unknown columns, which are skipped.
-    pub(super) passed_over: Vec<String>,
+    pub(super) skipped_columns: Vec<String>,
 }
 
 impl Table {
-    pub(super) fn new(names: Vec<String>, separator: u8, named_at: u64) -> Result<Self, ReadError> {
+    pub(super) fn new(names: Vec<String>, separator: u8, header_line: u64) -> Result<Self, ReadError> {
         let has = |wanted: Column| names.iter().any(|name| column(name).is_some_and(|(column, _)| column == wanted));
-        let mut passed_over = Vec::new();
-        let is_whole = [Column::Client, Column::Called, Column::Key, Column::Value].into_iter().all(has)
-            && (has(Column::Phase) || [Column::Invoke, Column::Return, Column::Result].into_iter().all(has));
-        let of = |name: &String| {
-            if is_whole && column(name).is_none() {
-                passed_over.push(name.trim().to_string());
+        let mut skipped_columns = Vec::new();
+        let has_all_relevant_columns =
+            [Column::Client, Column::Function, Column::Key, Column::Value].into_iter().all(has)
+                && (has(Column::EventType) || [Column::Invoke, Column::Return, Column::Result].into_iter().all(has));
+        let classify = |name: &String| {
+            if has_all_relevant_columns && column(name).is_none() {
+                skipped_columns.push(name.trim().to_string());
                 return Ok((Column::Skip, None));
             }
             column(name).ok_or_else(|| {
@@ -182,35 +184,37 @@ impl Table {
                     "unknown column \"{}\" (name the columns with --columns, using - for those to skip)",
                     name.trim()
                 );
-                ReadError::at(named_at, reason)
+                ReadError::at(header_line, reason)
             })
         };
-        let known: Vec<(Column, Option<&'static str>)> = names.iter().map(of).collect::<Result<_, _>>()?;
+        let known: Vec<(Column, Option<&'static str>)> = names.iter().map(classify).collect::<Result<_, _>>()?;
         let mut columns: Vec<Column> = known.iter().map(|(column, _)| *column).collect();
         // Without an operation column, a `type` column holds the operation.
-        if !columns.contains(&Column::Called)
-            && let Some(at) = columns.iter().position(|column| *column == Column::Phase)
+        if !columns.contains(&Column::Function)
+            && let Some(at) = columns.iter().position(|column| *column == Column::EventType)
         {
-            columns[at] = Column::Called;
+            columns[at] = Column::Function;
         }
         // If rows have an invocation time, a `type` column holds the outcome.
         if columns.contains(&Column::Invoke)
-            && let Some(at) = columns.iter().position(|column| *column == Column::Phase)
+            && let Some(at) = columns.iter().position(|column| *column == Column::EventType)
         {
             columns[at] = Column::Result;
         }
         for (at, column) in columns.iter().enumerate() {
             if *column != Column::Skip && columns[..at].contains(column) {
-                return Err(ReadError::at(named_at, format!("the column \"{}\" appears twice", names[at].trim())));
+                return Err(ReadError::at(header_line, format!("the column \"{}\" appears twice", names[at].trim())));
             }
         }
         let is_time = |column: Column| matches!(column, Column::Invoke | Column::Return | Column::Time);
         let mut units: Vec<_> = known.iter().filter(|(column, _)| is_time(*column)).map(|(_, unit)| *unit).collect();
         units.dedup();
         match units.as_slice() {
-            [] => Ok(Table { columns, names, unit: None, comma: separator != b',', passed_over }),
-            [unit] => Ok(Table { columns, names, unit: *unit, comma: separator != b',', passed_over }),
-            _ => Err(ReadError::at(named_at, "the time columns have different units")),
+            [] => Ok(Table { columns, names, unit: None, allows_decimal_comma: separator != b',', skipped_columns }),
+            [unit] => {
+                Ok(Table { columns, names, unit: *unit, allows_decimal_comma: separator != b',', skipped_columns })
+            }
+            _ => Err(ReadError::at(header_line, "the time columns have different units")),
         }
     }
 
@@ -218,7 +222,7 @@ impl Table {
         self.columns.contains(&column)
     }
 
-    pub(super) fn is_events(&self) -> bool {
-        self.has(Column::Phase) && !self.has(Column::Invoke)
+    pub(super) fn holds_events(&self) -> bool {
+        self.has(Column::EventType) && !self.has(Column::Invoke)
     }
 }

@@ -3,7 +3,7 @@
 use super::columns::{SEPARATORS, column, header};
 use crate::Value;
 use crate::format::read::ReadError;
-use crate::history::value::plain_decimal;
+use crate::history::value::normalize_decimal;
 
 pub(super) struct Field {
     pub(super) text: String,
@@ -19,7 +19,7 @@ impl Field {
         if text.is_empty() {
             return Value::Absent;
         }
-        let plain = plain_decimal(text);
+        let plain = normalize_decimal(text);
         match plain.strip_suffix(".0").unwrap_or(&plain).parse() {
             Ok(number) => Value::Int(number),
             Err(_) => Value::text(text),
@@ -41,18 +41,18 @@ impl<'a> Rows<'a> {
 
     /// Guesses the separator from the header row: the one that yields the most known column names, or the most fields
     /// if `columns` is given.
-    pub(super) fn guessed(&self, columns: Option<&str>) -> u8 {
+    pub(super) fn guess_separator(&self, columns: Option<&str>) -> u8 {
         let first = self.bytes.split(|byte| matches!(byte, b'\n' | b'\r')).find(|line| !line.trim_ascii().is_empty());
-        let named = header(self.bytes).filter(|_| columns.is_none()).map(|(_, line)| line).or(first);
-        let first = String::from_utf8_lossy(named.unwrap_or_default());
-        let good = |separator: &u8| {
+        let header_row = header(self.bytes).filter(|_| columns.is_none()).map(|(_, line)| line).or(first);
+        let first = String::from_utf8_lossy(header_row.unwrap_or_default());
+        let score = |separator: &u8| {
             let fields = first.split(char::from(*separator));
             match columns {
                 Some(_) => fields.count(),
                 None => fields.filter(|name| column(name.trim().trim_matches('"')).is_some()).count(),
             }
         };
-        SEPARATORS.into_iter().rev().max_by_key(good).unwrap_or(b',')
+        SEPARATORS.into_iter().rev().max_by_key(score).unwrap_or(b',')
     }
 
     pub(super) fn next_row(&mut self) -> Result<Option<Vec<Field>>, ReadError> {
@@ -63,8 +63,8 @@ impl<'a> Rows<'a> {
         let mut fields = Vec::new();
         loop {
             let number = fields.len() + 1;
-            let wrong = |reason| ReadError::at(begin, format!("{reason} (field {number})"));
-            let (field, last) = self.field().map_err(wrong)?;
+            let error_at = |reason| ReadError::at(begin, format!("{reason} (field {number})"));
+            let (field, last) = self.field().map_err(error_at)?;
             fields.push(field);
             if last {
                 return Ok(Some(fields));

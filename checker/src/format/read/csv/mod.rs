@@ -19,45 +19,45 @@ mod row;
 use std::borrow::Cow;
 
 pub(crate) use columns::is_header;
-use columns::{Column, Table, header, separator_said};
+use columns::{Column, Table, declared_separator, header};
 use fields::{Field, Rows};
 use row::Row;
 
-use super::clock_time::{self, Moment};
-use super::events::{Form, join};
-use super::limits::Room;
-use super::{NilReads, Order, Plain, ReadError, ReadOptions};
+use super::clock_time::{self, RawTime};
+use super::events::{FormatDefaults, pair_events};
+use super::limits::ReadLimits;
+use super::{NilReads, Order, ParsedHistory, ReadError, ReadOptions};
 use crate::history::{History, Meaning, NEVER, Outcome, TIME_MIN};
 
-pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Result<Plain, ReadError> {
+pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
     let mut rows = Rows::new(bytes);
-    if let Some(separator) = separator_said(bytes.split(|byte| *byte == b'\n').next().unwrap_or_default()) {
+    if let Some(separator) = declared_separator(bytes.split(|byte| *byte == b'\n').next().unwrap_or_default()) {
         rows.next_row()?;
         rows.separator = separator;
     } else {
-        rows.separator = rows.guessed(options.columns.as_deref());
+        rows.separator = rows.guess_separator(options.columns.as_deref());
     }
-    let titles = header(bytes).map_or(0, |(before, _)| before as u64);
-    let (names, named_at) = match &options.columns {
+    let title_lines = header(bytes).map_or(0, |(before, _)| before as u64);
+    let (names, header_line) = match &options.columns {
         Some(columns) => (columns.split([',', ';', '\t', '|']).map(|name| name.trim().to_string()).collect(), 0),
         None => loop {
             let line = rows.line;
             let header = rows.next_row()?.ok_or_else(|| ReadError::at(1, "the file is empty"))?;
-            if line > titles && !header.iter().all(|field| field.text.is_empty()) {
+            if line > title_lines && !header.iter().all(|field| field.text.is_empty()) {
                 break (header.into_iter().map(|field| field.text).collect::<Vec<String>>(), line);
             }
         },
     };
-    let table = Table::new(names, rows.separator, named_at)?;
-    let events = table.is_events();
-    let needed: &[(Column, &str)] = if events {
-        &[(Column::Called, "f"), (Column::Client, "process")]
+    let table = Table::new(names, rows.separator, header_line)?;
+    let is_event_table = table.holds_events();
+    let needed: &[(Column, &str)] = if is_event_table {
+        &[(Column::Function, "f"), (Column::Client, "process")]
     } else {
-        &[(Column::Called, "op"), (Column::Invoke, "invoke"), (Column::Return, "return")]
+        &[(Column::Function, "op"), (Column::Invoke, "invoke"), (Column::Return, "return")]
     };
     for (needed, name) in needed {
         if !table.has(*needed) {
-            return Err(ReadError::at(named_at, format!("there is no column \"{name}\"")));
+            return Err(ReadError::at(header_line, format!("there is no column \"{name}\"")));
         }
     }
     let mut notes = Vec::new();
@@ -65,16 +65,19 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Resu
         notes.push(format!("fields separated by '{}'", rows.separator.escape_ascii()));
     }
     if options.columns.is_none()
-        && named_at > 1
-        && separator_said(bytes.split(|byte| *byte == b'\n').next().unwrap_or_default()).is_none()
+        && header_line > 1
+        && declared_separator(bytes.split(|byte| *byte == b'\n').next().unwrap_or_default()).is_none()
     {
-        notes.push(format!("skipped {} lines above the column names", named_at - 1));
+        notes.push(format!("skipped {} lines above the column names", header_line - 1));
     }
-    for name in &table.passed_over {
+    for name in &table.skipped_columns {
         notes.push(format!("skipped column \"{name}\""));
     }
-    let mut read =
-        if events { read_events(&mut rows, &table, options, room) } else { read_operations(&mut rows, &table, room) }?;
+    let mut read = if is_event_table {
+        read_events(&mut rows, &table, options, limits)
+    } else {
+        read_operations(&mut rows, &table, limits)
+    }?;
     read.notes.splice(0..0, notes);
     Ok(read)
 }
@@ -103,35 +106,35 @@ fn for_each_row(
     }
 }
 
-fn read_operations(rows: &mut Rows<'_>, table: &Table, room: &mut Room) -> Result<Plain, ReadError> {
+fn read_operations(rows: &mut Rows<'_>, table: &Table, limits: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
     let mut history = History::new();
-    let (mut moments, mut own) = (Vec::new(), 0u64);
+    let (mut raw_times, mut anonymous_rows) = (Vec::new(), 0u64);
     for_each_row(rows, table, |row, line| {
         let client = row.text(Column::Client);
-        own += u64::from(client.is_empty());
+        anonymous_rows += u64::from(client.is_empty());
         let name = if client.is_empty() { Cow::Owned(format!("line {line}")) } else { client.into() };
         let client = history.client(&name);
         let key = history.key(row.text(Column::Key));
         let (mut operation, times) = row.operation(client, key).map_err(|reason| ReadError::at(line, reason))?;
         operation.line = line as u32;
-        room.take_operation(&operation)?;
-        room.take(size_of::<[Moment; 2]>(), line)?;
-        room.take_names(&history, line)?;
+        limits.charge_operation(&operation)?;
+        limits.charge(size_of::<[RawTime; 2]>(), line)?;
+        limits.charge_names(&history, line)?;
         history.push(operation);
-        moments.push(times);
+        raw_times.push(times);
         Ok(())
     })?;
     let mut notes = Vec::new();
-    if own > 0 {
-        notes.push(format!("{own} rows have no client; each is treated as its own client"));
+    if anonymous_rows > 0 {
+        notes.push(format!("{anonymous_rows} rows have no client; each is treated as its own client"));
     }
-    let all = moments.iter().flat_map(|(invoke, ret)| [Some(invoke), ret.as_ref()]).flatten();
-    let scale = clock_time::Scale::of(all, table.unit);
+    let all = raw_times.iter().flat_map(|(invoke, ret)| [Some(invoke), ret.as_ref()]).flatten();
+    let scale = clock_time::TimeScale::of(all, table.unit);
     history.set_clock(scale.clock());
-    for (operation, (invoke, ret)) in history.operations_mut().iter_mut().zip(moments) {
+    for (operation, (invoke, ret)) in history.operations_mut().iter_mut().zip(raw_times) {
         let line = u64::from(operation.line);
-        let time = |moment: Moment| {
-            let time = scale.time(moment).filter(|time| (TIME_MIN..NEVER).contains(time));
+        let time = |raw_time: RawTime| {
+            let time = scale.time(raw_time).filter(|time| (TIME_MIN..NEVER).contains(time));
             time.ok_or_else(|| ReadError::at(line, "a time is out of range"))
         };
         operation.invoke = time(invoke)?;
@@ -141,28 +144,34 @@ fn read_operations(rows: &mut Rows<'_>, table: &Table, room: &mut Room) -> Resul
         }
         operation.ret = ret.filter(|_| operation.outcome != Outcome::Unknown).unwrap_or(NEVER);
     }
-    Ok(Plain { history, notes })
+    Ok(ParsedHistory { history, notes })
 }
 
-fn read_events(rows: &mut Rows<'_>, table: &Table, options: &ReadOptions, room: &mut Room) -> Result<Plain, ReadError> {
-    let (mut events, mut moments, mut passed_over) = (Vec::new(), Vec::new(), 0);
+fn read_events(
+    rows: &mut Rows<'_>,
+    table: &Table,
+    options: &ReadOptions,
+    limits: &mut ReadLimits,
+) -> Result<ParsedHistory, ReadError> {
+    let (mut events, mut raw_times, mut skipped_events) = (Vec::new(), Vec::new(), 0);
     for_each_row(rows, table, |row, line| {
         match row.event(line).map_err(|reason| ReadError::at(line, reason))? {
-            Some((event, moment)) => {
-                room.take(event.bytes() + size_of::<Moment>(), line)?;
+            Some((event, raw_time)) => {
+                limits.charge(event.bytes() + size_of::<RawTime>(), line)?;
                 events.push(event);
-                moments.push(moment);
+                raw_times.push(raw_time);
             }
-            None => passed_over += 1,
+            None => skipped_events += 1,
         }
         Ok(())
     })?;
-    let scale = clock_time::Scale::of(moments.iter().flatten(), table.unit);
+    let scale = clock_time::TimeScale::of(raw_times.iter().flatten(), table.unit);
     let to_ns = scale.clock().tick_ns();
-    for (event, moment) in events.iter_mut().zip(moments) {
-        event.time = moment.and_then(|moment| scale.time(moment)?.checked_mul(to_ns));
+    for (event, raw_time) in events.iter_mut().zip(raw_times) {
+        event.time = raw_time.and_then(|raw_time| scale.time(raw_time)?.checked_mul(to_ns));
     }
-    let form = Form { nil: NilReads::Absent, meaning: Meaning::default(), passed_over, order: Order::Events };
-    let joined = join(events, form, options, room)?;
-    Ok(Plain { history: joined.history, notes: joined.notes })
+    let defaults =
+        FormatDefaults { nil: NilReads::Absent, meaning: Meaning::default(), skipped_events, order: Order::Events };
+    let paired = pair_events(events, defaults, options, limits)?;
+    Ok(ParsedHistory { history: paired.history, notes: paired.notes })
 }

@@ -3,8 +3,8 @@
 use super::columns::{Column, Table};
 use super::fields::Field;
 use crate::Value;
-use crate::format::read::clock_time::Moment;
-use crate::format::read::events::{Event, More, Phase};
+use crate::format::read::clock_time::RawTime;
+use crate::format::read::events::{Event, EventExtras, Phase};
 use crate::history::{Kind, Level, Operation, Outcome};
 
 pub(super) struct Row<'a> {
@@ -30,34 +30,36 @@ impl<'a> Row<'a> {
     }
 
     /// Returns `reason` with the name of the offending column appended.
-    fn wrong(&self, at: Column, reason: &str) -> String {
+    fn column_error(&self, at: Column, reason: &str) -> String {
         let name = self.table.columns.iter().position(|column| *column == at).map(|at| self.table.names[at].trim());
         format!("{reason} (column {})", name.unwrap_or("?"))
     }
 
-    fn time(&self, wanted: Column) -> Result<Option<Moment>, String> {
+    fn time(&self, wanted: Column) -> Result<Option<RawTime>, String> {
         match self.text(wanted) {
             "" => Ok(None),
-            text => match Moment::read(text, self.table.comma) {
-                Some(moment) => Ok(Some(moment)),
-                None => Err(self.wrong(wanted, &format!("\"{text}\" is not a valid time"))),
+            text => match RawTime::parse(text, self.table.allows_decimal_comma) {
+                Some(raw_time) => Ok(Some(raw_time)),
+                None => Err(self.column_error(wanted, &format!("\"{text}\" is not a valid time"))),
             },
         }
     }
 
     fn kind(&self) -> Result<Kind, String> {
-        let called = self.text(Column::Called).trim_start_matches(':');
-        let plain: String = called.to_ascii_lowercase().chars().filter(|letter| letter.is_alphanumeric()).collect();
-        let kind = match plain.as_str() {
+        let function = self.text(Column::Function).trim_start_matches(':');
+        let normalized: String =
+            function.to_ascii_lowercase().chars().filter(|character| character.is_alphanumeric()).collect();
+        let kind = match normalized.as_str() {
             "r" => Some(Kind::Read),
             "w" => Some(Kind::Write),
             "compareandset" | "compareandswap" => Some(Kind::Cas),
             "increment" => Some(Kind::Add),
-            plain => Kind::from_name(plain.as_bytes()),
+            normalized => Kind::from_name(normalized.as_bytes()),
         };
-        let kind = kind.ok_or_else(|| self.wrong(Column::Called, &format!("unknown operation \"{called}\"")))?;
-        let tells_value = self.table.has(Column::Value) || self.table.has(Column::Answer);
-        if !tells_value && (kind == Kind::Read || !kind.needs_no_value()) {
+        let kind =
+            kind.ok_or_else(|| self.column_error(Column::Function, &format!("unknown operation \"{function}\"")))?;
+        let has_value_column = self.table.has(Column::Value) || self.table.has(Column::Output);
+        if !has_value_column && (kind == Kind::Read || !kind.needs_no_value()) {
             return Err("there is no column \"value\"".to_string());
         }
         Ok(kind)
@@ -69,15 +71,15 @@ impl<'a> Row<'a> {
             "" | "info" | "unknown" | "timeout" | "timed out" | "indeterminate" => Outcome::Unknown,
             "ok" | "success" | "succeeded" | "true" => Outcome::Ok,
             "fail" | "failed" => Outcome::Fail,
-            other => return Err(self.wrong(Column::Result, &format!("unknown result \"{other}\""))),
+            other => return Err(self.column_error(Column::Result, &format!("unknown result \"{other}\""))),
         })
     }
 
     /// Returns the operation's value: from the output column if there is one and the value comes from the result,
     /// otherwise from the value column.
     fn value_of(&self, kind: Kind) -> Value {
-        let answers = kind.learns_its_value() && self.table.has(Column::Answer);
-        self.value(if answers { Column::Answer } else { Column::Value })
+        let uses_output = kind.value_comes_from_result() && self.table.has(Column::Output);
+        self.value(if uses_output { Column::Output } else { Column::Value })
     }
 
     /// Converts the row to an operation. Its times are returned separately, not yet scaled.
@@ -85,14 +87,15 @@ impl<'a> Row<'a> {
         &self,
         client: crate::ClientId,
         key: crate::KeyId,
-    ) -> Result<(Operation, (Moment, Option<Moment>)), String> {
+    ) -> Result<(Operation, (RawTime, Option<RawTime>)), String> {
         let kind = self.kind()?;
-        let invoke =
-            self.time(Column::Invoke)?.ok_or_else(|| self.wrong(Column::Invoke, "the invocation time is missing"))?;
+        let invoke = self
+            .time(Column::Invoke)?
+            .ok_or_else(|| self.column_error(Column::Invoke, "the invocation time is missing"))?;
         let ret = self.time(Column::Return)?;
         let outcome = self.outcome(ret.is_some())?;
         if outcome != Outcome::Unknown && ret.is_none() {
-            return Err(self.wrong(Column::Return, "the operation has an outcome but no return time"));
+            return Err(self.column_error(Column::Return, "the operation has an outcome but no return time"));
         }
         let mut operation = Operation::new(client, key, kind, self.value_of(kind), 0, 0);
         operation.outcome = outcome;
@@ -118,31 +121,31 @@ impl<'a> Row<'a> {
 
     fn level(&self) -> Result<Level, String> {
         let level = self.text(Column::Level);
-        Level::from_name(level).ok_or_else(|| self.wrong(Column::Level, &format!("unknown level \"{level}\"")))
+        Level::from_name(level).ok_or_else(|| self.column_error(Column::Level, &format!("unknown level \"{level}\"")))
     }
 
     /// Converts the row to an event and its time. Returns `None` for a nemesis event.
-    pub(super) fn event(&self, line: u64) -> Result<Option<(Event<'static>, Option<Moment>)>, String> {
+    pub(super) fn event(&self, line: u64) -> Result<Option<(Event<'static>, Option<RawTime>)>, String> {
         let client = self.text(Column::Client);
         if client.trim_start_matches(':') == "nemesis" {
             return Ok(None);
         }
         if client.is_empty() {
-            return Err(self.wrong(Column::Client, "the process is missing"));
+            return Err(self.column_error(Column::Client, "the process is missing"));
         }
-        let phase = self.text(Column::Phase).trim_start_matches(':').to_ascii_lowercase();
+        let phase = self.text(Column::EventType).trim_start_matches(':').to_ascii_lowercase();
         let phase = Phase::from_name(&phase)
-            .ok_or_else(|| self.wrong(Column::Phase, &format!("unknown event type \"{phase}\"")))?;
+            .ok_or_else(|| self.column_error(Column::EventType, &format!("unknown event type \"{phase}\"")))?;
         let kind = self.kind()?;
         let mut value = match phase {
             Phase::Invoke => self.value(Column::Value),
-            Phase::Ended(_) => self.value_of(kind),
+            Phase::Completed(_) => self.value_of(kind),
         };
         if kind == Kind::Cas && self.table.has(Column::Expected) && self.is_given(Column::Expected) {
             value = Value::list(vec![self.value(Column::Expected), value]);
         }
         let given = |column| self.is_given(column).then(|| self.value(column));
-        let more = More {
+        let extras = EventExtras {
             key: self.table.has(Column::Key).then(|| self.text(Column::Key).to_string().into()),
             error: self.is_given(Column::Error).then(|| self.text(Column::Error).to_string()),
             version: given(Column::Version),
@@ -163,7 +166,7 @@ impl<'a> Row<'a> {
             value,
             time: None,
             index,
-            more: Some(Box::new(more)),
+            extras: Some(Box::new(extras)),
         };
         Ok(Some((event, self.time(Column::Time)?)))
     }

@@ -8,9 +8,9 @@ use std::io::{ErrorKind, Read};
 /// Chunk size. One thread scans a chunk, so it should fit in that core's cache.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Chunks per thread in each batch. Also the number of chunks scanned sequentially before the thread pool is started.
-const CHUNKS_EACH: usize = 4;
+const CHUNKS_PER_THREAD: usize = 4;
 /// Approximate maximum memory of a scanned chunk, before its contents are charged to the budget.
-pub(crate) const CHUNK_ROOM: usize = 2 << 20;
+pub(crate) const CHUNK_MEMORY_BYTES: usize = 2 << 20;
 /// Maximum line length. Ample for a 1 MiB value in base64.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
@@ -18,27 +18,27 @@ const LINE_BYTES_MAX: usize = 64 << 20;
 /// `max_concurrent` chunks at a time.
 pub(crate) fn for_each_chunk(
     mut input: impl Read,
-    at_once_max: usize,
+    max_concurrent: usize,
     mut each: impl FnMut(&mut Chunk, u64) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
     // Reuse the buffers for the whole file: faulting in fresh pages costs as much as scanning them.
-    let mut places: Vec<(Text, Chunk)> = Vec::new();
+    let mut buffers: Vec<(ChunkBuffer, Chunk)> = Vec::new();
     let mut rest = Vec::new();
     let (mut lines, mut chunks) = (0, 0);
     let mut ended = false;
     while !ended {
         let mut filled = 0;
-        let at_once = if chunks < CHUNKS_EACH { 1 } else { rayon::current_num_threads() * CHUNKS_EACH };
-        let at_once = at_once.min(at_once_max);
-        while !ended && filled < at_once {
-            if filled == places.len() {
-                places.push(Default::default());
+        let batch_size = if chunks < CHUNKS_PER_THREAD { 1 } else { rayon::current_num_threads() * CHUNKS_PER_THREAD };
+        let batch_size = batch_size.min(max_concurrent);
+        while !ended && filled < batch_size {
+            if filled == buffers.len() {
+                buffers.push(Default::default());
             }
-            ended = places[filled].0.fill(&mut input, &mut rest)?;
+            ended = buffers[filled].0.fill(&mut input, &mut rest)?;
             filled += 1;
         }
         chunks += filled;
-        let filled = &mut places[..filled];
+        let filled = &mut buffers[..filled];
         if let [(text, chunk)] = filled {
             scan(text.bytes(), chunk);
         } else {
@@ -46,7 +46,7 @@ pub(crate) fn for_each_chunk(
         }
         for (_, chunk) in filled {
             each(chunk, lines)?;
-            if let Some((line, reason)) = chunk.failed.take() {
+            if let Some((line, reason)) = chunk.error.take() {
                 return Err(ReadError::at(lines + line, reason));
             }
             lines += chunk.lines;
@@ -57,14 +57,14 @@ pub(crate) fn for_each_chunk(
 
 /// A reusable buffer for the bytes of one chunk.
 #[derive(Default)]
-struct Text {
-    room: Vec<u8>,
+struct ChunkBuffer {
+    buffer: Vec<u8>,
     filled: usize,
 }
 
-impl Text {
+impl ChunkBuffer {
     fn bytes(&self) -> &[u8] {
-        &self.room[..self.filled]
+        &self.buffer[..self.filled]
     }
 
     /// Fills the buffer with `rest` and further input up to a line boundary, and leaves the remainder in `rest`.
@@ -72,22 +72,22 @@ impl Text {
     fn fill(&mut self, input: &mut impl Read, rest: &mut Vec<u8>) -> Result<bool, ReadError> {
         self.filled = 0;
         self.grow(rest.len() + CHUNK_BYTES);
-        self.room[..rest.len()].copy_from_slice(rest);
+        self.buffer[..rest.len()].copy_from_slice(rest);
         self.filled = rest.len();
         rest.clear();
         loop {
             let before = self.filled;
-            while self.filled < self.room.len() {
-                match input.read(&mut self.room[self.filled..]) {
+            while self.filled < self.buffer.len() {
+                match input.read(&mut self.buffer[self.filled..]) {
                     Ok(0) => return Ok(true),
                     Ok(bytes) => self.filled += bytes,
                     Err(error) if error.kind() == ErrorKind::Interrupted => {}
                     Err(error) => return Err(error.into()),
                 }
             }
-            if let Some(at) = self.room[before..].iter().rposition(|byte| *byte == b'\n') {
+            if let Some(at) = self.buffer[before..].iter().rposition(|byte| *byte == b'\n') {
                 self.filled = before + at + 1;
-                rest.extend_from_slice(&self.room[self.filled..]);
+                rest.extend_from_slice(&self.buffer[self.filled..]);
                 return Ok(false);
             }
             if self.filled > LINE_BYTES_MAX {
@@ -98,11 +98,11 @@ impl Text {
     }
 
     fn grow(&mut self, bytes: usize) {
-        if self.room.is_empty() {
+        if self.buffer.is_empty() {
             // Zeroed pages cost nothing until they are touched.
-            self.room = vec![0; bytes];
-        } else if self.room.len() < bytes {
-            self.room.resize(bytes, 0);
+            self.buffer = vec![0; bytes];
+        } else if self.buffer.len() < bytes {
+            self.buffer.resize(bytes, 0);
         }
     }
 }

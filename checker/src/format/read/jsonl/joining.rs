@@ -3,14 +3,14 @@
 
 use super::{Chunk, Item, NO_CLIENT};
 use crate::Value;
-use crate::format::read::limits::Room;
-use crate::format::read::{Order, Plain, ReadError};
+use crate::format::read::limits::ReadLimits;
+use crate::format::read::{Order, ParsedHistory, ReadError};
 use crate::history::value::FastMap;
 use crate::history::{ClientId, Clock, History, KeyId, Kind, NEVER, Operation, OperationId, Outcome, TIME_MIN, Time};
 
 /// The fields present on a completion line. The others are taken from the invocation.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Given {
+pub(crate) struct PresentFields {
     pub(super) key: bool,
     pub(super) value: bool,
     pub(super) expected: bool,
@@ -22,39 +22,44 @@ pub(crate) struct Given {
 }
 
 /// Builds a history from the lines of successive chunks.
-pub(super) struct Joining {
+pub(super) struct HistoryAssembler {
     history: History,
     order: Order,
-    opened: FastMap<ClientId, OperationId>,
+    open_operations: FastMap<ClientId, OperationId>,
     /// Events in file order: the operation, and whether the event is its return.
     events: Vec<(OperationId, bool)>,
     /// Number of lines that hold a complete operation.
-    wholes: u64,
-    own_clients: u64,
+    complete_lines: u64,
+    anonymous_clients: u64,
     comments: u64,
     clock: Option<Clock>,
 }
 
-impl Joining {
+impl HistoryAssembler {
     pub(super) fn new(order: Order) -> Self {
-        Joining {
+        HistoryAssembler {
             history: History::new(),
             order,
-            opened: FastMap::default(),
+            open_operations: FastMap::default(),
             events: Vec::new(),
-            wholes: 0,
-            own_clients: 0,
+            complete_lines: 0,
+            anonymous_clients: 0,
             comments: 0,
             clock: None,
         }
     }
 
-    pub(super) fn take(&mut self, chunk: &mut Chunk, first_line: u64, room: &mut Room) -> Result<(), ReadError> {
+    pub(super) fn add_chunk(
+        &mut self,
+        chunk: &mut Chunk,
+        first_line: u64,
+        budget: &mut ReadLimits,
+    ) -> Result<(), ReadError> {
         let history = &mut self.history;
         let clients: Vec<ClientId> =
             (0..chunk.clients.len()).map(|n| history.client(chunk.clients.name(n as u32))).collect();
         let keys: Vec<KeyId> = (0..chunk.keys.len()).map(|n| history.key(chunk.keys.name(n as u32))).collect();
-        room.take_names(history, first_line + 1)?;
+        budget.charge_names(history, first_line + 1)?;
         self.comments += std::mem::take(&mut chunk.comments);
         history.operations_mut().reserve(chunk.items.len());
         for item in chunk.items.drain(..) {
@@ -67,37 +72,37 @@ impl Joining {
                     self.history.set_clock(clock);
                 }
                 Item::Meaning(meaning) => self.history.set_meaning(meaning),
-                Item::Whole(mut operation) => {
-                    self.wholes += 1;
+                Item::Complete(mut operation) => {
+                    self.complete_lines += 1;
                     operation.line = operation.line.saturating_add(first_line as u32);
                     operation.key = keys[operation.key.0 as usize];
                     operation.client = if operation.client == NO_CLIENT {
-                        self.own_clients += 1;
+                        self.anonymous_clients += 1;
                         self.history.client(&format!("line {}", operation.line))
                     } else {
                         clients[operation.client.0 as usize]
                     };
-                    room.take_operation(&operation)?;
+                    budget.charge_operation(&operation)?;
                     self.history.push(operation);
                 }
                 Item::Invoke(mut operation) => {
                     operation.line = operation.line.saturating_add(first_line as u32);
                     operation.key = keys[operation.key.0 as usize];
                     operation.client = clients[operation.client.0 as usize];
-                    room.take_operation(&operation)?;
+                    budget.charge_operation(&operation)?;
                     self.invoke(operation)?;
                 }
-                Item::Return(operation, given) => {
+                Item::Return(operation, present) => {
                     let line = u64::from(operation.line) + first_line;
                     let client = clients[operation.client.0 as usize];
-                    let key = given.key.then(|| keys[operation.key.0 as usize]);
-                    room.take(operation.bytes_behind(), line)?;
-                    self.end(client, key, operation, given, line)?;
+                    let key = present.key.then(|| keys[operation.key.0 as usize]);
+                    budget.charge(operation.heap_bytes(), line)?;
+                    self.complete(client, key, operation, present, line)?;
                 }
             }
         }
-        if self.own_clients > 0 {
-            room.take_names(&self.history, first_line + 1)?;
+        if self.anonymous_clients > 0 {
+            budget.charge_names(&self.history, first_line + 1)?;
         }
         Ok(())
     }
@@ -106,22 +111,22 @@ impl Joining {
         let (client, line) = (operation.client, u64::from(operation.line));
         let id = self.history.push(operation.unknown());
         self.events.push((id, false));
-        if self.opened.insert(client, id).is_some() {
+        if self.open_operations.insert(client, id).is_some() {
             let name = self.history.client_name(client);
             return Err(ReadError::at(line, format!("client {name} already has an open operation")));
         }
         Ok(())
     }
 
-    fn end(
+    fn complete(
         &mut self,
         client: ClientId,
         key: Option<KeyId>,
-        closing: Operation,
-        given: Given,
+        completion: Operation,
+        present: PresentFields,
         line: u64,
     ) -> Result<(), ReadError> {
-        let Some(id) = self.opened.remove(&client) else {
+        let Some(id) = self.open_operations.remove(&client) else {
             let name = self.history.client_name(client);
             return Err(ReadError::at(line, format!("client {name} has no open operation to complete")));
         };
@@ -130,49 +135,52 @@ impl Joining {
             if self.history.key_name(open).is_empty() {
                 self.history.operations_mut()[id as usize].key = key;
             } else if open != key {
-                let (ended, began) = (self.history.key_name(key), self.history.key_name(open));
+                let (completion_key, invocation_key) = (self.history.key_name(key), self.history.key_name(open));
                 return Err(ReadError::at(
                     line,
-                    format!("the operation completes on key {ended} but was invoked on key {began}"),
+                    format!("the operation completes on key {completion_key} but was invoked on key {invocation_key}"),
                 ));
             }
         }
-        if closing.ret != NEVER {
+        if completion.ret != NEVER {
             self.events.push((id, true));
         }
-        let ordered = self.order == Order::Events && self.wholes == 0;
+        let ordered = self.order == Order::Events && self.complete_lines == 0;
         let open = &mut self.history.operations_mut()[id as usize];
-        close(open, closing, given, ordered).map_err(|reason| ReadError::at(line, reason))
+        complete_operation(open, completion, present, ordered).map_err(|reason| ReadError::at(line, reason))
     }
 
-    pub(super) fn finish(mut self, room: &mut Room) -> Result<Plain, ReadError> {
-        let mut left: Vec<OperationId> = self.opened.values().copied().collect();
-        left.sort_unstable();
-        for id in left {
+    pub(super) fn finish(mut self, budget: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
+        let mut unfinished: Vec<OperationId> = self.open_operations.values().copied().collect();
+        unfinished.sort_unstable();
+        for id in unfinished {
             let open = &mut self.history.operations_mut()[id as usize];
             let line = u64::from(open.line);
-            settle(open).map_err(|reason| ReadError::at(line, reason))?;
+            resolve_missing_values(open).map_err(|reason| ReadError::at(line, reason))?;
         }
-        room.take(self.events.len() * size_of::<(OperationId, bool)>(), 0)?;
+        budget.charge(self.events.len() * size_of::<(OperationId, bool)>(), 0)?;
         let mut notes = Vec::new();
-        if self.own_clients > 0 {
-            notes.push(format!("{} operations have no client: each is treated as a separate client", self.own_clients));
+        if self.anonymous_clients > 0 {
+            notes.push(format!(
+                "{} operations have no client: each is treated as a separate client",
+                self.anonymous_clients
+            ));
         }
         if self.comments > 0 {
             notes.push(format!("{} comment or padding lines skipped", self.comments));
         }
         if self.order == Order::Events {
-            keep_order(&mut self.history, &self.events, self.wholes, &mut notes)?;
+            enforce_event_order(&mut self.history, &self.events, self.complete_lines, &mut notes)?;
         }
-        Ok(Plain { history: self.history, notes })
+        Ok(ParsedHistory { history: self.history, notes })
     }
 }
 
 /// Adjusts event times, if necessary, so that they strictly increase in file order.
-fn keep_order(
+fn enforce_event_order(
     history: &mut History,
     events: &[(OperationId, bool)],
-    wholes: u64,
+    complete_lines: u64,
     notes: &mut Vec<String>,
 ) -> Result<(), ReadError> {
     let time = |history: &History, (id, is_return): (OperationId, bool)| {
@@ -180,18 +188,18 @@ fn keep_order(
         if is_return { operation.ret } else { operation.invoke }
     };
     // An operation with an unknown outcome no longer has a return time.
-    let told = |event: &(OperationId, bool)| time(history, *event) != NEVER;
-    let told: Vec<(OperationId, bool)> = events.iter().copied().filter(told).collect();
-    let times = || told.iter().map(|event| time(history, *event));
+    let timed = |event: &(OperationId, bool)| time(history, *event) != NEVER;
+    let timed: Vec<(OperationId, bool)> = events.iter().copied().filter(timed).collect();
+    let times = || timed.iter().map(|event| time(history, *event));
     if times().zip(times().skip(1)).all(|(one, next)| one < next) {
         return Ok(());
     }
-    if wholes > 0 {
+    if complete_lines > 0 {
         notes.push(
             "the file mixes one-line and two-line operations: events with equal times are treated as concurrent"
                 .to_string(),
         );
-        return match told.iter().find(|(id, is_return)| {
+        return match timed.iter().find(|(id, is_return)| {
             *is_return && {
                 let operation = history.operation(*id);
                 operation.ret < operation.invoke
@@ -203,23 +211,23 @@ fn keep_order(
             None => Ok(()),
         };
     }
-    let (mut latest, mut back, mut by_most, mut line) = (TIME_MIN, 0u64, 0, 0);
-    for event in &told {
+    let (mut latest, mut out_of_order, mut max_regression, mut line) = (TIME_MIN, 0u64, 0, 0);
+    for event in &timed {
         let time = time(history, *event);
         if time < latest {
-            back += 1;
-            let by = latest.saturating_sub(time);
-            if by > by_most {
-                (by_most, line) = (by, history.operation(event.0).line);
+            out_of_order += 1;
+            let regression = latest.saturating_sub(time);
+            if regression > max_regression {
+                (max_regression, line) = (regression, history.operation(event.0).line);
             }
         }
         latest = latest.max(time);
     }
-    if back > 0 {
+    if out_of_order > 0 {
         notes.push(format!(
-            "{back} event times are out of order, by at most {} (operation on line {line}); using the event order \
+            "{out_of_order} event times are out of order, by at most {} (operation on line {line}); using the event order \
              (pass --order times to use the times)",
-            history.clock().show(by_most)
+            history.clock().show(max_regression)
         ));
     }
     // Switch to nanoseconds to fit events between two clock ticks, so that displayed times stay accurate.
@@ -227,8 +235,8 @@ fn keep_order(
     let fits = |time: Time| time.checked_mul(to_ns).is_some_and(|time| (TIME_MIN..NEVER).contains(&time));
     let factor = if history.clock() != Clock::Ticks && times().all(fits) { to_ns } else { 1 };
     let mut last = TIME_MIN;
-    let mut apart = Vec::with_capacity(told.len());
-    for event in &told {
+    let mut adjusted_times = Vec::with_capacity(timed.len());
+    for event in &timed {
         let next = (time(history, *event) * factor).max(last + 1);
         if next >= NEVER - 1 {
             return Err(ReadError::at(
@@ -237,12 +245,12 @@ fn keep_order(
             ));
         }
         last = next;
-        apart.push(next);
+        adjusted_times.push(next);
     }
     if factor > 1 {
         history.set_clock(Clock::Ns);
     }
-    for ((id, is_return), time) in told.into_iter().zip(apart) {
+    for ((id, is_return), time) in timed.into_iter().zip(adjusted_times) {
         let operation = &mut history.operations_mut()[id as usize];
         if is_return {
             operation.ret = time;
@@ -255,39 +263,47 @@ fn keep_order(
 
 /// Completes an open operation from its completion line. If line order is authoritative (`ordered`), the return time
 /// may be earlier than the invocation time.
-pub(crate) fn close(open: &mut Operation, closing: Operation, given: Given, ordered: bool) -> Result<(), String> {
-    if closing.ret < open.invoke && !ordered {
-        return Err(format!("the operation returns at time {} but was invoked at time {}", closing.ret, open.invoke));
+pub(crate) fn complete_operation(
+    open: &mut Operation,
+    completion: Operation,
+    present: PresentFields,
+    ordered: bool,
+) -> Result<(), String> {
+    if completion.ret < open.invoke && !ordered {
+        return Err(format!(
+            "the operation returns at time {} but was invoked at time {}",
+            completion.ret, open.invoke
+        ));
     }
-    open.outcome = closing.outcome;
-    open.ret = if closing.outcome == Outcome::Unknown { NEVER } else { closing.ret };
-    if given.level {
-        open.level = closing.level;
+    open.outcome = completion.outcome;
+    open.ret = if completion.outcome == Outcome::Unknown { NEVER } else { completion.ret };
+    if present.level {
+        open.level = completion.level;
     }
-    if given.version {
-        open.set_version(closing.version().cloned());
+    if present.version {
+        open.set_version(completion.version().cloned());
     }
-    open.is_final |= given.is_final && closing.is_final;
-    if given.error {
-        open.set_error(closing.error());
+    open.is_final |= present.is_final && completion.is_final;
+    if present.error {
+        open.set_error(completion.error());
     }
-    if given.seen {
-        open.set_seen(closing.seen().cloned());
+    if present.seen {
+        open.set_seen(completion.seen().cloned());
     }
-    if given.expected && open.expected() == &Value::Any {
-        open.set_expected(closing.expected().clone());
+    if present.expected && open.expected() == &Value::Any {
+        open.set_expected(completion.expected().clone());
     }
     // A read gets its value at completion. A write gives it at invocation, or leaves it to the completion.
-    if given.value && (open.kind.learns_its_value() || open.value == Value::Any) {
-        open.value = closing.value;
-    } else if open.kind == Kind::Read && closing.outcome == Outcome::Ok && !given.value {
+    if present.value && (open.kind.value_comes_from_result() || open.value == Value::Any) {
+        open.value = completion.value;
+    } else if open.kind == Kind::Read && completion.outcome == Outcome::Ok && !present.value {
         return Err("the read completed ok without a value".to_string());
     }
-    settle(open)
+    resolve_missing_values(open)
 }
 
 /// Resolves values that neither the invocation nor the completion supplied. Fails if the verdict could depend on one.
-fn settle(operation: &mut Operation) -> Result<(), String> {
+fn resolve_missing_values(operation: &mut Operation) -> Result<(), String> {
     let no_value = !operation.kind.needs_no_value() && operation.value == Value::Any;
     let no_expected = operation.kind == Kind::Cas && operation.expected() == &Value::Any;
     match operation.outcome {

@@ -22,29 +22,29 @@
 mod chunks;
 mod joining;
 
-pub(crate) use chunks::{CHUNK_ROOM, for_each_chunk};
-use joining::Joining;
-pub(crate) use joining::{Given, close};
+pub(crate) use chunks::{CHUNK_MEMORY_BYTES, for_each_chunk};
+use joining::HistoryAssembler;
+pub(crate) use joining::{PresentFields, complete_operation};
 
 use std::io::{BufRead, Read};
 
 use super::json::Scanner;
-use super::limits::{Room, give_back_aside};
-use super::objects::Objects;
-use super::{Order, Plain, ReadError};
+use super::limits::{ReadLimits, drop_in_background};
+use super::objects::ObjectSplitter;
+use super::{Order, ParsedHistory, ReadError};
 use crate::Value;
 use crate::history::{
     ClientId, Clock, FailedCas, KeyId, Kind, Level, Meaning, NEVER, Names, Operation, Outcome, TIME_MIN, Time,
 };
 
 /// Slightly less than a typical line length, used to preallocate. Unused capacity costs nothing.
-const LINE_BYTES_USUAL: usize = 48;
+const TYPICAL_LINE_BYTES: usize = 48;
 
 /// A parsed line. Its client and key ids are local to its chunk.
 pub(crate) enum Item {
-    Whole(Operation),
+    Complete(Operation),
     Invoke(Operation),
-    Return(Operation, Given),
+    Return(Operation, PresentFields),
     Clock(Clock),
     Meaning(Meaning),
 }
@@ -61,18 +61,18 @@ pub(crate) struct Chunk {
     lines: u64,
     /// Number of comment or padding lines skipped.
     comments: u64,
-    failed: Option<(u64, String)>,
+    error: Option<(u64, String)>,
 }
 
 /// Reads a history with one object per line.
-pub(crate) fn read(input: impl Read, order: Order, room: &mut Room) -> Result<Plain, ReadError> {
-    let mut joining = Joining::new(order);
-    let in_work = room.in_work(CHUNK_ROOM);
-    match for_each_chunk(input, in_work, |chunk, first_line| joining.take(chunk, first_line, room)) {
-        Ok(()) => joining.finish(room),
+pub(crate) fn read(input: impl Read, order: Order, budget: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
+    let mut assembler = HistoryAssembler::new(order);
+    let max_chunks = budget.max_chunks_in_flight(CHUNK_MEMORY_BYTES);
+    match for_each_chunk(input, max_chunks, |chunk, first_line| assembler.add_chunk(chunk, first_line, budget)) {
+        Ok(()) => assembler.finish(budget),
         Err(error) => {
             if matches!(error, ReadError::Ended(_)) {
-                give_back_aside(joining);
+                drop_in_background(assembler);
             }
             Err(error)
         }
@@ -80,25 +80,25 @@ pub(crate) fn read(input: impl Read, order: Order, room: &mut Room) -> Result<Pl
 }
 
 /// Reads a history from JSON objects in any layout.
-pub(crate) fn read_objects(bytes: &[u8], order: Order, room: &mut Room) -> Result<Plain, ReadError> {
-    let mut objects = Objects::new(bytes);
+pub(crate) fn read_objects(bytes: &[u8], order: Order, budget: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
+    let mut objects = ObjectSplitter::new(bytes);
     let mut chunk = Chunk::default();
     while let Some((line, object)) = objects.next_object()? {
         chunk.lines = line;
         let mut scanner = Scanner::new(object);
         let item = scan_line(&mut scanner, &mut chunk);
-        chunk.items.extend(item.map_err(|reason| objects.placed(line, object, &scanner, &reason))?);
+        chunk.items.extend(item.map_err(|reason| objects.locate_error(line, object, &scanner, &reason))?);
     }
-    let mut joining = Joining::new(order);
-    joining.take(&mut chunk, 0, room)?;
-    let mut read = joining.finish(room)?;
+    let mut assembler = HistoryAssembler::new(order);
+    assembler.add_chunk(&mut chunk, 0, budget)?;
+    let mut read = assembler.finish(budget)?;
     read.notes.extend(objects.note());
     Ok(read)
 }
 
 fn scan(mut text: &[u8], chunk: &mut Chunk) {
     (chunk.clients, chunk.keys, chunk.lines) = (Names::default(), Names::default(), 0);
-    chunk.items.reserve(text.len() / LINE_BYTES_USUAL);
+    chunk.items.reserve(text.len() / TYPICAL_LINE_BYTES);
     let mut rest = text;
     while !rest.is_empty() {
         chunk.lines += 1;
@@ -112,9 +112,9 @@ fn scan(mut text: &[u8], chunk: &mut Chunk) {
         match scan_line(&mut scanner, chunk) {
             Ok(Some(item)) => chunk.items.push(item),
             Ok(None) => {}
-            Err(_) if is_no_line(line) => chunk.comments += 1,
+            Err(_) if is_ignorable_line(line) => chunk.comments += 1,
             Err(reason) => {
-                chunk.failed = Some((chunk.lines, scanner.placed(reason)));
+                chunk.error = Some((chunk.lines, scanner.with_column(reason)));
                 return;
             }
         }
@@ -124,7 +124,7 @@ fn scan(mut text: &[u8], chunk: &mut Chunk) {
 /// Returns whether a line that failed to parse can be skipped: a comment, a byte order mark, or padding left by a file
 /// system.
 #[cold]
-fn is_no_line(line: &[u8]) -> bool {
+fn is_ignorable_line(line: &[u8]) -> bool {
     let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).trim_ascii();
     line.starts_with(b"#") || line.starts_with(b"//") || line.iter().all(|byte| matches!(byte, 0 | 0x1a))
 }
@@ -148,10 +148,10 @@ struct Fields {
     /// Fields that are only valid in the header line.
     header: Option<Box<Header>>,
     /// Whether the first field is an extension field (`x-` prefix).
-    foreign: bool,
-    fields: u32,
+    is_extension: bool,
+    field_count: u32,
     /// One bit per field seen so far. Duplicate fields are rejected, because one of the values would be lost.
-    told: u32,
+    present_fields: u32,
 }
 
 #[derive(Default)]
@@ -159,7 +159,7 @@ struct Header {
     clock: Option<Clock>,
     meaning: Meaning,
     /// Whether the line has `quorate_history`. On other lines, header fields are ignored.
-    is_first: bool,
+    has_version: bool,
 }
 
 impl Fields {
@@ -169,42 +169,42 @@ impl Fields {
     }
 
     #[inline(always)]
-    fn tells(&mut self, bit: u32, name: &[u8]) -> Result<(), String> {
-        let (before, bit) = (self.told, 1 << bit);
-        self.told |= bit;
-        if before & bit == 0 { Ok(()) } else { Err(told_twice(name)) }
+    fn mark_present(&mut self, bit: u32, name: &[u8]) -> Result<(), String> {
+        let (before, bit) = (self.present_fields, 1 << bit);
+        self.present_fields |= bit;
+        if before & bit == 0 { Ok(()) } else { Err(duplicate_field_error(name)) }
     }
 }
 
 #[cold]
-fn told_twice(name: &[u8]) -> String {
+fn duplicate_field_error(name: &[u8]) -> String {
     format!("duplicate field {:?}", String::from_utf8_lossy(name))
 }
 
 fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item>, String> {
     let mut fields = Fields::default();
-    scanner.object(|scanner, name| field(scanner, name, &mut fields, chunk))?;
+    scanner.object(|scanner, name| parse_field(scanner, name, &mut fields, chunk))?;
     scanner.end()?;
     let is_event = fields.kind.is_some() || fields.invoke.is_some() || fields.ret.is_some() || fields.outcome.is_some();
-    if let Some(header) = fields.header.take_if(|header| header.is_first) {
-        return begin(*header, is_event, chunk);
+    if let Some(header) = fields.header.take_if(|header| header.has_version) {
+        return apply_header(*header, is_event, chunk);
     }
-    if fields.foreign && !is_event {
+    if fields.is_extension && !is_event {
         return Ok(None);
     }
-    let closing = fields.invoke.is_none();
+    let lacks_invoke = fields.invoke.is_none();
     let kind = match fields.kind {
         Some(kind) => kind,
-        None if closing => Kind::Read,
+        None if lacks_invoke => Kind::Read,
         None => return Err("\"f\" (the operation type) is missing".to_string()),
     };
-    let whole = fields.ret.is_some() || fields.outcome.is_some();
+    let has_completion = fields.ret.is_some() || fields.outcome.is_some();
     let client = match fields.client {
         Some(client) => ClientId(client),
-        None if whole && !closing => NO_CLIENT,
+        None if has_completion && !lacks_invoke => NO_CLIENT,
         None => return Err("\"p\" (the client) is missing".to_string()),
     };
-    let given = Given {
+    let given = PresentFields {
         key: fields.key.is_some(),
         expected: fields.expected.is_some(),
         value: fields.value.is_some(),
@@ -217,7 +217,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     let key = match fields.key {
         Some(key) => key,
         // A completion needs no key: it inherits the key of its invocation.
-        None if closing => 0,
+        None if lacks_invoke => 0,
         None => chunk.keys.number(""),
     };
     let ret = fields.ret.unwrap_or(NEVER);
@@ -226,23 +226,24 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         None if ret < NEVER => Outcome::Ok,
         None => Outcome::Unknown,
     };
-    if ret == NEVER && outcome == Outcome::Ok && whole {
+    if ret == NEVER && outcome == Outcome::Ok && has_completion {
         return Err("the operation is ok but has no \"ret\" (return time)".to_string());
     }
-    if kind == Kind::Read && outcome == Outcome::Ok && fields.value.is_none() && whole && !closing {
+    if kind == Kind::Read && outcome == Outcome::Ok && fields.value.is_none() && has_completion && !lacks_invoke {
         return Err("the read is ok but has no \"v\" (value)".to_string());
     }
-    if !kind.needs_no_value() && !fields.delete && fields.value.is_none() && whole && !closing {
+    if !kind.needs_no_value() && !fields.delete && fields.value.is_none() && has_completion && !lacks_invoke {
         return Err("the written value is missing".to_string());
     }
     let invoke = fields.invoke.unwrap_or(TIME_MIN);
     if invoke > ret || invoke < TIME_MIN {
         return Err(format!("the operation returns at time {ret} but was invoked at time {invoke}"));
     }
-    let opens = !whole && !closing;
+    let is_invocation = !has_completion && !lacks_invoke;
     // The completion may still supply the value.
-    let left_open = if opens && !kind.needs_no_value() && !fields.delete { Value::Any } else { Value::Absent };
-    let mut operation = Operation::new(client, KeyId(key), kind, fields.value.unwrap_or(left_open), invoke, ret);
+    let default_value =
+        if is_invocation && !kind.needs_no_value() && !fields.delete { Value::Any } else { Value::Absent };
+    let mut operation = Operation::new(client, KeyId(key), kind, fields.value.unwrap_or(default_value), invoke, ret);
     operation.line = chunk.lines as u32;
     operation.level = fields.level;
     operation.is_final = fields.is_final;
@@ -251,12 +252,12 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     }
     operation.outcome = outcome;
     if outcome == Outcome::Unknown {
-        operation.ret = if closing { ret } else { NEVER };
+        operation.ret = if lacks_invoke { ret } else { NEVER };
     }
     match fields.expected {
         Some(expected) => operation.set_expected(expected),
-        None if kind == Kind::Cas && opens => operation.set_expected(Value::Any),
-        None if kind == Kind::Cas && !closing => {
+        None if kind == Kind::Cas && is_invocation => operation.set_expected(Value::Any),
+        None if kind == Kind::Cas && !lacks_invoke => {
             return Err("\"from\" (the expected value) of the cas is missing".to_string());
         }
         None => {}
@@ -267,17 +268,17 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     if fields.version.is_some() {
         operation.set_version(fields.version);
     }
-    Ok(Some(match (closing, whole) {
+    Ok(Some(match (lacks_invoke, has_completion) {
         (true, true) => Item::Return(operation, given),
         (true, false) => return Err("neither \"inv\" nor \"ret\" is given".to_string()),
-        (false, true) => Item::Whole(operation),
+        (false, true) => Item::Complete(operation),
         (false, false) => Item::Invoke(operation),
     }))
 }
 
 /// Handles the header line of a file.
 #[cold]
-fn begin(header: Header, is_event: bool, chunk: &mut Chunk) -> Result<Option<Item>, String> {
+fn apply_header(header: Header, is_event: bool, chunk: &mut Chunk) -> Result<Option<Item>, String> {
     if is_event {
         return Err("the header line must not contain an operation".to_string());
     }
@@ -287,52 +288,52 @@ fn begin(header: Header, is_event: bool, chunk: &mut Chunk) -> Result<Option<Ite
     Ok(header.clock.map(Item::Clock))
 }
 
-fn field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chunk: &mut Chunk) -> Result<(), String> {
-    fields.fields += 1;
+fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chunk: &mut Chunk) -> Result<(), String> {
+    fields.field_count += 1;
     match name {
         b"p" | b"client" | b"process" => {
-            fields.tells(0, name)?;
-            fields.client = if scanner.is_null() { None } else { Some(name_of(scanner, &mut chunk.clients)?) };
+            fields.mark_present(0, name)?;
+            fields.client = if scanner.is_null() { None } else { Some(parse_name(scanner, &mut chunk.clients)?) };
         }
         b"k" | b"key" => {
-            fields.tells(1, name)?;
-            fields.key = Some(name_of(scanner, &mut chunk.keys)?);
+            fields.mark_present(1, name)?;
+            fields.key = Some(parse_name(scanner, &mut chunk.keys)?);
         }
         b"f" | b"op" => {
-            fields.tells(2, name)?;
-            let called = scanner.string()?;
-            fields.delete = matches!(&*called, b"del" | b"delete");
+            fields.mark_present(2, name)?;
+            let kind_name = scanner.string()?;
+            fields.delete = matches!(&*kind_name, b"del" | b"delete");
             fields.kind = Some(
-                Kind::from_name(&called)
-                    .ok_or_else(|| format!("unknown \"f\" (operation type): {}", called.escape_ascii()))?,
+                Kind::from_name(&kind_name)
+                    .ok_or_else(|| format!("unknown \"f\" (operation type): {}", kind_name.escape_ascii()))?,
             );
         }
         b"v" | b"to" | b"value" => {
-            fields.tells(3, name)?;
+            fields.mark_present(3, name)?;
             fields.value = Some(scanner.value()?);
         }
         b"from" | b"expected" => {
-            fields.tells(4, name)?;
+            fields.mark_present(4, name)?;
             fields.expected = Some(scanner.value()?);
         }
         b"seen" => {
-            fields.tells(5, name)?;
+            fields.mark_present(5, name)?;
             fields.seen = Some(scanner.value()?);
         }
         b"ver" | b"version" => {
-            fields.tells(6, name)?;
+            fields.mark_present(6, name)?;
             fields.version = if scanner.is_null() { None } else { Some(scanner.value()?) };
         }
         b"inv" | b"invoke" => {
-            fields.tells(7, name)?;
+            fields.mark_present(7, name)?;
             fields.invoke = Some(time(scanner)?);
         }
         b"ret" | b"return" => {
-            fields.tells(8, name)?;
+            fields.mark_present(8, name)?;
             fields.ret = Some(if scanner.is_null() { NEVER } else { time(scanner)? });
         }
         b"r" | b"result" => {
-            fields.tells(9, name)?;
+            fields.mark_present(9, name)?;
             fields.outcome = Some(match &*scanner.string()? {
                 b"ok" => Outcome::Ok,
                 b"fail" => Outcome::Fail,
@@ -343,35 +344,35 @@ fn field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chunk: &mu
             });
         }
         b"level" => {
-            fields.tells(10, name)?;
+            fields.mark_present(10, name)?;
             let name = scanner.string()?;
             let level = std::str::from_utf8(&name).ok().and_then(Level::from_name);
             fields.level = level.ok_or_else(|| format!("unknown level: {}", name.escape_ascii()))?;
         }
         b"final" => {
-            fields.tells(11, name)?;
+            fields.mark_present(11, name)?;
             fields.is_final = scanner.value()? == Value::token("true");
         }
         b"error" => {
-            fields.tells(12, name)?;
+            fields.mark_present(12, name)?;
             fields.error = if scanner.is_null() { None } else { Some(scanner.value()?) };
         }
         b"quorate_history" => {
-            fields.tells(13, name)?;
-            fields.header().is_first = true;
+            fields.mark_present(13, name)?;
+            fields.header().has_version = true;
             match scanner.integer()? {
                 1 => {}
                 version => return Err(format!("unsupported history format version {version}; expected 1")),
             }
         }
         b"clock" => {
-            fields.tells(14, name)?;
+            fields.mark_present(14, name)?;
             let name = scanner.string()?;
             let clock = std::str::from_utf8(&name).ok().and_then(Clock::from_name);
             fields.header().clock = Some(clock.ok_or_else(|| format!("unknown clock: {}", name.escape_ascii()))?);
         }
         b"failed_cas" => {
-            fields.tells(15, name)?;
+            fields.mark_present(15, name)?;
             fields.header().meaning.failed_cas = match &*scanner.string()? {
                 b"never" => FailedCas::Never,
                 b"mismatch" => FailedCas::Mismatch,
@@ -381,11 +382,11 @@ fn field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chunk: &mu
             };
         }
         b"init" => {
-            fields.tells(16, name)?;
+            fields.mark_present(16, name)?;
             fields.header().meaning.init = scanner.value()?;
         }
         _ => {
-            fields.foreign |= fields.fields == 1 && name.starts_with(b"x-");
+            fields.is_extension |= fields.field_count == 1 && name.starts_with(b"x-");
             scanner.skip_value()?;
         }
     }
@@ -398,10 +399,10 @@ fn time(scanner: &mut Scanner<'_>) -> Result<Time, String> {
 }
 
 /// Parses and interns a client or key name, which is a string or a number.
-fn name_of(scanner: &mut Scanner<'_>, names: &mut Names) -> Result<u32, String> {
+fn parse_name(scanner: &mut Scanner<'_>, names: &mut Names) -> Result<u32, String> {
     if scanner.is_string() {
         let name = scanner.string()?;
-        if let Some(number) = names.known(&name) {
+        if let Some(number) = names.find_bytes(&name) {
             return Ok(number);
         }
         return match std::str::from_utf8(&name) {

@@ -6,12 +6,12 @@ use crate::{FailedCas, History, Kind, ModelKind, Operation, Options, Value};
 
 /// Compiles a history from shorthand, one client per operation: `put 1 0-5`, `get 1 6-7`, `cas 1>2 8-9`, or `maybe 3 0`
 /// for a write with an unknown outcome.
-fn compiled(words: &str) -> (Register, Vec<Call>) {
+fn compile_script(script: &str) -> (Register, Vec<Call>) {
     let mut history = History::new();
     let key = history.key("k");
-    for (number, words) in words.split(", ").enumerate() {
+    for (number, script) in script.split(", ").enumerate() {
         let client = history.client(&format!("c{number}"));
-        let [kind, value, times] = words.split(' ').collect::<Vec<&str>>()[..] else { panic!("{words}") };
+        let [kind, value, times] = script.split(' ').collect::<Vec<&str>>()[..] else { panic!("{script}") };
         let int = |text: &str| Value::Int(text.parse().expect("a number"));
         let (start, end) = times.split_once('-').unwrap_or((times, times));
         let (start, end) = (start.parse().expect("a time"), end.parse().expect("a time"));
@@ -22,11 +22,11 @@ fn compiled(words: &str) -> (Register, Vec<Call>) {
             ("cas", Some((from, to))) => Operation::cas(client, key, int(from), int(to), start, end),
             ("maybe", Some((from, to))) => Operation::cas(client, key, int(from), int(to), start, end).unknown(),
             ("not", None) => Operation::cas(client, key, int(value), int(value), start, end).failed(),
-            _ => panic!("{words}"),
+            _ => panic!("{script}"),
         });
     }
     let ids: Vec<u32> = (0..history.len() as u32).collect();
-    let rules = Rules { init: Value::Absent, failed_cas: FailedCas::Mismatch, eventual_too: false };
+    let rules = Rules { init: Value::Absent, failed_cas: FailedCas::Mismatch, includes_eventual_reads: false };
     let (model, calls) =
         model::compile(&history, &ids, &rules, ModelKind::Register).expect("the history is a valid register history");
     let AnyModel::Register(register) = model else { unreachable!() };
@@ -34,16 +34,16 @@ fn compiled(words: &str) -> (Register, Vec<Call>) {
 }
 
 /// Returns the operation ids of each part.
-fn parts(words: &str, calls_min: usize) -> Vec<Vec<u32>> {
-    let (register, calls) = compiled(words);
-    let parts = cut(&calls, &register, calls_min).unwrap_or_default();
+fn parts(script: &str, calls_min: usize) -> Vec<Vec<u32>> {
+    let (register, calls) = compile_script(script);
+    let parts = split(&calls, &register, calls_min).unwrap_or_default();
     parts.iter().map(|part| part.calls.iter().map(|call| call.id).collect()).collect()
 }
 
 #[test]
-fn a_key_is_cut_where_nothing_is_open_and_the_last_write_is_certain() {
+fn history_is_split_at_quiescent_points_with_known_value() {
     let none: [&[u32]; 0] = [];
-    for (words, expected) in [
+    for (script, expected) in [
         // A sequential history can be split after every operation.
         ("put 1 0-1, get 1 2-3, put 2 4-5, get 2 6-7", &[&[0][..], &[1], &[2], &[3]][..]),
         // Intervals are closed: at 2 the write may still be open.
@@ -56,21 +56,21 @@ fn a_key_is_cut_where_nothing_is_open_and_the_last_write_is_certain() {
         // A write that begins first may end last.
         ("put 1 0-9, put 2 1-3, put 1 5-6, get 1 10-11", &none),
     ] {
-        assert_eq!(parts(words, 1), expected, "{words}");
+        assert_eq!(parts(script, 1), expected, "{script}");
     }
     let four = "put 1 0-1, get 1 2-3, put 2 4-5, get 2 6-7";
     assert_eq!(parts(four, 2), [[0, 1], [2, 3]]);
     assert_eq!(parts(four, 3), [&[0, 1, 2][..], &[3]]);
-    let (register, calls) = compiled("put 1 0-1, get 1 2-3, put 2 4-5, get 2 6-7, put 1 8-9, get 1 10-11");
+    let (register, calls) = compile_script("put 1 0-1, get 1 2-3, put 2 4-5, get 2 6-7, put 1 8-9, get 1 10-11");
     let clock = Clock::start(Options::deterministic(1_000).budget);
-    let is_cut = |calls_min| judge(&calls, &register, &clock, calls_min).is_some();
-    assert_eq!([1, 3, 4].map(is_cut), [true, true, false], "there must be enough calls for two parts");
+    let is_split = |calls_min| check_in_parts(&calls, &register, &clock, calls_min).is_some();
+    assert_eq!([1, 3, 4].map(is_split), [true, true, false], "there must be enough calls for two parts");
 }
 
 #[test]
-fn a_write_of_unknown_outcome_joins_the_parts_that_could_observe_it() {
+fn unknown_write_merges_parts_that_could_observe_it() {
     let none: [&[u32]; 0] = [];
-    for (words, expected) in [
+    for (script, expected) in [
         // No part observes the write, so it is omitted.
         ("put 1 0-1, maybe 9 2, get 1 3-4, put 2 5-6", &[&[0][..], &[2], &[3]][..]),
         // One part observes the write, and the next part has a write of its own.
@@ -95,12 +95,12 @@ fn a_write_of_unknown_outcome_joins_the_parts_that_could_observe_it() {
         ("put 1 0-1, maybe 9 1, not 5 3-4, put 2 5-6", &none),
         ("put 1 0-1, maybe 1>9 1, get 1 3-4, put 2 5-6", &none),
     ] {
-        assert_eq!(parts(words, 1), expected, "{words}");
+        assert_eq!(parts(script, 1), expected, "{script}");
     }
 }
 
 /// Returns shorthand for `rounds` sequential write-read pairs.
-fn by_turns(rounds: usize) -> String {
+fn alternating_script(rounds: usize) -> String {
     let round = |round: usize| {
         let (value, start) = (round % 2, 4 * round);
         format!("put {value} {start}-{}, get {value} {}-{}", start + 1, start + 2, start + 3)
@@ -109,13 +109,13 @@ fn by_turns(rounds: usize) -> String {
 }
 
 #[test]
-fn the_parts_of_a_key_share_its_states_and_those_at_one_time_its_memory() {
+fn parts_share_state_budget_and_concurrent_parts_share_memory() {
     // Six parts of fifty writes; each write is one state.
-    let (register, calls) = compiled(&by_turns(300));
-    let judged = |states, bytes, threads| {
+    let (register, calls) = compile_script(&alternating_script(300));
+    let check_with_budget = |states, bytes, threads| {
         let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().expect("the thread pool starts");
         let clock = Clock::start(Budget { states, bytes, time: None });
-        let found = pool.install(|| judge(&calls, &register, &clock, 100)).expect("the history can be split");
+        let found = pool.install(|| check_in_parts(&calls, &register, &clock, 100)).expect("the history can be split");
         let blocked = match found.answer {
             Answer::Ok(order) => {
                 assert_eq!(order, (0..600).collect::<Vec<u32>>());
@@ -126,13 +126,16 @@ fn the_parts_of_a_key_share_its_states_and_those_at_one_time_its_memory() {
         };
         (blocked, found.states)
     };
-    assert_eq!(judged(300, 1 << 20, 1), (None, 300));
-    assert_eq!(judged(299, 1 << 20, 1), (Some("states"), 300));
-    assert_eq!(judged(u64::MAX, 1 << 20, 1), (None, 300));
+    assert_eq!(check_with_budget(300, 1 << 20, 1), (None, 300));
+    assert_eq!(check_with_budget(299, 1 << 20, 1), (Some("states"), 300));
+    assert_eq!(check_with_budget(u64::MAX, 1 << 20, 1), (None, 300));
     let needed = (0..)
         .step_by(4)
-        .find(|bytes| judged(300, *bytes, 1).0.is_none())
+        .find(|bytes| check_with_budget(300, *bytes, 1).0.is_none())
         .expect("some memory budget is enough for a part");
-    assert_eq!(judged(300, needed - 4, 1).0, Some("memory"));
-    assert_eq!((judged(300, 2 * needed, 2).0, judged(300, 2 * needed - 4, 2).0), (None, Some("memory")));
+    assert_eq!(check_with_budget(300, needed - 4, 1).0, Some("memory"));
+    assert_eq!(
+        (check_with_budget(300, 2 * needed, 2).0, check_with_budget(300, 2 * needed - 4, 2).0),
+        (None, Some("memory"))
+    );
 }

@@ -6,13 +6,13 @@
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use quorate_console::format::{grouped, show, size};
+use quorate_console::format::{format_duration, grouped, size};
 use quorate_traces::words::escape;
 use serde_json::Value;
 use std::fmt::Write;
 use std::time::Duration;
 
-const FRAME: &str = include_str!("page.html");
+const TEMPLATE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
@@ -42,17 +42,17 @@ pub(super) fn page(report: &Value) -> Response {
 
 fn html(report: &Value, nonce: u64) -> String {
     let mut text = String::new();
-    let mut rest = FRAME;
+    let mut rest = TEMPLATE;
     // Substitute in a single left-to-right pass, so that inserted text is never taken for a placeholder.
     while let Some((before, after)) = rest.split_once("{{") {
-        let (place, after) = after.split_once("}}").expect("every placeholder in the template is closed");
+        let (placeholder, after) = after.split_once("}}").expect("every placeholder in the template is closed");
         text += before;
-        match place {
-            "nonce" => write!(text, "{nonce:x}").expect(STRING),
+        match placeholder {
+            "nonce" => write!(text, "{nonce:x}").expect(STRING_WRITE_IS_INFALLIBLE),
             "style" => text += STYLE,
             "script" => text += SCRIPT,
-            "title" => put(&mut text, report["summary"].as_str().unwrap_or_default()),
-            "plain" => plain(&mut text, report),
+            "title" => push_escaped(&mut text, report["summary"].as_str().unwrap_or_default()),
+            "plain" => render_tables(&mut text, report),
             other => unreachable!("unknown template placeholder {other}"),
         }
         rest = after;
@@ -60,14 +60,14 @@ fn html(report: &Value, nonce: u64) -> String {
     text + rest
 }
 
-const STRING: &str = "writing to a String cannot fail";
+const STRING_WRITE_IS_INFALLIBLE: &str = "writing to a String cannot fail";
 
 /// Renders the report as tables: first the members, then all other fields.
-fn plain(text: &mut String, report: &Value) {
+fn render_tables(text: &mut String, report: &Value) {
     text.push_str("<h1>");
-    put(text, &report["verdict"].as_str().unwrap_or_default().to_uppercase());
+    push_escaped(text, &report["verdict"].as_str().unwrap_or_default().to_uppercase());
     text.push_str(": ");
-    put(text, report["summary"].as_str().unwrap_or_default());
+    push_escaped(text, report["summary"].as_str().unwrap_or_default());
     text.push_str("</h1>\n");
     let Value::Object(report) = report else { return };
     let (mut members, mut own) = (report["members"].clone(), Value::Null);
@@ -82,17 +82,17 @@ fn plain(text: &mut String, report: &Value) {
         own.remove("minute");
     }
     section(text, "this node", &own);
-    let is_told = |name: &&String| !["schema", "verdict", "summary", "members"].contains(&name.as_str());
-    for name in report.keys().filter(is_told) {
+    let has_own_section = |name: &&String| !["schema", "verdict", "summary", "members"].contains(&name.as_str());
+    for name in report.keys().filter(has_own_section) {
         section(text, name, &report[name]);
     }
 }
 
 fn section(text: &mut String, name: &str, value: &Value) {
     text.push_str("<h2>");
-    put(text, name);
+    push_escaped(text, name);
     text.push_str("</h2>\n");
-    show_value(text, name, value);
+    render_value(text, name, value);
     text.push('\n');
 }
 
@@ -101,20 +101,20 @@ const FIRST_COLUMNS: [&str; 8] = ["name", "state", "for_us", "prefix", "mode", "
 
 /// Renders any JSON value. An array of objects becomes a table with one column per key; an object becomes a two-column
 /// table.
-fn show_value(text: &mut String, name: &str, value: &Value) {
+fn render_value(text: &mut String, name: &str, value: &Value) {
     match value {
         Value::Array(rows) if rows.iter().any(Value::is_object) => {
-            let fullest = rows.iter().filter_map(Value::as_object).max_by_key(|row| row.len());
-            let mut columns: Vec<&String> = fullest.into_iter().flat_map(|row| row.keys()).collect();
-            let place = |column: &&String| FIRST_COLUMNS.iter().position(|first| first == column);
-            columns.sort_by_key(|column| place(column).unwrap_or(FIRST_COLUMNS.len()));
+            let widest_row = rows.iter().filter_map(Value::as_object).max_by_key(|row| row.len());
+            let mut columns: Vec<&String> = widest_row.into_iter().flat_map(|row| row.keys()).collect();
+            let rank = |column: &&String| FIRST_COLUMNS.iter().position(|first| first == column);
+            columns.sort_by_key(|column| rank(column).unwrap_or(FIRST_COLUMNS.len()));
             text.push_str("<table><tr>");
-            columns.iter().for_each(|column| cell(text, "th", |text| put(text, &heading(column))));
+            columns.iter().for_each(|column| cell(text, "th", |text| push_escaped(text, &heading(column))));
             for row in rows {
                 text.push_str("</tr>\n<tr>");
                 columns
                     .iter()
-                    .for_each(|column| cell(text, "td", |text| show_value(text, column, &row[column.as_str()])));
+                    .for_each(|column| cell(text, "td", |text| render_value(text, column, &row[column.as_str()])));
             }
             text.push_str("</tr></table>");
         }
@@ -122,33 +122,33 @@ fn show_value(text: &mut String, name: &str, value: &Value) {
         Value::Array(items) => {
             for (at, item) in items.iter().enumerate() {
                 text.push_str(if at > 0 { ", " } else { "" });
-                show_value(text, name, item);
+                render_value(text, name, item);
             }
         }
         Value::Object(fields) => {
             text.push_str("<table>");
             for (name, value) in fields {
                 text.push_str("<tr>");
-                cell(text, "th", |text| put(text, &heading(name)));
-                cell(text, "td", |text| show_value(text, name, value));
+                cell(text, "th", |text| push_escaped(text, &heading(name)));
+                cell(text, "td", |text| render_value(text, name, value));
                 text.push_str("</tr>\n");
             }
             text.push_str("</table>");
         }
         Value::Null => text.push('-'),
-        Value::String(words) => put(text, words),
-        Value::Bool(_) | Value::Number(_) => put(text, &figure(name, value)),
+        Value::String(content) => push_escaped(text, content),
+        Value::Bool(_) | Value::Number(_) => push_escaped(text, &format_number(name, value)),
     }
 }
 
-fn put(text: &mut String, words: &str) {
-    text.push_str(&escape(words));
+fn push_escaped(text: &mut String, content: &str) {
+    text.push_str(&escape(content));
 }
 
 fn cell(text: &mut String, tag: &str, content: impl FnOnce(&mut String)) {
-    write!(text, "<{tag}>").expect(STRING);
+    write!(text, "<{tag}>").expect(STRING_WRITE_IS_INFALLIBLE);
     content(text);
-    write!(text, "</{tag}>").expect(STRING);
+    write!(text, "</{tag}>").expect(STRING_WRITE_IS_INFALLIBLE);
 }
 
 /// Turns a field name into a heading, such as `disk_free_bytes` into `disk free`. The unit is shown with the value.
@@ -158,9 +158,9 @@ fn heading(name: &str) -> String {
 }
 
 /// Formats a number in the unit given by the suffix of its field name.
-fn figure(name: &str, value: &Value) -> String {
+fn format_number(name: &str, value: &Value) -> String {
     match value.as_u64() {
-        Some(micros) if name.ends_with("_us") => show(Duration::from_micros(micros)),
+        Some(micros) if name.ends_with("_us") => format_duration(Duration::from_micros(micros)),
         Some(bytes) if name.ends_with("_bytes") => size(bytes),
         Some(count) => grouped(count),
         None => value.to_string(),
@@ -173,16 +173,16 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn texts_never_become_markup_and_figures_have_units() {
-        let evil = "<img src=x onerror=alert(1)>{{script}}";
+    fn strings_are_escaped_and_numbers_have_units() {
+        let hostile = "<img src=x onerror=alert(1)>{{script}}";
         let report = json!({
-            "schema": "quorate.status/1", "verdict": "ok", "summary": evil, "cluster": evil,
+            "schema": "quorate.status/1", "verdict": "ok", "summary": hostile, "cluster": hostile,
             "members": [
-                { "name": evil, "round_trip_us": 1_500, "node": { "disk_free_bytes": 3_u64 << 30, "keys": 1_234, "minute": [1] } },
+                { "name": hostile, "round_trip_us": 1_500, "node": { "disk_free_bytes": 3_u64 << 30, "keys": 1_234, "minute": [1] } },
                 { "name": "n2", "round_trip_us": null, "node": null },
             ],
-            "keyspaces": [{ "prefix": evil }],
-            "log": [{ "text": evil }],
+            "keyspaces": [{ "prefix": hostile }],
+            "log": [{ "text": hostile }],
         });
         let html = html(&report, 0xabc);
         assert!(!html.contains("<img"), "{html}");
@@ -192,12 +192,12 @@ mod tests {
     }
 
     #[test]
-    fn the_page_asks_nobody_else_and_the_script_writes_texts_only() {
-        for (name, text) in [("page.html", FRAME), ("page.css", STYLE), ("page.js", SCRIPT)] {
-            let outside =
+    fn page_loads_no_external_resources_and_script_inserts_only_text() {
+        for (name, text) in [("page.html", TEMPLATE), ("page.css", STYLE), ("page.js", SCRIPT)] {
+            let forbidden =
                 ["https:", "//cdn", "@import", "innerHTML", "outerHTML", "insertAdjacent", "document.write", "eval("];
-            for word in outside {
-                assert!(!text.contains(word), "{name} contains {word}");
+            for pattern in forbidden {
+                assert!(!text.contains(pattern), "{name} contains {pattern}");
             }
         }
         assert!(STYLE.len() + SCRIPT.len() < 40_000);

@@ -43,7 +43,7 @@ impl Metrics {
     }
 
     /// Creates every series of these counters with the value 0.
-    pub(super) fn zero_upkeep(&self) {
+    pub(super) fn init_background_series(&self) {
         for &direction in Direction::ALL {
             self.rebalance_bytes(direction);
             MembershipKind::ALL.iter().for_each(|&kind| drop(self.gossip_messages(kind, direction)));

@@ -73,7 +73,7 @@ labelled! {
 }
 labelled! {
     /// The kind of request that a coordinator sends to a replica.
-    HomeOp {
+    ReplicaOp {
         /// A read of the replica's record.
         Query = "query",
         /// A write.
@@ -82,7 +82,7 @@ labelled! {
 }
 labelled! {
     /// The outcome of a request to a replica.
-    HomeResult {
+    ReplicaResult {
         /// The replica executed it.
         Ok = "ok",
         /// The replica refused it.
@@ -197,7 +197,7 @@ pub(super) struct PeerLabel {
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub(super) struct HomeLabels {
+pub(super) struct ReplicaLabels {
     pub(super) peer: String,
     pub(super) op: &'static str,
     pub(super) result: &'static str,

@@ -2,8 +2,8 @@
 
 use super::labels::{HealthLabel, PeerLabel, PeerStateLabels, StateLabel};
 use super::{Metrics, NodeState};
-use crate::observe::health::{Copies, Health, PartitionHealth, Verdict};
-use crate::peer::{PeerFigures, PeerState};
+use crate::observe::health::{Health, PartitionHealth, ReplicationStatus, Verdict};
+use crate::peer::{PeerLinkStats, PeerState};
 use std::sync::PoisonError;
 use std::time::Instant;
 
@@ -30,15 +30,18 @@ impl Metrics {
         }
         let mut last = self.health.lock().unwrap_or_else(PoisonError::into_inner);
         let is_gone = |name: &str| health.members.iter().all(|member| member.name != name);
-        last.members.iter().filter(|member| is_gone(&member.name)).for_each(|member| self.forget_peer(&member.name));
-        health.remember_since(&last, Instant::now());
+        last.members
+            .iter()
+            .filter(|member| is_gone(&member.name))
+            .for_each(|member| self.remove_peer_series(&member.name));
+        health.update_since(&last, Instant::now());
         *last = health;
     }
 
     /// Returns the most recently recorded cluster health.
     pub fn health(&self) -> Health {
         let health = self.health.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Health { disk: self.troubles.now(), clock: self.clock_doubt(), ..health }
+        Health { disk: self.troubles.active(), clock: self.clock_problem(), ..health }
     }
 
     /// Returns the verdict and a one-line summary for the node named `name`. A node that is not serving reports only
@@ -50,7 +53,9 @@ impl Metrics {
                 (Verdict::Fail, format!("bootstrap requires every member to connect once; waiting for {awaited}"))
             }
             NodeState::Starting => (Verdict::Fail, format!("{name} is starting")),
-            NodeState::Blank => (Verdict::Fail, format!("{name} is fenced: {}", self.why_blank().unwrap_or_default())),
+            NodeState::Blank => {
+                (Verdict::Fail, format!("{name} is fenced: {}", self.fence_reason().unwrap_or_default()))
+            }
             NodeState::Ready | NodeState::Draining => health.summary(Instant::now()),
         }
     }
@@ -61,7 +66,7 @@ impl Metrics {
     }
 
     /// Updates the hint backlog and anti-entropy status of this node's replicas.
-    pub fn set_copies(&self, copies: Copies) {
+    pub fn set_copies(&self, copies: ReplicationStatus) {
         self.hints_pending.clear();
         for (peer, partitions) in &copies.kept_for {
             self.hints_pending.get_or_create(&PeerLabel { peer: peer.clone() }).set(*partitions as i64);
@@ -72,17 +77,17 @@ impl Metrics {
     }
 
     /// Returns the most recently recorded hint backlog and anti-entropy status.
-    pub fn copies(&self) -> Copies {
+    pub fn copies(&self) -> ReplicationStatus {
         self.copies.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set_peer(&self, name: &str, way: &PeerFigures) {
+    fn set_peer(&self, name: &str, link: &PeerLinkStats) {
         let label = PeerLabel { peer: name.to_owned() };
         for state in PeerState::ALL {
             let labels = PeerStateLabels { peer: name.to_owned(), state: state.label() };
-            self.peer_states.get_or_create(&labels).set(i64::from(state == way.state));
+            self.peer_states.get_or_create(&labels).set(i64::from(state == link.state));
         }
-        match way.round_trip {
+        match link.round_trip {
             Some(time) => {
                 self.peer_round_trips.get_or_create(&label).set(time.as_micros() as f64 / 1e6);
             }
@@ -90,13 +95,13 @@ impl Metrics {
         }
         // Create the series at 0: a member is considered up until gossip says otherwise.
         drop(self.peer_suspicion.get_or_create(&label));
-        self.peer_queues.get_or_create(&label).set(way.queued_bytes as i64);
+        self.peer_queues.get_or_create(&label).set(link.queued_bytes as i64);
         let dropped = self.peer_drops.get_or_create(&label);
         // The source count restarts when a member leaves and rejoins, but a counter must never decrease.
-        dropped.inc_by(way.dropped.saturating_sub(dropped.get()));
+        dropped.inc_by(link.dropped.saturating_sub(dropped.get()));
     }
 
-    fn forget_peer(&self, name: &str) {
+    fn remove_peer_series(&self, name: &str) {
         let label = PeerLabel { peer: name.to_owned() };
         for state in PeerState::ALL {
             self.peer_states.remove(&PeerStateLabels { peer: name.to_owned(), state: state.label() });
@@ -106,6 +111,6 @@ impl Metrics {
         self.peer_suspicion.remove(&label);
         self.peer_queues.remove(&label);
         self.peer_drops.remove(&label);
-        self.forget_home(name);
+        self.remove_replica_series(name);
     }
 }

@@ -18,17 +18,17 @@ mod replicas;
 mod requests;
 
 pub use labels::{
-    Direction, DropReason, HomeOp, HomeResult, Level, MerkleResult, NodeState, Op, PeerChange, RequestResult,
+    Direction, DropReason, Level, MerkleResult, NodeState, Op, PeerChange, ReplicaOp, ReplicaResult, RequestResult,
     StallCause,
 };
-pub use replicas::HomeFigures;
+pub use replicas::ReplicaStats;
 
-use crate::observe::epoch_history::Epochs;
-use crate::observe::health::{Copies, Health};
+use crate::observe::epoch_history::EpochHistory;
+use crate::observe::health::{Health, ReplicationStatus};
 use crate::observe::load::Load;
 use labels::{
-    ApiLabel, CauseLabel, DirectionLabel, DurationLabels, GossipLabels, HealthLabel, HomeLabels, KindLabel, OpLabel,
-    PeerLabel, PeerStateLabels, ReasonLabel, RequestLabels, ResultLabel, StateLabel, ToLabel,
+    ApiLabel, CauseLabel, DirectionLabel, DurationLabels, GossipLabels, HealthLabel, KindLabel, OpLabel, PeerLabel,
+    PeerStateLabels, ReasonLabel, ReplicaLabels, RequestLabels, ResultLabel, StateLabel, ToLabel,
 };
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
@@ -37,11 +37,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
-use quorate_console::failure_counts::BadEnds;
+use quorate_console::failure_counts::FailureCounts;
 use quorate_core::io::effect::Outcome;
 use quorate_storage::Space;
-use quorate_storage::alarms::{TroubleKind, Troubles};
-use requests::Cells;
+use quorate_storage::alarms::{AlarmKind, Alarms};
+use requests::RequestSeries;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -53,20 +53,20 @@ const API: &str = "resp";
 const REQUEST_SECONDS: [f64; 16] =
     [0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
 /// Buckets for replica requests, from 0.2 ms (a replica on the same machine) to 1 s (the request timeout).
-const HOME_SECONDS: [f64; 11] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 1.0];
+const REPLICA_SECONDS: [f64; 11] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 1.0];
 /// Buckets for log syncs, from 50 us (a preallocated file on a fast disk) to 1 s (a failing disk).
 const SYNC_SECONDS: [f64; 12] = [0.00005, 0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0];
 
 const SIBLINGS: [f64; 7] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0];
 
-fn histogram_of(bounds: &'static [f64]) -> Histogram {
+fn histogram_with_bounds(bounds: &'static [f64]) -> Histogram {
     Histogram::new(bounds.iter().copied())
 }
 fn request_histogram() -> Histogram {
-    histogram_of(&REQUEST_SECONDS)
+    histogram_with_bounds(&REQUEST_SECONDS)
 }
-fn home_histogram() -> Histogram {
-    histogram_of(&HOME_SECONDS)
+fn replica_histogram() -> Histogram {
+    histogram_with_bounds(&REPLICA_SECONDS)
 }
 
 macro_rules! metrics {
@@ -76,21 +76,21 @@ macro_rules! metrics {
         /// All metrics of one process.
         pub struct Metrics {
             registry: Registry,
-            cells: Cells,
+            cells: RequestSeries,
             state_now: AtomicU8,
             why_blank: Mutex<Option<String>>,
             /// The settings that should be equal on all members, for `/v1/status`. They change only with a restart.
             pub(crate) shared_settings: OnceLock<BTreeMap<String, String>>,
             /// The active storage alarms.
-            pub troubles: Troubles,
+            pub troubles: Alarms,
             /// The request load of the last minute.
             pub load: Load,
             /// Counts of problematic requests that have not been logged yet.
-            pub bad_ends: BadEnds,
+            pub bad_ends: FailureCounts,
             /// The most recent configuration changes.
-            pub epochs: Epochs,
+            pub epochs: EpochHistory,
             health: Mutex<Health>,
-            copies: Mutex<Copies>,
+            copies: Mutex<ReplicationStatus>,
             clock_doubt: Mutex<Option<String>>,
             $(#[doc = concat!("`", $name, "`: ", $help, ".")] $visible $field: $kind,)+
         }
@@ -104,14 +104,14 @@ macro_rules! metrics {
                 )+
                 Self {
                     registry,
-                    cells: Cells::default(),
+                    cells: RequestSeries::default(),
                     state_now: AtomicU8::new(NodeState::Starting as u8),
                     why_blank: Mutex::new(None),
                     shared_settings: OnceLock::new(),
-                    troubles: Troubles::default(),
+                    troubles: Alarms::default(),
                     load: Load::default(),
-                    bad_ends: BadEnds::default(),
-                    epochs: Epochs::default(),
+                    bad_ends: FailureCounts::default(),
+                    epochs: EpochHistory::default(),
                     health: Mutex::default(),
                     copies: Mutex::default(),
                     clock_doubt: Mutex::new(None),
@@ -132,9 +132,9 @@ metrics! {
     clients: Family<ApiLabel, Gauge>, "quorate_clients_connected", "Open client connections";
     pub connections_refused: Counter, "quorate_client_connections_refused", "Client connections rejected at the connection limit";
     shortfalls: Family<OpLabel, Counter>, "quorate_quorum_shortfall", "Requests that did not reach a quorum of replicas";
-    home_requests: Family<HomeLabels, Counter>, "quorate_replica_requests",
+    replica_requests: Family<ReplicaLabels, Counter>, "quorate_replica_requests",
         "Requests sent to other replicas on behalf of this node's clients, by result";
-    home_seconds: Family<PeerLabel, Histogram, fn() -> Histogram> = Family::new_with_constructor(home_histogram),
+    replica_seconds: Family<PeerLabel, Histogram, fn() -> Histogram> = Family::new_with_constructor(replica_histogram),
         "quorate_replica_duration_seconds", "Latency of requests sent to other replicas";
     pub read_repairs: Counter, "quorate_read_repairs",
         "Read repairs, performed before the reply or in the background";
@@ -158,7 +158,7 @@ metrics! {
     pub replayed_bytes: Counter, "quorate_hints_replayed_bytes", "Bytes sent to other members by hinted handoff";
     hints_pending: Family<PeerLabel, Gauge>, "quorate_hints_pending",
         "Partitions for which this node holds hints for a member";
-    pub siblings: Histogram = histogram_of(&SIBLINGS), "quorate_siblings_per_read",
+    pub siblings: Histogram = histogram_with_bounds(&SIBLINGS), "quorate_siblings_per_read",
         "Siblings found per read in keyspaces that keep siblings; high values mean that clients do not merge them";
     node_state: Family<StateLabel, Gauge>, "quorate_node_state", "1 for this node's current state, otherwise 0";
     pub epoch: Gauge, "quorate_cluster_epoch", "Epoch of the cluster configuration";
@@ -185,7 +185,7 @@ metrics! {
     peer_queues: Family<PeerLabel, Gauge>, "quorate_peer_queue_bytes", "Bytes queued for sending to a member";
     peer_drops: Family<PeerLabel, Counter>, "quorate_peer_dropped_messages",
         "Messages to a member that were dropped because its queue was full";
-    disk_troubles: Family<KindLabel, Gauge>, "quorate_disk_trouble", "1 while a disk alarm of this kind is active on this node";
+    disk_alarms: Family<KindLabel, Gauge>, "quorate_disk_trouble", "1 while a disk alarm of this kind is active on this node";
     disk_bytes: Family<KindLabel, Gauge>, "quorate_disk_bytes", "Free and total bytes of the file system that holds the data";
     pub keys: Gauge, "quorate_keys", "Keys with a value on this node";
     pub flushes: Gauge, "quorate_lsm_flushes", "LSM tree flushes since startup";
@@ -201,7 +201,7 @@ metrics! {
     clock_trusted: Gauge, "quorate_clock_trusted", "1 while this node's clock is trusted to timestamp new writes";
     pub superseded_writes: Counter, "quorate_superseded_writes",
         "Writes that a replica did not acknowledge because it holds a version far ahead of this node's clock";
-    pub wal_sync_seconds: Histogram = histogram_of(&SYNC_SECONDS),
+    pub wal_sync_seconds: Histogram = histogram_with_bounds(&SYNC_SECONDS),
         "quorate_wal_fsync_duration_seconds", "Duration of write-ahead log syncs";
     pub wal_bytes: Counter, "quorate_wal_bytes", "Bytes appended to the write-ahead log";
     pub loop_lag_seconds: Gauge<f64, AtomicU64>, "quorate_eventloop_lag_seconds",
@@ -231,24 +231,24 @@ impl Metrics {
         let metrics = Self::with(registry);
         // Create each series with the value 0, because Prometheus cannot see an increase from a series that did not
         // exist.
-        StallCause::ALL.iter().for_each(|&cause| metrics.stalled_for(cause, 0, 0));
-        metrics.zero_upkeep();
+        StallCause::ALL.iter().for_each(|&cause| metrics.add_stalls(cause, 0, 0));
+        metrics.init_background_series();
         metrics
     }
 
     /// Records a stall.
-    pub fn stalled(&self, cause: StallCause, micros: u64) {
-        self.stalled_for(cause, 1, micros);
+    pub fn record_stall(&self, cause: StallCause, micros: u64) {
+        self.add_stalls(cause, 1, micros);
     }
 
-    fn stalled_for(&self, cause: StallCause, times: u64, micros: u64) {
+    fn add_stalls(&self, cause: StallCause, times: u64, micros: u64) {
         let labels = CauseLabel { cause: cause.label() };
         self.stall_counts.get_or_create(&labels).inc_by(times);
         self.stall_seconds.get_or_create(&labels).inc_by(micros as f64 / 1e6);
     }
 
     /// Counts a request that used a sloppy quorum, if it succeeded.
-    pub fn answered_sloppily(&self, outcome: &Outcome) {
+    pub fn record_sloppy_request(&self, outcome: &Outcome) {
         match outcome {
             Outcome::Stored | Outcome::Changed { .. } => drop(self.sloppy_writes.inc()),
             Outcome::Values(_) | Outcome::Missing | Outcome::Unmet { .. } => drop(self.sloppy_reads.inc()),
@@ -257,12 +257,12 @@ impl Metrics {
     }
 
     /// Records that a client connected.
-    pub fn client_came(&self) {
+    pub fn on_client_connected(&self) {
         self.clients.get_or_create(&ApiLabel { api: API }).inc();
     }
 
     /// Records that a client disconnected.
-    pub fn client_went(&self) {
+    pub fn on_client_disconnected(&self) {
         self.clients.get_or_create(&ApiLabel { api: API }).dec();
     }
 
@@ -286,10 +286,10 @@ impl Metrics {
     }
 
     /// Sets the node's membership state.
-    pub fn set_node_state(&self, now: NodeState) {
-        self.state_now.store(now as u8, Ordering::Relaxed);
+    pub fn set_node_state(&self, current: NodeState) {
+        self.state_now.store(current as u8, Ordering::Relaxed);
         for &state in NodeState::ALL {
-            self.node_state.get_or_create(&StateLabel { state: state.label() }).set(i64::from(state == now));
+            self.node_state.get_or_create(&StateLabel { state: state.label() }).set(i64::from(state == current));
         }
     }
 
@@ -299,12 +299,12 @@ impl Metrics {
     }
 
     /// Sets the reason why the node is fenced.
-    pub fn set_why_blank(&self, why: String) {
-        *self.why_blank.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
+    pub fn set_fence_reason(&self, reason: String) {
+        *self.why_blank.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason);
     }
 
     /// Returns the reason why the node is fenced, if it is.
-    pub fn why_blank(&self) -> Option<String> {
+    pub fn fence_reason(&self) -> Option<String> {
         self.why_blank.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -319,22 +319,22 @@ impl Metrics {
     }
 
     /// Sets the reason why this node's clock is not trusted to timestamp new writes, or `None` if it is trusted.
-    pub fn set_clock_doubt(&self, why: Option<String>) {
-        *self.clock_doubt.lock().unwrap_or_else(PoisonError::into_inner) = why;
+    pub fn set_clock_problem(&self, reason: Option<String>) {
+        *self.clock_doubt.lock().unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
     /// Returns the reason why this node's clock is not trusted, if any.
-    fn clock_doubt(&self) -> Option<String> {
+    fn clock_problem(&self) -> Option<String> {
         self.clock_doubt.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Encodes all metrics as OpenMetrics text.
     pub fn encode(&self) -> String {
-        for kind in TroubleKind::ALL {
+        for kind in AlarmKind::ALL {
             let labels = KindLabel { kind: kind.label() };
-            self.disk_troubles.get_or_create(&labels).set(i64::from(self.troubles.has(kind)));
+            self.disk_alarms.get_or_create(&labels).set(i64::from(self.troubles.has(kind)));
         }
-        self.clock_trusted.set(i64::from(self.clock_doubt().is_none()));
+        self.clock_trusted.set(i64::from(self.clock_problem().is_none()));
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("writing to a String cannot fail");
         text
@@ -347,7 +347,7 @@ mod tests {
     use crate::observe::health::MemberHealth;
 
     #[test]
-    fn series_stay_few() {
+    fn series_count_is_bounded() {
         let metrics = Metrics::new("0.1.0", "abc", "1");
         metrics.set_node_state(NodeState::Ready);
         metrics.set_members(3, 0);
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_has_few_series_and_none_once_it_has_gone() {
+    fn member_series_are_bounded_and_removed_with_the_member() {
         let metrics = Metrics::new("0.1.0", "abc", "1");
         let health = |names: &[&str]| {
             let member = |name: &&str| MemberHealth { name: name.to_string(), ..MemberHealth::default() };
@@ -375,9 +375,9 @@ mod tests {
         };
         metrics.set_health(health(&["n2", "n3"]));
         metrics.set_clock_offset("n2".to_owned(), 1);
-        metrics.home("n2");
-        let of_member = metrics.encode().lines().filter(|line| line.contains("peer=\"n2\"")).count();
-        assert!((20..40).contains(&of_member), "{of_member}");
+        metrics.replica_stats("n2");
+        let member_series = metrics.encode().lines().filter(|line| line.contains("peer=\"n2\"")).count();
+        assert!((20..40).contains(&member_series), "{member_series}");
         metrics.set_health(health(&["n3"]));
         assert!(!metrics.encode().contains("n2"));
     }

@@ -7,25 +7,25 @@ use super::labels::{DurationLabels, OpLabel, RequestLabels};
 use super::{API, Level, Metrics, Op, RequestResult};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
-use quorate_console::failure_counts::{BadEnd, SLOW_MICROS};
+use quorate_console::failure_counts::{FailureKind, SLOW_MICROS};
 use quorate_core::types::keyspace::Keyspace;
 use std::sync::OnceLock;
 
 /// Number of keyspaces with their own series. Any further ones share one series, which bounds the label cardinality.
-const KEYSPACES_NAMED: usize = 16;
+const LABELLED_KEYSPACES_MAX: usize = 16;
 
 /// The table of lazily created series. See the module documentation.
-pub(super) struct Cells {
+pub(super) struct RequestSeries {
     requests: Vec<OnceLock<Counter>>,
     durations: Vec<OnceLock<Histogram>>,
     /// Prefix and mode of each keyspace, in the order of the bootstrap configuration.
     keyspaces: OnceLock<Vec<(String, &'static str)>>,
 }
 
-impl Default for Cells {
+impl Default for RequestSeries {
     fn default() -> Self {
         let requests_max = Op::ALL.len() * Level::ALL.len() * RequestResult::ALL.len();
-        let durations_max = Op::ALL.len() * Level::ALL.len() * (KEYSPACES_NAMED + 2);
+        let durations_max = Op::ALL.len() * Level::ALL.len() * (LABELLED_KEYSPACES_MAX + 2);
         Self {
             requests: std::iter::repeat_with(OnceLock::new).take(requests_max).collect(),
             durations: std::iter::repeat_with(OnceLock::new).take(durations_max).collect(),
@@ -37,20 +37,20 @@ impl Default for Cells {
 impl Metrics {
     /// Registers the keyspaces by which requests are labelled. Called once, at startup.
     pub fn name_keyspaces(&self, keyspaces: &[Keyspace]) {
-        let named = |keyspace: &Keyspace| (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
+        let labels_of = |keyspace: &Keyspace| (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
         // Keyspaces never change, so a second call would set the same value.
-        let _ = self.cells.keyspaces.set(keyspaces.iter().map(named).collect());
+        let _ = self.cells.keyspaces.set(keyspaces.iter().map(labels_of).collect());
     }
 
     /// Counts one completed request. `keyspace` is the index of its keyspace, or `None` for a multi-key request.
     pub fn request_ended(&self, op: Op, keyspace: Option<usize>, level: Level, result: RequestResult, micros: u64) {
         let row = op as usize * Level::ALL.len() + level as usize;
-        let column = keyspace.map_or(0, |number| number.min(KEYSPACES_NAMED) + 1);
-        let timed = &self.cells.durations[row * (KEYSPACES_NAMED + 2) + column];
-        let histogram = timed.get_or_init(|| {
+        let column = keyspace.map_or(0, |number| number.min(LABELLED_KEYSPACES_MAX) + 1);
+        let duration_cell = &self.cells.durations[row * (LABELLED_KEYSPACES_MAX + 2) + column];
+        let histogram = duration_cell.get_or_init(|| {
             let known = self.cells.keyspaces.get().zip(keyspace).and_then(|(known, number)| known.get(number));
             let (keyspace, mode) = match known {
-                Some((prefix, mode)) if column <= KEYSPACES_NAMED => (prefix.clone(), *mode),
+                Some((prefix, mode)) if column <= LABELLED_KEYSPACES_MAX => (prefix.clone(), *mode),
                 Some(_) => (String::new(), "others"),
                 None => (String::new(), "several"),
             };
@@ -65,17 +65,17 @@ impl Metrics {
         });
         counter.inc();
         if result == RequestResult::Shed {
-            self.bad_ends.count(BadEnd::Shed);
+            self.bad_ends.count(FailureKind::Shed);
         }
         if micros > SLOW_MICROS {
-            self.bad_ends.count(BadEnd::Slow);
+            self.bad_ends.count(FailureKind::Slow);
         }
         self.load.count(op == Op::Get, !matches!(result, RequestResult::Ok | RequestResult::Miss), micros);
     }
 
     /// Counts one request that could not reach a quorum.
     pub fn quorum_short(&self, op: Op) {
-        self.bad_ends.count(BadEnd::Short);
+        self.bad_ends.count(FailureKind::Short);
         self.shortfalls.get_or_create(&OpLabel { op: op.label() }).inc();
     }
 }
@@ -86,7 +86,7 @@ mod tests {
     use quorate_core::types::keyspace::Mode;
 
     #[test]
-    fn ended_requests_appear_under_their_labels() {
+    fn completed_requests_appear_under_their_labels() {
         let metrics = Metrics::new("0.1.0", "abc", "1");
         let keyspace = |prefix: String| Keyspace::new(prefix.into(), Mode::Lww, [3, 2, 2]);
         metrics.name_keyspaces(&(0..20).map(|number| keyspace(format!("k{number}:"))).collect::<Vec<_>>());

@@ -5,7 +5,7 @@
 //! next time they refresh the topology.
 
 use crate::resp::decode::Request;
-use crate::resp::exchange::{Exchange, Turn};
+use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::options::number;
 use crate::resp::reply::Writer;
 use crate::view::Cluster;
@@ -15,7 +15,7 @@ use std::fmt::Write;
 use std::rc::Rc;
 
 /// Handles `CLUSTER`.
-pub(super) fn cluster(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn cluster(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     if !exchange.endpoint.announce_cluster {
         return exchange.error("ERR This instance has cluster support disabled (redis.announce = \"standalone\")");
     }
@@ -70,12 +70,12 @@ pub(super) fn cluster(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reque
 fn ranges(cluster: &Cluster) -> Vec<(u16, u16, Vec<usize>)> {
     let mut ranges: Vec<(u16, u16, Vec<usize>)> = Vec::new();
     let view = cluster.view();
-    for (first, last, mut homes) in view.slot_ranges() {
+    for (first, last, mut replicas) in view.slot_ranges() {
         // The sort is stable, so reachable and unreachable replicas each keep their preference order.
-        homes.sort_by_key(|&home| !cluster.is_reachable(view.members()[home].id));
+        replicas.sort_by_key(|&replica| !cluster.is_reachable(view.members()[replica].id));
         match ranges.last_mut() {
-            Some(before) if before.2 == homes => before.1 = last,
-            Some(_) | None => ranges.push((first, last, homes)),
+            Some(before) if before.2 == replicas => before.1 = last,
+            Some(_) | None => ranges.push((first, last, replicas)),
         }
     }
     ranges
@@ -84,16 +84,16 @@ fn ranges(cluster: &Cluster) -> Vec<(u16, u16, Vec<usize>)> {
 fn write_slots(writer: &mut Writer<'_>, cluster: &Cluster) {
     let (view, ranges) = (cluster.view(), ranges(cluster));
     writer.array(ranges.len());
-    for (first, last, homes) in ranges {
-        writer.array(2 + homes.len());
+    for (first, last, replicas) in ranges {
+        writer.array(2 + replicas.len());
         writer.integer(i64::from(first));
         writer.integer(i64::from(last));
-        for home in homes {
-            let member = &view.members()[home];
+        for replica in replicas {
+            let member = &view.members()[replica];
             writer.array(3);
             writer.bulk(member.host.as_bytes());
             writer.integer(i64::from(member.port));
-            writer.bulk(view.hex_id(home).as_bytes());
+            writer.bulk(view.hex_id(replica).as_bytes());
         }
     }
 }
@@ -101,11 +101,11 @@ fn write_slots(writer: &mut Writer<'_>, cluster: &Cluster) {
 fn write_shards(writer: &mut Writer<'_>, cluster: &Cluster) {
     let view = cluster.view();
     let mut shards: BTreeMap<Vec<usize>, Vec<(u16, u16)>> = BTreeMap::new();
-    for (first, last, homes) in ranges(cluster) {
-        shards.entry(homes).or_default().push((first, last));
+    for (first, last, replicas) in ranges(cluster) {
+        shards.entry(replicas).or_default().push((first, last));
     }
     writer.array(shards.len());
-    for (homes, slots) in shards {
+    for (replicas, slots) in shards {
         writer.map(2);
         writer.bulk(b"slots");
         writer.array(slots.len() * 2);
@@ -114,12 +114,12 @@ fn write_shards(writer: &mut Writer<'_>, cluster: &Cluster) {
             writer.integer(i64::from(last));
         }
         writer.bulk(b"nodes");
-        writer.array(homes.len());
-        for (place, &home) in homes.iter().enumerate() {
-            let member = &view.members()[home];
+        writer.array(replicas.len());
+        for (rank, &replica) in replicas.iter().enumerate() {
+            let member = &view.members()[replica];
             writer.map(7);
             writer.bulk(b"id");
-            writer.bulk(view.hex_id(home).as_bytes());
+            writer.bulk(view.hex_id(replica).as_bytes());
             writer.bulk(b"port");
             writer.integer(i64::from(member.port));
             writer.bulk(b"ip");
@@ -127,7 +127,7 @@ fn write_shards(writer: &mut Writer<'_>, cluster: &Cluster) {
             writer.bulk(b"endpoint");
             writer.bulk(member.host.as_bytes());
             writer.bulk(b"role");
-            writer.bulk(if place == 0 { b"master" } else { b"replica" });
+            writer.bulk(if rank == 0 { b"master" } else { b"replica" });
             writer.bulk(b"replication-offset");
             writer.integer(0);
             writer.bulk(b"health");
@@ -140,11 +140,11 @@ fn write_shards(writer: &mut Writer<'_>, cluster: &Cluster) {
 /// first replica.
 fn nodes(cluster: &Cluster) -> String {
     let view = cluster.view();
-    let mut led: Vec<Vec<(u16, u16)>> = vec![Vec::new(); view.members().len()];
-    for (first, last, homes) in ranges(cluster) {
-        match led[homes[0]].last_mut() {
+    let mut mastered: Vec<Vec<(u16, u16)>> = vec![Vec::new(); view.members().len()];
+    for (first, last, replicas) in ranges(cluster) {
+        match mastered[replicas[0]].last_mut() {
             Some(before) if before.1 + 1 == first => before.1 = last,
-            Some(_) | None => led[homes[0]].push((first, last)),
+            Some(_) | None => mastered[replicas[0]].push((first, last)),
         }
     }
     let mut text = String::new();
@@ -157,22 +157,23 @@ fn nodes(cluster: &Cluster) -> String {
         let link = if cluster.is_reachable(member.id) { "connected" } else { "disconnected" };
         let (id, host, port, bus) = (view.hex_id(index), &member.host, member.port, member.peer_port);
         let epoch = index + 1;
-        write!(text, "{id} {host}:{port}@{bus} {flags} - 0 0 {epoch} {link}").expect(STRING);
-        for &(first, last) in &led[index] {
-            if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") }.expect(STRING);
+        write!(text, "{id} {host}:{port}@{bus} {flags} - 0 0 {epoch} {link}").expect(STRING_WRITE_CANNOT_FAIL);
+        for &(first, last) in &mastered[index] {
+            if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") }
+                .expect(STRING_WRITE_CANNOT_FAIL);
         }
         text.push('\n');
     }
     text
 }
 
-const STRING: &str = "writing to a String cannot fail";
+const STRING_WRITE_CANNOT_FAIL: &str = "writing to a String cannot fail";
 
 fn info(cluster: &Cluster) -> String {
     let health = cluster.metrics.health();
-    let state = if cluster.figures().is_ready && health.has_quorum() { "ok" } else { "fail" };
-    let slots_each = u64::from(SLOTS / cluster.view().founding().partitions());
-    let fail = health.partitions.lost * slots_each;
+    let state = if cluster.stats().is_ready && health.has_quorum() { "ok" } else { "fail" };
+    let slots_per_partition = u64::from(SLOTS / cluster.view().bootstrap().partitions());
+    let fail = health.partitions.lost * slots_per_partition;
     let slots_ok = u64::from(SLOTS) - fail;
     let (known, epoch) = (cluster.view().members().len(), cluster.metrics.epoch.get());
     format!(
@@ -186,13 +187,13 @@ fn info(cluster: &Cluster) -> String {
 fn keys_in_slot(cluster: &Cluster, slot: u16) -> u64 {
     let view = cluster.view();
     let me = view.me();
-    let mut homed = 0;
-    let mut is_home = false;
-    for (first, last, homes) in view.slot_ranges() {
-        if homes.contains(&me) {
-            homed += u64::from(last - first) + 1;
-            is_home |= (first..=last).contains(&slot);
+    let mut replicated_slots = 0;
+    let mut is_replica = false;
+    for (first, last, replicas) in view.slot_ranges() {
+        if replicas.contains(&me) {
+            replicated_slots += u64::from(last - first) + 1;
+            is_replica |= (first..=last).contains(&slot);
         }
     }
-    if is_home { cluster.figures().keys.div_ceil(homed) } else { 0 }
+    if is_replica { cluster.stats().keys.div_ceil(replicated_slots) } else { 0 }
 }

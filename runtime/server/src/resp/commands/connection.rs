@@ -1,14 +1,14 @@
 //! Connection commands: authentication, client identity, protocol version, default levels and sessions.
 
 use crate::resp::client::ConnectionLevels;
-use crate::resp::contexts::Contexts;
+use crate::resp::contexts::ContextCache;
 use crate::resp::decode::Request;
-use crate::resp::exchange::{Close, Exchange, Turn};
+use crate::resp::exchange::{CallContext, Close, Exchange};
 use crate::resp::options;
 use crate::resp::reply::{Protocol, REDIS_VERSION};
 
 /// Handles `HELLO`.
-pub(super) fn hello(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn hello(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     let protocol = match request.arg_if(1) {
         None => exchange.client.protocol,
         Some(b"2") => Protocol::Resp2,
@@ -24,9 +24,9 @@ pub(super) fn hello(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request
                 }
                 at += 3;
             }
-            (b"setname", Some(offered), _) => {
-                let Some(offered) = printable(offered) else { return exchange.error(BAD_NAME) };
-                name = Some(offered);
+            (b"setname", Some(requested_name), _) => {
+                let Some(requested_name) = printable(requested_name) else { return exchange.error(BAD_NAME) };
+                name = Some(requested_name);
                 at += 2;
             }
             _ => return exchange.error(format_args!("ERR syntax error in HELLO option '{}'", option.escape_ascii())),
@@ -64,7 +64,7 @@ pub(super) fn hello(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request
 }
 
 /// Handles `AUTH`.
-pub(super) fn auth(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn auth(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     let checked = match request.len() {
         2 => check_password(exchange, b"default", request.arg(1)),
         3 => check_password(exchange, request.arg(1), request.arg(2)),
@@ -88,21 +88,21 @@ fn check_password(exchange: &mut Exchange, user: &[u8], password: &[u8]) -> Resu
 }
 
 /// Handles `QUIT`.
-pub(super) fn quit(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+pub(super) fn quit(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
     exchange.reply(|writer| writer.ok());
     exchange.close = Close::AfterOutput;
 }
 
 /// Handles `RESET`.
-pub(super) fn reset(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
-    let is_open = exchange.endpoint.password.is_none();
-    exchange.client.reset(is_open);
-    exchange.contexts = Contexts::default();
+pub(super) fn reset(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
+    let has_no_password = exchange.endpoint.password.is_none();
+    exchange.client.reset(has_no_password);
+    exchange.contexts = ContextCache::default();
     exchange.reply(|writer| writer.simple("RESET"));
 }
 
 /// Handles `CLIENT`.
-pub(super) fn client(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn client(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) {
     let subcommand = request.arg(1).to_ascii_lowercase();
     match (&subcommand[..], request.len()) {
         (b"id", 2) => {
@@ -123,11 +123,11 @@ pub(super) fn client(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Req
         (b"setinfo", 4) => set_info(exchange, request),
         (b"info", 2) | (b"list", _) => {
             // A session knows nothing about other connections, so the list has one line.
-            let line = exchange.client.line(turn.now);
+            let line = exchange.client.info_line(turn.now);
             exchange.reply(|writer| writer.text(&line));
         }
         (b"no-evict" | b"no-touch", 3) => exchange.reply(|writer| writer.ok()),
-        (b"reply", 3) => set_replies(exchange, request),
+        (b"reply", 3) => set_reply_mode(exchange, request),
         _ => {
             let shown = subcommand.escape_ascii();
             exchange.error(format_args!(
@@ -139,7 +139,7 @@ pub(super) fn client(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Req
 }
 
 /// Handles `Q.CONSISTENCY`. The reply shows the levels that are now in effect.
-pub(super) fn consistency(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn consistency(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     match options::levels(request, exchange.client.levels) {
         Ok(levels) => exchange.client.levels = levels,
         Err(text) => return exchange.error(text),
@@ -149,13 +149,13 @@ pub(super) fn consistency(exchange: &mut Exchange, _: &mut Turn<'_>, request: &R
         writer.map(2);
         for (field, level) in [("read", read), ("write", write)] {
             writer.bulk(field.as_bytes());
-            writer.bulk(options::name_of(level).as_bytes());
+            writer.bulk(options::level_name(level).as_bytes());
         }
     });
 }
 
 /// Handles `Q.SESSION`.
-pub(super) fn session(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn session(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     match (request.arg_if(1), request.len()) {
         (None, _) => {
             exchange.contexts.is_session = true;
@@ -182,7 +182,7 @@ fn set_info(exchange: &mut Exchange, request: &Request<'_>) {
     exchange.reply(|writer| writer.ok());
 }
 
-fn set_replies(exchange: &mut Exchange, request: &Request<'_>) {
+fn set_reply_mode(exchange: &mut Exchange, request: &Request<'_>) {
     match &request.arg(2).to_ascii_lowercase()[..] {
         b"on" => {
             exchange.client.wants_replies = true;

@@ -1,14 +1,14 @@
 //! Handlers for the key commands: translate their arguments into requests to the node.
 
 use super::conditional;
-use super::single_key::{Single, key, read};
+use super::single_key::{SingleKeyCommand, key, read};
 use super::ttl::{self, SetOptions};
 use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
-use crate::resp::errors::Asked;
-use crate::resp::exchange::{CallRequest, Exchange, Turn};
+use crate::resp::errors::ReplyContext;
+use crate::resp::exchange::{CallContext, CallRequest, Exchange};
 use crate::resp::options::{self, Options};
-use crate::resp::pipeline::{JoinKind, Shape};
+use crate::resp::pipeline::{JoinKind, ReplyShape};
 use quorate_core::io::input::{Command, Lifetime};
 use quorate_core::types::chain_update::Condition;
 use quorate_core::types::keyspace::Consistency;
@@ -16,169 +16,199 @@ use quorate_core::types::version::CausalContext;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Handles `GET`.
-pub(super) fn get(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    read(exchange, turn, Shape::Value, request)
+pub(super) fn get(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    read(exchange, turn, ReplyShape::Value, request)
 }
 
 /// Handles `STRLEN`.
-pub(super) fn strlen(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    read(exchange, turn, Shape::Length, request)
+pub(super) fn strlen(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    read(exchange, turn, ReplyShape::Length, request)
 }
 
 /// Handles `TYPE`.
-pub(super) fn kind(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    read(exchange, turn, Shape::Type, request)
+pub(super) fn key_type(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    request: &Request<'_>,
+) -> Result<(), String> {
+    read(exchange, turn, ReplyShape::Type, request)
 }
 
 /// Handles `SET`.
-pub(super) fn set(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    let SetOptions { lasts, when, tells } = ttl::of_set(request, turn.now)?;
-    if tells || when != Condition::Always {
-        return conditional::set(exchange, turn, request, when, tells);
+pub(super) fn set(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    let SetOptions { lifetime, when, returns_previous } = ttl::parse_set_options(request, turn.now)?;
+    if returns_previous || when != Condition::Always {
+        return conditional::set(exchange, turn, request, when, returns_previous);
     }
     let (key_bytes, value) = request.own_two(1);
-    let command = match lasts {
-        Some(lasts) => Command::Put { value, lasts, context: None, presented: None },
+    let command = match lifetime {
+        Some(lifetime) => Command::Put { value, lasts: lifetime, context: None, presented: None },
         None => Command::Delete { context: None, presented: None },
     };
-    let single = Single { op: Op::Put, shape: Shape::Ok, key: key(key_bytes)?, command };
+    let single = SingleKeyCommand { op: Op::Put, shape: ReplyShape::Ok, key: key(key_bytes)?, command };
     single.send(exchange, turn, request, Options::default());
     Ok(())
 }
 
 /// Handles `DEL` and `UNLINK`.
-pub(super) fn del(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    joined(exchange, turn, JoinKind::Delete, request)
+pub(super) fn del(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    send_multi_key(exchange, turn, JoinKind::Delete, request)
 }
 
 /// Handles `EXISTS`.
-pub(super) fn exists(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    joined(exchange, turn, JoinKind::Count, request)
+pub(super) fn exists(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    send_multi_key(exchange, turn, JoinKind::Count, request)
 }
 
 /// Handles `MGET`.
-pub(super) fn mget(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    joined(exchange, turn, JoinKind::Values, request)
+pub(super) fn mget(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    send_multi_key(exchange, turn, JoinKind::Values, request)
 }
 
 /// Handles `MSET`.
-pub(super) fn mset(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+pub(super) fn mset(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     if request.len().is_multiple_of(2) {
         return Err("ERR wrong number of arguments for 'mset' command".to_owned());
     }
-    joined(exchange, turn, JoinKind::Store, request)
+    send_multi_key(exchange, turn, JoinKind::Store, request)
 }
 
 /// Handles `Q.GET`.
-pub(super) fn q_get(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    q_read(exchange, turn, request, Shape::Value)
+pub(super) fn q_get(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    q_read(exchange, turn, request, ReplyShape::Value)
 }
 
 /// Handles `Q.SIBLINGS`.
-pub(super) fn q_siblings(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    q_read(exchange, turn, request, Shape::Values)
+pub(super) fn q_siblings(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    request: &Request<'_>,
+) -> Result<(), String> {
+    q_read(exchange, turn, request, ReplyShape::Values)
 }
 
 /// Handles `Q.VERSION`.
-pub(super) fn q_version(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    q_read(exchange, turn, request, Shape::Version)
+pub(super) fn q_version(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    request: &Request<'_>,
+) -> Result<(), String> {
+    q_read(exchange, turn, request, ReplyShape::Version)
 }
 
-fn q_read(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>, shape: Shape) -> Result<(), String> {
+fn q_read(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    request: &Request<'_>,
+    shape: ReplyShape,
+) -> Result<(), String> {
     let mut options = options::parse(request, 2, true, &exchange.endpoint.tokens)?;
-    let shape = if options.meta { Shape::ReadMeta } else { shape };
-    let newest_only = shape == Shape::Value && !exchange.endpoint.buries_siblings;
+    let shape = if options.meta { ReplyShape::ReadMeta } else { shape };
+    let newest_only = shape == ReplyShape::Value && !exchange.endpoint.buries_siblings;
     let command = Command::Get { context: options.context.take(), newest_only };
-    let single = Single { op: Op::Get, shape, key: key(request.own(1))?, command };
+    let single = SingleKeyCommand { op: Op::Get, shape, key: key(request.own(1))?, command };
     single.send(exchange, turn, request, options);
     Ok(())
 }
 
 /// Handles `Q.HELD`.
-pub(super) fn q_held(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+pub(super) fn q_held(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     // Pass an empty context: this inspects the local replica, regardless of what the session has seen.
     let command = Command::Get { context: Some(CausalContext::EMPTY), newest_only: false };
-    let single = Single { op: Op::Get, shape: Shape::Held, key: key(request.own(1))?, command };
+    let single = SingleKeyCommand { op: Op::Get, shape: ReplyShape::Held, key: key(request.own(1))?, command };
     single.send(exchange, turn, request, Options { consistency: Consistency::Own, ..Options::default() });
     Ok(())
 }
 
 /// Handles `Q.MISSED`.
-pub(super) fn q_missed(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    exchange.ask_host(turn, request, CallRequest::Missed(key(request.own(1))?));
+pub(super) fn q_missed(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    request: &Request<'_>,
+) -> Result<(), String> {
+    exchange.send_to_host(turn, request, CallRequest::Missed(key(request.own(1))?));
     Ok(())
 }
 
 /// Handles `Q.WAITSYNC`.
-pub(super) fn q_waitsync(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+pub(super) fn q_waitsync(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    request: &Request<'_>,
+) -> Result<(), String> {
     let timeout = Some(options::timeout(request.arg(2))?);
     // A read at ALL repairs every stale replica before it replies.
     let command = Command::Get { context: None, newest_only: false };
-    let single = Single { op: Op::Get, shape: Shape::Version, key: key(request.own(1))?, command };
+    let single = SingleKeyCommand { op: Op::Get, shape: ReplyShape::Version, key: key(request.own(1))?, command };
     single.send(exchange, turn, request, Options { consistency: Consistency::All, timeout, ..Options::default() });
     Ok(())
 }
 
 /// Handles `Q.PUT`.
-pub(super) fn q_put(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+pub(super) fn q_put(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     let mut options = options::parse(request, 3, false, &exchange.endpoint.tokens)?;
-    let shape = if options.meta { Shape::WriteMeta } else { Shape::Context };
+    let shape = if options.meta { ReplyShape::WriteMeta } else { ReplyShape::Context };
     let (key_bytes, value) = request.own_two(1);
-    let (lasts, context, presented) = (options.lasts, options.context.take(), options.presented);
-    let command = Command::Put { value, lasts, context, presented };
-    Single { op: Op::Put, shape, key: key(key_bytes)?, command }.send(exchange, turn, request, options);
+    let (lifetime, context, presented) = (options.lifetime, options.context.take(), options.retried_version);
+    let command = Command::Put { value, lasts: lifetime, context, presented };
+    SingleKeyCommand { op: Op::Put, shape, key: key(key_bytes)?, command }.send(exchange, turn, request, options);
     Ok(())
 }
 
 /// Handles `Q.DEL`.
-pub(super) fn q_del(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+pub(super) fn q_del(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     let mut options = options::parse(request, 2, false, &exchange.endpoint.tokens)?;
-    let shape = if options.meta { Shape::WriteMeta } else { Shape::Context };
-    let command = Command::Delete { context: options.context.take(), presented: options.presented };
-    Single { op: Op::Del, shape, key: key(request.own(1))?, command }.send(exchange, turn, request, options);
+    let shape = if options.meta { ReplyShape::WriteMeta } else { ReplyShape::Context };
+    let command = Command::Delete { context: options.context.take(), presented: options.retried_version };
+    SingleKeyCommand { op: Op::Del, shape, key: key(request.own(1))?, command }.send(exchange, turn, request, options);
     Ok(())
 }
 
 /// Handles a multi-key command by sending one request to the node per key.
-fn joined(exchange: &mut Exchange, turn: &mut Turn<'_>, kind: JoinKind, request: &Request<'_>) -> Result<(), String> {
+fn send_multi_key(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    kind: JoinKind,
+    request: &Request<'_>,
+) -> Result<(), String> {
     let step = if kind == JoinKind::Store { 2 } else { 1 };
-    let mut places: Vec<usize> = (1..request.len()).step_by(step).collect();
+    let mut positions: Vec<usize> = (1..request.len()).step_by(step).collect();
     let batch_max = exchange.limits().batch_max;
-    if places.len() > batch_max {
+    if positions.len() > batch_max {
         return Err(format!("ERR at most {batch_max} keys per command (limits.max_batch)"));
     }
     // Deduplicate keys, keeping the last value of an `MSET`: two concurrent writes to one key would have no defined
     // order.
     match kind {
         JoinKind::Store => {
-            let last: BTreeMap<_, _> = places.iter().map(|&place| (request.arg(place), place)).collect();
-            places.retain(|&place| last[request.arg(place)] == place);
+            let last: BTreeMap<_, _> = positions.iter().map(|&position| (request.arg(position), position)).collect();
+            positions.retain(|&position| last[request.arg(position)] == position);
         }
         JoinKind::Delete => {
             let mut seen = BTreeSet::new();
-            places.retain(|&place| seen.insert(request.arg(place)));
+            positions.retain(|&position| seen.insert(request.arg(position)));
         }
         JoinKind::Values | JoinKind::Count => {}
     }
-    let mut requests = Vec::with_capacity(places.len());
-    for place in places {
+    let mut requests = Vec::with_capacity(positions.len());
+    for position in positions {
         requests.push(match kind {
             JoinKind::Store => {
-                let (key_bytes, value) = request.own_two(place);
+                let (key_bytes, value) = request.own_two(position);
                 let key = key(key_bytes)?;
                 let context = exchange.contexts.get(&key);
                 (key, Command::Put { value, lasts: Lifetime::Forever, context, presented: None })
             }
             JoinKind::Values | JoinKind::Count | JoinKind::Delete => {
                 let newest_only = kind != JoinKind::Delete && !exchange.endpoint.buries_siblings;
-                (key(request.own(place))?, Command::Get { context: None, newest_only })
+                (key(request.own(position))?, Command::Get { context: None, newest_only })
             }
         });
     }
     let op = if kind == JoinKind::Store { Op::Put } else { Op::Get };
     // Each key's error reports its own quorum sizes. This context is used only to count the command in the metrics.
-    let asked = Asked::new(None, Consistency::Keyspace, op == Op::Get);
-    let reply = exchange.pending(op, Shape::Joined, asked, request);
-    exchange.send_joined(turn, kind, reply, requests);
+    let reply_context = ReplyContext::new(None, Consistency::Keyspace, op == Op::Get);
+    let reply = exchange.pending(op, ReplyShape::Joined, reply_context, request);
+    exchange.send_multi_key(turn, kind, reply, requests);
     Ok(())
 }

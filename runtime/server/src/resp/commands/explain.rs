@@ -3,33 +3,34 @@
 
 use super::single_key;
 use crate::resp::decode::Request;
-use crate::resp::exchange::{Exchange, Turn};
-use crate::view::{ClusterView, KeyPlace};
+use crate::resp::exchange::{CallContext, Exchange};
+use crate::view::{ClusterView, KeyPlacement};
 use std::rc::Rc;
 
 /// Handles `Q.EXPLAIN`.
-pub(super) fn explain(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+pub(super) fn explain(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let view = cluster.view();
     let key = single_key::key(request.own(1))?;
-    let place = view.place(&key).ok_or("ERR no keyspace matches this key")?;
-    let KeyPlace { keyspace, slot, partition, epoch, ref homes, ref stand_ins, .. } = place;
+    let placement = view.place(&key).ok_or("ERR no keyspace matches this key")?;
+    let KeyPlacement { keyspace, slot, partition, epoch, homes: ref replicas, stand_ins: ref fallbacks, .. } =
+        placement;
     exchange.reply(|writer| {
         writer.map(6);
         writer.bulk(b"keyspace");
-        writer.bulk(ClusterView::told(keyspace).as_bytes());
+        writer.bulk(ClusterView::describe_keyspace(keyspace).as_bytes());
         for (name, number) in [("slot", u64::from(slot)), ("partition", u64::from(partition.0)), ("epoch", epoch.0)] {
             writer.bulk(name.as_bytes());
             writer.integer(i64::try_from(number).unwrap_or(i64::MAX));
         }
-        for (name, nodes) in [("homes", homes), ("stand-ins", stand_ins)] {
+        for (name, nodes) in [("homes", replicas), ("stand-ins", fallbacks)] {
             writer.bulk(name.as_bytes());
             writer.array(nodes.len());
             for &node in nodes {
                 let member = view.member(node);
                 let address = member.map_or_else(String::new, |member| format!("{}:{}", member.host, member.port));
                 let state = if cluster.is_reachable(node) { "up" } else { "away" };
-                let role = place.role(node).map(|role| ("role", role));
+                let role = placement.role(node).map(|role| ("role", role));
                 writer.map(4 + usize::from(role.is_some()));
                 for (field, value) in [
                     ("name", &view.name_of(node)[..]),

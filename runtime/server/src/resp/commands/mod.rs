@@ -13,10 +13,10 @@ mod server;
 mod single_key;
 mod ttl;
 
-use super::command::Action::{Answer, Connection, Greeting, Read, ReadThenWrite, Write};
+use super::command::Action::{Connection, Handshake, Immediate, Read, ReadThenWrite, Write};
 use super::command::{Action, Command};
 use super::decode::Request;
-use super::exchange::{Exchange, Turn};
+use super::exchange::{CallContext, Exchange};
 use super::reply::Writer;
 
 const NO_KEY: [i32; 3] = [0, 0, 0];
@@ -81,7 +81,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "Sets multiple values. Each is written independently, so the command is not atomic.",
     ),
     row("strlen", 2, Read(data::strlen), ONE_KEY, "string", "Returns the length of a value."),
-    row("type", 2, Read(data::kind), ONE_KEY, "generic", "Returns 'string', or 'none' for a missing key."),
+    row("type", 2, Read(data::key_type), ONE_KEY, "generic", "Returns 'string', or 'none' for a missing key."),
     row(
         "setnx",
         3,
@@ -215,7 +215,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.register",
         1,
-        Answer(server::register),
+        Immediate(server::register),
         NO_KEY,
         "quorate",
         "Returns a new client id. In chain keyspaces, a write with ID client seq is applied at most once, even if \
@@ -273,7 +273,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.consistency",
         -1,
-        Answer(connection::consistency),
+        Immediate(connection::consistency),
         NO_KEY,
         "quorate",
         "Returns or sets this connection's default consistency levels, each a level name, 'keyspace' or a number of \
@@ -291,7 +291,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.repair",
         1,
-        Answer(server::repair),
+        Immediate(server::repair),
         NO_KEY,
         "quorate",
         "Starts anti-entropy between this node and every other member. `quorate cluster repair` runs this on all \
@@ -300,7 +300,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.cluster",
         1,
-        Answer(overview::overview),
+        Immediate(overview::overview),
         NO_KEY,
         "quorate",
         "Reports cluster health as this node sees it: verdict, summary, epoch, leader, partitions, members and the smallest write quorum.",
@@ -308,7 +308,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.epoch",
         -1,
-        Answer(server::epoch),
+        Immediate(server::epoch),
         NO_KEY,
         "quorate",
         "Returns the latest configuration epoch known to this node. NEXT also proposes a no-op configuration \
@@ -317,7 +317,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.admit",
         2,
-        Answer(server::admit),
+        Immediate(server::admit),
         NO_KEY,
         "quorate",
         "Admits the named node, which must have sent a join request. `quorate cluster add` and `replace` run this \
@@ -326,7 +326,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.recover",
         2,
-        Answer(server::recover),
+        Immediate(server::recover),
         NO_KEY,
         "quorate",
         "Forces recovery after a loss beyond the cluster's fault tolerance: ALONE|COPIES. `quorate cluster recover` \
@@ -335,7 +335,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.rejoin",
         2,
-        Answer(server::rejoin),
+        Immediate(server::rejoin),
         NO_KEY,
         "quorate",
         "Makes this node, which must have the given name and be fenced, set its data aside and request readmission. \
@@ -344,42 +344,56 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.remove",
         -2,
-        Answer(server::remove),
+        Immediate(server::remove),
         NO_KEY,
         "quorate",
         "Removes a member once its data has moved to other members: name [LOST]. LOST is refused for a running \
          member. `quorate cluster remove` runs this and waits.",
     ),
-    row("ping", -1, Answer(server::ping), NO_KEY, "connection", "Returns PONG, or its argument."),
-    row("echo", 2, Answer(server::echo), NO_KEY, "connection", "Returns its argument."),
+    row("ping", -1, Immediate(server::ping), NO_KEY, "connection", "Returns PONG, or its argument."),
+    row("echo", 2, Immediate(server::echo), NO_KEY, "connection", "Returns its argument."),
     row(
         "hello",
         -1,
-        Greeting(connection::hello),
+        Handshake(connection::hello),
         NO_KEY,
         "connection",
         "Selects the protocol version: [2|3 [AUTH name password] [SETNAME name]].",
     ),
-    row("auth", -2, Greeting(connection::auth), NO_KEY, "connection", "Authenticates the connection."),
-    row("quit", -1, Greeting(connection::quit), NO_KEY, "connection", "Closes the connection."),
-    row("reset", 1, Greeting(connection::reset), NO_KEY, "connection", "Resets the connection to its initial state."),
+    row("auth", -2, Handshake(connection::auth), NO_KEY, "connection", "Authenticates the connection."),
+    row("quit", -1, Handshake(connection::quit), NO_KEY, "connection", "Closes the connection."),
+    row("reset", 1, Handshake(connection::reset), NO_KEY, "connection", "Resets the connection to its initial state."),
     row("client", -2, Connection(connection::client), NO_KEY, "connection", "Inspects and configures this connection."),
-    row("select", 2, Answer(server::select), NO_KEY, "connection", "Accepts only 0, the only database."),
-    row("readonly", 1, Answer(server::accept), NO_KEY, "cluster", "Accepted and ignored: every node serves every key."),
+    row("select", 2, Immediate(server::select), NO_KEY, "connection", "Accepts only 0, the only database."),
     row(
-        "readwrite",
+        "readonly",
         1,
-        Answer(server::accept),
+        Immediate(server::accept),
         NO_KEY,
         "cluster",
         "Accepted and ignored: every node serves every key.",
     ),
-    row("asking", 1, Answer(server::accept), NO_KEY, "cluster", "Accepted and ignored: every node serves every key."),
-    row("info", -1, Answer(server::info), NO_KEY, "server", "Returns information and statistics about this node."),
+    row(
+        "readwrite",
+        1,
+        Immediate(server::accept),
+        NO_KEY,
+        "cluster",
+        "Accepted and ignored: every node serves every key.",
+    ),
+    row(
+        "asking",
+        1,
+        Immediate(server::accept),
+        NO_KEY,
+        "cluster",
+        "Accepted and ignored: every node serves every key.",
+    ),
+    row("info", -1, Immediate(server::info), NO_KEY, "server", "Returns information and statistics about this node."),
     row(
         "command",
         -1,
-        Answer(command),
+        Immediate(command),
         NO_KEY,
         "server",
         "Describes the supported commands: [COUNT | LIST | DOCS | INFO].",
@@ -387,7 +401,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "config",
         -2,
-        Answer(server::config),
+        Immediate(server::config),
         NO_KEY,
         "server",
         "CONFIG GET returns a few settings. All configuration is done in quorate.toml.",
@@ -395,7 +409,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "scan",
         -2,
-        Answer(server::scan),
+        Immediate(server::scan),
         NO_KEY,
         "generic",
         "Lists the keys in this node's replicas, a page at a time: cursor [MATCH pattern] [COUNT count] [TYPE \
@@ -405,16 +419,16 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "dbsize",
         1,
-        Answer(server::dbsize),
+        Immediate(server::dbsize),
         NO_KEY,
         "server",
         "Returns the number of keys with a value stored on this node.",
     ),
-    row("time", 1, Answer(server::time), NO_KEY, "server", "Returns this node's wall-clock time."),
+    row("time", 1, Immediate(server::time), NO_KEY, "server", "Returns this node's wall-clock time."),
     row(
         "cluster",
         -2,
-        Answer(cluster::cluster),
+        Immediate(cluster::cluster),
         NO_KEY,
         "cluster",
         "Describes the cluster topology and key placement.",
@@ -435,8 +449,8 @@ pub(super) fn lookup(name: &[u8]) -> Option<&'static Command> {
 }
 
 /// Handles `COMMAND`, which describes the entries of the table.
-fn command(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
-    let named =
+fn command(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
+    let lookup_args =
         |from: usize| (from..request.len()).map(|at| lookup(request.arg(at))).collect::<Vec<Option<&Command>>>();
     let all = || COMMANDS.iter().map(Some).collect::<Vec<_>>();
     let subcommand = request.arg_if(1).unwrap_or(b"info").to_ascii_lowercase();
@@ -447,14 +461,14 @@ fn command(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
             COMMANDS.iter().for_each(|command| writer.bulk(command.name.as_bytes()));
         }),
         b"info" => {
-            let rows = if request.len() > 2 { named(2) } else { all() };
+            let rows = if request.len() > 2 { lookup_args(2) } else { all() };
             exchange.reply(|writer| {
                 writer.array(rows.len());
                 rows.into_iter().for_each(|row| command_row(writer, row));
             });
         }
         b"docs" => {
-            let rows = if request.len() > 2 { named(2) } else { all() };
+            let rows = if request.len() > 2 { lookup_args(2) } else { all() };
             exchange.reply(|writer| {
                 writer.map(rows.iter().flatten().count());
                 rows.into_iter().flatten().for_each(|row| command_doc(writer, row));
@@ -475,7 +489,7 @@ fn command_row(writer: &mut Writer<'_>, row: Option<&Command>) {
     writer.integer(i64::from(command.arity));
     writer.set(command.flags().len());
     command.flags().iter().for_each(|flag| writer.simple(flag));
-    command.keys.iter().for_each(|&place| writer.integer(i64::from(place)));
+    command.keys.iter().for_each(|&position| writer.integer(i64::from(position)));
     // Categories, tips, key specifications and subcommands.
     writer.set(0);
     writer.array(0);
@@ -494,17 +508,17 @@ fn command_doc(writer: &mut Writer<'_>, command: &Command) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::unsupported::instead_of;
+    use super::super::unsupported::alternative_to;
     use super::*;
 
     #[test]
-    fn each_name_finds_its_own_row() {
+    fn every_command_is_found_by_its_name() {
         for command in COMMANDS {
             assert!(command.name.len() <= NAME_BYTES_MAX);
             let found = lookup(command.name.to_ascii_uppercase().as_bytes()).unwrap();
             assert!(std::ptr::eq(found, command), "{} is listed twice", command.name);
             assert!(
-                instead_of(command.name.as_bytes()).is_none(),
+                alternative_to(command.name.as_bytes()).is_none(),
                 "{} is listed as both supported and unsupported",
                 command.name
             );
@@ -517,7 +531,7 @@ mod tests {
 
     /// To regenerate the page, run `QUORATE_WRITE_DOCS=1 cargo test -p quorate-runtime --lib commands`.
     #[test]
-    fn the_page_of_commands_says_what_the_table_says() {
+    fn commands_page_matches_table() {
         let mut page = String::from(
             "# Commands\n\nThe commands that a node accepts on its client port, using the Redis protocol. `COMMAND \
              DOCS` returns the same descriptions.\nFor consistency levels, sessions, regions and siblings, see [the \
@@ -536,12 +550,12 @@ mod tests {
         if std::env::var_os("QUORATE_WRITE_DOCS").is_some() {
             std::fs::write(&path, &page).expect("commands.md is writable");
         }
-        let stands = std::fs::read_to_string(&path).expect("commands.md exists");
-        assert!(stands == page, "commands.md is out of date; regenerate it with QUORATE_WRITE_DOCS=1");
+        let on_disk = std::fs::read_to_string(&path).expect("commands.md exists");
+        assert!(on_disk == page, "commands.md is out of date; regenerate it with QUORATE_WRITE_DOCS=1");
     }
 
     #[test]
-    fn keys_are_found_where_the_table_says() {
+    fn key_positions_follow_table() {
         for (line, expected) in [
             (&["get", "k"][..], &[1][..]),
             (&["mget", "a", "b", "c"], &[1, 2, 3]),
@@ -551,7 +565,7 @@ mod tests {
             (&["echo", "x"], &[]),
         ] {
             let command = lookup(line[0].as_bytes()).unwrap();
-            assert_eq!(command.key_places(line.len()).collect::<Vec<_>>(), expected, "{line:?}");
+            assert_eq!(command.key_positions(line.len()).collect::<Vec<_>>(), expected, "{line:?}");
         }
     }
 }

@@ -4,21 +4,21 @@
 use crate::observe::health::{Health, PartitionHealth};
 use crate::peer::PeerState;
 use crate::resp::decode::Request;
-use crate::resp::exchange::{Exchange, Turn};
+use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::reply::Writer;
 use crate::view::{ClusterView, MemberView};
 use quorate_core::types::keyspace::{Keyspace, Levels, Regional};
 use std::rc::Rc;
 
 /// Handles `Q.CLUSTER`.
-pub(super) fn overview(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let (view, health, leader) = (cluster.view(), cluster.metrics.health(), cluster.metrics.copies().leader);
     let (verdict, summary) = cluster.metrics.summary(view.own_name(), &health);
     let PartitionHealth { ok, quorum, lost, failures_tolerated, weakest } = health.partitions;
     exchange.reply(|writer| {
         writer.map(9);
-        texts(
+        write_text_fields(
             writer,
             &[
                 ("cluster", view.name()),
@@ -27,7 +27,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_
                 ("seen_by", view.own_name()),
             ],
         );
-        numbers(writer, &[("epoch", view.epoch())]);
+        write_number_fields(writer, &[("epoch", view.epoch())]);
         writer.bulk(b"leader");
         match &leader {
             Some(leader) => writer.bulk(leader.as_bytes()),
@@ -43,12 +43,12 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_
             ("weakest", weakest),
         ];
         writer.map(partitions.len());
-        numbers(writer, &partitions);
+        write_number_fields(writer, &partitions);
         writer.bulk(b"members");
         writer.array(view.members().len());
-        view.members().iter().for_each(|one| member(writer, one, &view, &health));
-        let least = view.founding().keyspaces().iter().map(write_quorum).min().unwrap_or(1);
-        numbers(writer, &[("write_quorum_min", least.into())]);
+        view.members().iter().for_each(|member| write_member(writer, member, &view, &health));
+        let smallest_quorum = view.bootstrap().keyspaces().iter().map(write_quorum).min().unwrap_or(1);
+        write_number_fields(writer, &[("write_quorum_min", smallest_quorum.into())]);
     });
 }
 
@@ -64,27 +64,27 @@ fn write_quorum(keyspace: &Keyspace) -> u8 {
     }
 }
 
-fn member(writer: &mut Writer<'_>, member: &MemberView, view: &ClusterView, health: &Health) {
+fn write_member(writer: &mut Writer<'_>, member: &MemberView, view: &ClusterView, health: &Health) {
     let MemberView { id, name, host, port, .. } = member;
     // `health` lists only the other members; this node is always up.
     let other = health.members.iter().find(|other| other.name == *name);
     let state = other.map_or(PeerState::Up, |other| other.way.state).label();
     writer.map(6);
-    texts(
+    write_text_fields(
         writer,
         &[("name", name), ("address", &format!("{host}:{port}")), ("region", view.region_of(*id)), ("state", state)],
     );
-    numbers(writer, &[("votes", view.is_voter(*id).into()), ("leaving", view.is_leaving(*id).into())]);
+    write_number_fields(writer, &[("votes", view.is_voter(*id).into()), ("leaving", view.is_leaving(*id).into())]);
 }
 
-fn texts(writer: &mut Writer<'_>, fields: &[(&str, &str)]) {
+fn write_text_fields(writer: &mut Writer<'_>, fields: &[(&str, &str)]) {
     for (field, text) in fields {
         writer.bulk(field.as_bytes());
         writer.bulk(text.as_bytes());
     }
 }
 
-fn numbers(writer: &mut Writer<'_>, fields: &[(&str, u64)]) {
+fn write_number_fields(writer: &mut Writer<'_>, fields: &[(&str, u64)]) {
     for &(field, number) in fields {
         writer.bulk(field.as_bytes());
         writer.integer(i64::try_from(number).unwrap_or(i64::MAX));

@@ -1,22 +1,22 @@
 //! Server and administration commands. Most are answered immediately from the state in the [`Endpoint`].
 
-use crate::peer::PeerFigures;
+use crate::peer::PeerLinkStats;
 use crate::resp::decode::Request;
 use crate::resp::endpoint::Endpoint;
-use crate::resp::exchange::{CallRequest, Exchange, Turn, Wanted};
+use crate::resp::exchange::{CallContext, CallRequest, Exchange, ScanRequest};
 use crate::resp::glob::matches;
 use crate::resp::options::number;
 use crate::resp::reply::REDIS_VERSION;
-use crate::view::{Cluster, Figures};
+use crate::view::{Cluster, NodeStats};
 use bytes::Bytes;
-use quorate_core::Standing;
+use quorate_core::IdentityStatus;
 use quorate_core::cluster::Change;
 use quorate_core::types::id::ClientId;
 use std::fmt::Write;
 use std::rc::Rc;
 
 /// Handles `PING`.
-pub(super) fn ping(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn ping(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     if request.len() > 2 {
         return exchange.error("ERR wrong number of arguments for 'ping' command");
     }
@@ -27,12 +27,12 @@ pub(super) fn ping(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<
 }
 
 /// Handles `ECHO`.
-pub(super) fn echo(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn echo(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     exchange.reply(|writer| writer.bulk(request.arg(1)));
 }
 
 /// Handles `SELECT`.
-pub(super) fn select(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn select(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     if request.arg(1) == b"0" {
         exchange.reply(|writer| writer.ok());
     } else {
@@ -41,13 +41,13 @@ pub(super) fn select(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reques
 }
 
 /// Handles `READONLY`, `READWRITE` and `ASKING`, which have no effect here.
-pub(super) fn accept(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+pub(super) fn accept(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
     exchange.reply(|writer| writer.ok());
 }
 
 /// Handles `Q.EPOCH`. By polling after `NEXT`, a client can see whether the cluster still commits configuration
 /// changes.
-pub(super) fn epoch(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn epoch(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     match (request.len(), request.arg_if(1).map(<[u8]>::to_ascii_lowercase).as_deref()) {
         (1, _) => {}
         (2, Some(b"next")) => {
@@ -61,45 +61,45 @@ pub(super) fn epoch(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request
 }
 
 /// Handles `SCAN`.
-pub(super) fn scan(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) {
-    match wanted_keys(request) {
-        Ok(wanted) => exchange.ask_host(turn, request, CallRequest::Keys(wanted)),
+pub(super) fn scan(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) {
+    match parse_scan(request) {
+        Ok(scan_request) => exchange.send_to_host(turn, request, CallRequest::Keys(scan_request)),
         Err(text) => exchange.error(text),
     }
 }
 
-fn wanted_keys(request: &Request<'_>) -> Result<Wanted, &'static str> {
+fn parse_scan(request: &Request<'_>) -> Result<ScanRequest, &'static str> {
     let cursor = number(request.arg(1)).ok_or("ERR invalid cursor")?;
-    let mut wanted = Wanted { cursor, count: 10, pattern: Bytes::from_static(b"*"), own: false };
+    let mut scan_request = ScanRequest { cursor, count: 10, pattern: Bytes::from_static(b"*"), own: false };
     let mut at = 2;
     while let Some(option) = request.arg_if(at) {
         let value = request.arg_if(at + 1);
         match (&option.to_ascii_lowercase()[..], value) {
             (b"own", _) => {
-                (wanted.own, at) = (true, at + 1);
+                (scan_request.own, at) = (true, at + 1);
                 continue;
             }
-            (b"match", Some(_)) => wanted.pattern = request.own(at + 1),
+            (b"match", Some(_)) => scan_request.pattern = request.own(at + 1),
             (b"count", Some(count)) => {
                 let count =
                     number(count).filter(|count| *count > 0).ok_or("ERR value is not an integer or out of range")?;
-                wanted.count = count.min(KEYS_MAX) as usize;
+                scan_request.count = count.min(SCAN_KEYS_MAX) as usize;
             }
             // All values are strings, so any other type matches nothing.
             (b"type", Some(kind)) if kind.eq_ignore_ascii_case(b"string") => {}
-            (b"type", Some(_)) => wanted.pattern = Bytes::new(),
+            (b"type", Some(_)) => scan_request.pattern = Bytes::new(),
             _ => return Err("ERR syntax error: SCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [OWN]"),
         }
         at += 2;
     }
-    Ok(wanted)
+    Ok(scan_request)
 }
 
 /// Maximum number of keys per `SCAN` reply, regardless of `COUNT`.
-const KEYS_MAX: u64 = 10_000;
+const SCAN_KEYS_MAX: u64 = 10_000;
 
 /// Handles `Q.REGISTER`.
-pub(super) fn register(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+pub(super) fn register(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
     let last = &exchange.endpoint.last_client;
     let next = last.get().map(|last| ClientId { number: last.number + 1, ..last });
     last.set(next);
@@ -110,10 +110,10 @@ pub(super) fn register(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_
 }
 
 /// Handles `Q.ADMIT`.
-pub(super) fn admit(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn admit(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let name = String::from_utf8_lossy(request.arg(1)).into_owned();
-    let change = cluster.admitting(&name).ok_or_else(|| {
+    let change = cluster.admit_change(&name).ok_or_else(|| {
         let name = name.escape_debug();
         format!(
             "no node named '{name}' is waiting for admission; start it without cluster.bootstrap. If it is running \
@@ -124,7 +124,7 @@ pub(super) fn admit(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request
 }
 
 /// Handles `Q.REJOIN`.
-pub(super) fn rejoin(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn rejoin(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     match exchange.endpoint.cluster.rejoin(&String::from_utf8_lossy(request.arg(1))) {
         Ok(()) => exchange.reply(|writer| writer.ok()),
         Err(why) => exchange.error(format_args!("ERR {why}")),
@@ -132,7 +132,7 @@ pub(super) fn rejoin(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reques
 }
 
 /// Handles `Q.REMOVE`.
-pub(super) fn remove(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn remove(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let is_lost = match (request.len(), request.len() > 2 && request.arg(2).eq_ignore_ascii_case(b"lost")) {
         (2, _) => false,
@@ -140,18 +140,18 @@ pub(super) fn remove(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reques
         _ => return exchange.error("ERR syntax error: Q.REMOVE name [LOST]"),
     };
     let name = String::from_utf8_lossy(request.arg(1)).into_owned();
-    propose(exchange, &cluster, cluster.removing(&name, is_lost));
+    propose(exchange, &cluster, cluster.remove_change(&name, is_lost));
 }
 
 /// Handles `Q.RECOVER`.
-pub(super) fn recover(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn recover(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let change = match &request.arg(1).to_ascii_lowercase()[..] {
         b"alone" if cluster.metrics.copies().leader.is_some() => {
             Err("the cluster has a leader and can still commit changes; forced recovery is not needed".to_owned())
         }
-        b"alone" => cluster.recovering(false).ok_or_else(|| "this node is not a member".to_owned()),
-        b"copies" => cluster.recovering(true).ok_or_else(|| "no replica is waiting for lost data".to_owned()),
+        b"alone" => cluster.recovery_change(false).ok_or_else(|| "this node is not a member".to_owned()),
+        b"copies" => cluster.recovery_change(true).ok_or_else(|| "no replica is waiting for lost data".to_owned()),
         _ => Err("syntax error: Q.RECOVER ALONE|COPIES".to_owned()),
     };
     propose(exchange, &cluster, change);
@@ -160,9 +160,9 @@ pub(super) fn recover(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reque
 /// Proposes a configuration change. `OK` only means that it was submitted; the outcome shows in the cluster state.
 fn propose(exchange: &mut Exchange, cluster: &Cluster, change: Result<Change, String>) {
     // A restarted node normally waits for a majority of the members, but forced recovery must work without one.
-    let is_forced = matches!(change, Ok(Change::Alone(_))) && cluster.standing() == Standing::Returning;
+    let is_forced = matches!(change, Ok(Change::Alone(_))) && cluster.standing() == IdentityStatus::Returning;
     match change {
-        _ if !cluster.figures().is_ready && !is_forced => {
+        _ if !cluster.stats().is_ready && !is_forced => {
             exchange.error("ERR this node is not serving yet; use another member");
         }
         Ok(change) => {
@@ -174,26 +174,26 @@ fn propose(exchange: &mut Exchange, cluster: &Cluster, change: Result<Change, St
 }
 
 /// Handles `Q.REPAIR`.
-pub(super) fn repair(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+pub(super) fn repair(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
     exchange.endpoint.wants_comparison.set(true);
     exchange.reply(|writer| writer.ok());
 }
 
 /// Handles `INFO`.
-pub(super) fn info(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn info(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     let sections: Vec<_> = (1..request.len()).map(|at| request.arg(at).to_ascii_lowercase()).collect();
     let text = info_text(&exchange.endpoint, &sections);
     exchange.reply(|writer| writer.text(&text));
 }
 
 /// Handles `DBSIZE`.
-pub(super) fn dbsize(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
-    let keys = exchange.endpoint.cluster.figures().keys;
+pub(super) fn dbsize(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
+    let keys = exchange.endpoint.cluster.stats().keys;
     exchange.reply(|writer| writer.integer(i64::try_from(keys).unwrap_or(i64::MAX)));
 }
 
 /// Handles `TIME`.
-pub(super) fn time(exchange: &mut Exchange, turn: &mut Turn<'_>, _: &Request<'_>) {
+pub(super) fn time(exchange: &mut Exchange, turn: &mut CallContext<'_>, _: &Request<'_>) {
     let micros = turn.now.wall.as_micros();
     exchange.reply(|writer| {
         writer.array(2);
@@ -203,13 +203,13 @@ pub(super) fn time(exchange: &mut Exchange, turn: &mut Turn<'_>, _: &Request<'_>
 }
 
 /// Handles `CONFIG`.
-pub(super) fn config(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+pub(super) fn config(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     match &request.arg(1).to_ascii_lowercase()[..] {
         b"get" if request.len() >= 3 => {
             let settings = settings(&exchange.endpoint);
-            let asked: Vec<_> = (2..request.len()).map(|at| request.arg(at).to_ascii_lowercase()).collect();
-            let is_asked = |name: &str| asked.iter().any(|pattern| matches(pattern, name.as_bytes()));
-            let found: Vec<_> = settings.iter().filter(|(name, _)| is_asked(name)).collect();
+            let patterns: Vec<_> = (2..request.len()).map(|at| request.arg(at).to_ascii_lowercase()).collect();
+            let is_requested = |name: &str| patterns.iter().any(|pattern| matches(pattern, name.as_bytes()));
+            let found: Vec<_> = settings.iter().filter(|(name, _)| is_requested(name)).collect();
             exchange.reply(|writer| {
                 writer.map(found.len());
                 for (name, value) in found {
@@ -246,7 +246,7 @@ fn settings(endpoint: &Endpoint) -> Vec<(&'static str, String)> {
 /// Returns the text of `INFO`: the named sections, or all of them.
 fn info_text(endpoint: &Endpoint, sections: &[Vec<u8>]) -> String {
     let (cluster, view) = (&endpoint.cluster, endpoint.cluster.view());
-    let Figures { keys, uptime_seconds, is_ready } = cluster.figures();
+    let NodeStats { keys, uptime_seconds, is_ready } = cluster.stats();
     let wants = |name: &str| {
         let is_all = |section: &Vec<u8>| matches!(&section[..], b"all" | b"default" | b"everything");
         sections.is_empty() || sections.iter().any(|section| section == name.as_bytes() || is_all(section))
@@ -261,19 +261,19 @@ fn info_text(endpoint: &Endpoint, sections: &[Vec<u8>]) -> String {
     let disk_bytes = cluster.metrics.tree_bytes.get() + cluster.metrics.wal_kept_bytes.get();
     let health = cluster.metrics.health();
     let (away, awaited) = (health.unreachable(), health.awaited.join(", "));
-    let state = match (is_ready && health.has_quorum(), health.trouble()) {
+    let state = match (is_ready && health.has_quorum(), health.describe_problems()) {
         (false, _) => "fail",
         (true, Some(_)) => "degraded",
         (true, None) => "ok",
     };
     let mut member_lines = String::new();
     for member in &health.members {
-        let PeerFigures { state, round_trip, queued_bytes, dropped } = member.way;
+        let PeerLinkStats { state, round_trip, queued_bytes, dropped } = member.way;
         let (name, state, micros) = (&member.name, state.label(), round_trip.map_or(0, |time| time.as_micros()));
         let line = format!("state={state},round_trip_us={micros},queue_bytes={queued_bytes},dropped={dropped}");
-        write!(member_lines, "member_{name}:{line}\r\n").expect(STRING);
+        write!(member_lines, "member_{name}:{line}\r\n").expect(STRING_WRITE_CANNOT_FAIL);
     }
-    let sections_of_info = [
+    let all_sections = [
         (
             "server",
             format!(
@@ -310,13 +310,13 @@ fn info_text(endpoint: &Endpoint, sections: &[Vec<u8>]) -> String {
         ),
     ];
     let mut text = String::new();
-    for (name, section) in sections_of_info {
+    for (name, section) in all_sections {
         if wants(name) {
             let gap = if text.is_empty() { "" } else { "\r\n" };
-            write!(text, "{gap}{section}").expect(STRING);
+            write!(text, "{gap}{section}").expect(STRING_WRITE_CANNOT_FAIL);
         }
     }
     text
 }
 
-const STRING: &str = "writing to a String cannot fail";
+const STRING_WRITE_CANNOT_FAIL: &str = "writing to a String cannot fail";

@@ -1,15 +1,16 @@
 use super::*;
 use proptest::prelude::*;
 
-const OPEN: Bounds = Bounds { frame_bytes_max: (1 << 20) + (64 << 10), args_max: 2_048, skip_bytes_max: 2 << 20 };
-const STRANGER: Bounds = Bounds { frame_bytes_max: 16 << 10, args_max: 8, skip_bytes_max: 0 };
+const AUTHENTICATED: Bounds =
+    Bounds { frame_bytes_max: (1 << 20) + (64 << 10), args_max: 2_048, skip_bytes_max: 2 << 20 };
+const UNAUTHENTICATED: Bounds = Bounds { frame_bytes_max: 16 << 10, args_max: 8, skip_bytes_max: 0 };
 
 /// Decodes a stream that arrives in chunks of at most `step` bytes. Returns all requests and the final state.
 fn decode(stream: &[u8], step: usize, bounds: Bounds) -> (Vec<Vec<Vec<u8>>>, Result<Progress, Malformed>) {
     let mut decoder = Decoder::default();
-    let (mut requests, mut begin, mut come) = (Vec::new(), 0, 0);
+    let (mut requests, mut begin, mut received) = (Vec::new(), 0, 0);
     loop {
-        match decoder.step(&stream[begin..come], bounds) {
+        match decoder.step(&stream[begin..received], bounds) {
             Ok(Progress::Complete { frame_bytes }) => {
                 let request = decoder.request(&stream[begin..begin + frame_bytes]);
                 requests.push((0..request.len()).map(|index| request.arg(index).to_vec()).collect());
@@ -22,22 +23,22 @@ fn decode(stream: &[u8], step: usize, bounds: Bounds) -> (Vec<Vec<Vec<u8>>>, Res
                 decoder.take();
                 begin += bytes;
             }
-            Ok(progress) if come == stream.len() => return (requests, Ok(progress)),
+            Ok(progress) if received == stream.len() => return (requests, Ok(progress)),
             Ok(Progress::Incomplete { bytes_needed }) => {
-                assert!(bytes_needed > come - begin, "the decoder asks for bytes that have already arrived");
+                assert!(bytes_needed > received - begin, "the decoder asks for bytes that have already arrived");
                 assert!(
                     bytes_needed <= bounds.frame_bytes_max.max(INLINE_BYTES_MAX),
                     "the decoder asks for more bytes than its limit allows"
                 );
-                come = stream.len().min(come + step);
+                received = stream.len().min(received + step);
             }
             Err(malformed) => return (requests, Err(malformed)),
         }
     }
 }
 
-fn words(stream: &str) -> String {
-    let (requests, end) = decode(stream.as_bytes(), usize::MAX, OPEN);
+fn describe_decoded(stream: &str) -> String {
+    let (requests, end) = decode(stream.as_bytes(), usize::MAX, AUTHENTICATED);
     let requests: Vec<_> = requests
         .iter()
         .map(|args| args.iter().map(|arg| arg.escape_ascii().to_string()).collect::<Vec<_>>().join("|"))
@@ -66,29 +67,29 @@ fn requests_are_split_into_their_arguments() {
         ("GET /index.html\r\n", "GET|/index.html"),
         ("*1\r\n$4\r\nPI", ""),
     ] {
-        assert_eq!(words(stream), expected, "{stream:?}");
+        assert_eq!(describe_decoded(stream), expected, "{stream:?}");
     }
 }
 
 #[test]
-fn a_request_that_is_too_long_is_passed_over_wherever_it_is_cut() {
+fn oversized_request_is_skipped_for_any_chunking() {
     let value = "v".repeat(1_200_000);
     let long = format!("*4\r\n$3\r\nSET\r\n$1\r\nk\r\n$1200000\r\n{value}\r\n$4\r\nKEEP\r\n");
     let stream = format!("PING\r\n{long}*1\r\n$4\r\nPING\r\n{long}");
     for step in [977, 65_536, 1_200_007, usize::MAX] {
-        let (requests, end) = decode(stream.as_bytes(), step, OPEN);
+        let (requests, end) = decode(stream.as_bytes(), step, AUTHENTICATED);
         let names: Vec<_> = requests.iter().map(|args| String::from_utf8_lossy(&args[0])).collect();
         assert_eq!(names, ["PING", "(too long)", "PING", "(too long)"], "{step}");
         assert_eq!(end, Ok(Progress::Incomplete { bytes_needed: 1 }));
     }
-    let unended = format!("*1\r\n$1200000\r\n{value}SET a 1\r\n");
-    assert_eq!(decode(unended.as_bytes(), 4_096, OPEN).1, Err(Malformed::BulkEnd));
+    let unterminated = format!("*1\r\n$1200000\r\n{value}SET a 1\r\n");
+    assert_eq!(decode(unterminated.as_bytes(), 4_096, AUTHENTICATED).1, Err(Malformed::BulkEnd));
     let twice = format!("*2\r\n$1200000\r\n{value}\r\n$1200000\r\n");
-    assert!(matches!(decode(twice.as_bytes(), 4_096, OPEN).1, Err(Malformed::FrameTooLong { .. })));
+    assert!(matches!(decode(twice.as_bytes(), 4_096, AUTHENTICATED).1, Err(Malformed::FrameTooLong { .. })));
 }
 
 #[test]
-fn what_is_no_request_is_refused_with_a_reason() {
+fn malformed_input_is_rejected_with_a_reason() {
     let too_long = "Protocol error: request too long, at most 1114112 bytes are allowed";
     for (stream, expected) in [
         ("*x\r\n", "Protocol error: invalid multibulk length"),
@@ -126,20 +127,20 @@ fn what_is_no_request_is_refused_with_a_reason() {
         ("Host: localhost\r\n", "this port speaks the Redis protocol, not HTTP; nothing was executed"),
         ("PRI * HTTP/2.0\r\n", "this port speaks the Redis protocol, not HTTP; nothing was executed"),
     ] {
-        assert_eq!(words(stream), format!("! {expected}"), "{stream:?}");
+        assert_eq!(describe_decoded(stream), format!("! {expected}"), "{stream:?}");
     }
 }
 
 #[test]
 fn nothing_after_a_foreign_protocol_is_read_as_a_command() {
-    let (requests, end) = decode(b"POST / HTTP/1.1\r\nHost: x\r\n\r\nSET k v\r\n", usize::MAX, OPEN);
+    let (requests, end) = decode(b"POST / HTTP/1.1\r\nHost: x\r\n\r\nSET k v\r\n", usize::MAX, AUTHENTICATED);
     assert_eq!((requests.len(), end), (0, Err(Malformed::Http)));
-    let (requests, end) = decode(b"PING\r\nHost: x\r\nSET k v\r\n", usize::MAX, OPEN);
+    let (requests, end) = decode(b"PING\r\nHost: x\r\nSET k v\r\n", usize::MAX, AUTHENTICATED);
     assert_eq!((requests.len(), end), (1, Err(Malformed::Http)));
 }
 
 #[test]
-fn a_stranger_may_ask_less() {
+fn unauthenticated_client_has_lower_limits() {
     for (stream, is_ok) in [
         ("*8\r\n".to_owned(), true),
         ("*9\r\n".to_owned(), false),
@@ -152,27 +153,30 @@ fn a_stranger_may_ask_less() {
         ("x".repeat(16_384), false),
         ("x ".repeat(9) + "\r\n", false),
     ] {
-        assert_eq!(decode(stream.as_bytes(), usize::MAX, STRANGER).1.is_ok(), is_ok, "{:.20} ...", stream);
+        assert_eq!(decode(stream.as_bytes(), usize::MAX, UNAUTHENTICATED).1.is_ok(), is_ok, "{:.20} ...", stream);
     }
-    assert!(decode("x".repeat(65_536).as_bytes(), 1_000, OPEN).1.is_err(), "inline commands are limited to 64 KiB");
+    assert!(
+        decode("x".repeat(65_536).as_bytes(), 1_000, AUTHENTICATED).1.is_err(),
+        "inline commands are limited to 64 KiB"
+    );
 }
 
 #[test]
-fn nothing_is_set_aside_for_what_is_only_declared() {
+fn declared_lengths_allocate_nothing() {
     let mut decoder = Decoder::default();
-    let progress = decoder.step(b"*2048\r\n$1000000\r\n", OPEN).unwrap();
+    let progress = decoder.step(b"*2048\r\n$1000000\r\n", AUTHENTICATED).unwrap();
     assert_eq!(progress, Progress::Incomplete { bytes_needed: 17 + 1_000_002 });
     assert_eq!(decoder.args.capacity(), 0);
     assert_eq!(decoder.inline.capacity(), 0);
 }
 
 #[test]
-fn what_is_kept_is_copied_unless_it_is_a_quarter_of_its_buffer() {
+fn owned_argument_is_copied_unless_it_is_a_quarter_of_its_buffer() {
     let frame = Bytes::from_static(b"*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$8\r\nthevalue\r\n");
     let mut decoder = Decoder::default();
-    decoder.step(&frame, OPEN).unwrap();
+    decoder.step(&frame, AUTHENTICATED).unwrap();
     let expected = (Bytes::from_static(b"key"), Bytes::from_static(b"thevalue"));
-    let is_slice = |kept: &Bytes| frame.as_ptr_range().contains(&kept.as_ptr());
+    let is_slice = |owned: &Bytes| frame.as_ptr_range().contains(&owned.as_ptr());
     for (request, key_shared, value_shared) in [
         (decoder.request(&frame), false, false),
         (decoder.shared_request(&frame, 33), false, false),
@@ -187,7 +191,7 @@ fn what_is_kept_is_copied_unless_it_is_a_quarter_of_its_buffer() {
 }
 
 /// Generates streams that mix valid requests with fragments and random bytes.
-fn nearly_requests() -> impl Strategy<Value = Vec<u8>> {
+fn almost_valid_streams() -> impl Strategy<Value = Vec<u8>> {
     let part = prop_oneof![
         4 => prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..5).prop_map(|args| {
             let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
@@ -209,19 +213,19 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn pieces_decode_like_the_whole(stream in nearly_requests(), step in 1usize..9) {
-        let (whole, piecemeal) = (decode(&stream, usize::MAX, OPEN), decode(&stream, step, OPEN));
-        prop_assert_eq!(&whole.0, &piecemeal.0);
-        prop_assert_eq!(whole.1.as_ref().err(), piecemeal.1.as_ref().err());
+    fn chunked_input_decodes_like_contiguous_input(stream in almost_valid_streams(), step in 1usize..9) {
+        let (whole, chunked) = (decode(&stream, usize::MAX, AUTHENTICATED), decode(&stream, step, AUTHENTICATED));
+        prop_assert_eq!(&whole.0, &chunked.0);
+        prop_assert_eq!(whole.1.as_ref().err(), chunked.1.as_ref().err());
     }
 
     #[test]
-    fn any_bytes_end_in_requests_or_an_error(stream in prop::collection::vec(any::<u8>(), 0..300), step in 1usize..50) {
-        let _ended = decode(&stream, step, STRANGER);
+    fn arbitrary_bytes_yield_requests_or_an_error(stream in prop::collection::vec(any::<u8>(), 0..300), step in 1usize..50) {
+        let _ended = decode(&stream, step, UNAUTHENTICATED);
     }
 
     #[test]
-    fn what_is_encoded_is_decoded(requests in prop::collection::vec(
+    fn encoded_requests_round_trip(requests in prop::collection::vec(
         prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..6), 0..6), step in 1usize..30) {
         let mut stream = Vec::new();
         for args in &requests {
@@ -232,7 +236,7 @@ proptest! {
                 stream.extend(b"\r\n");
             }
         }
-        let (decoded, end) = decode(&stream, step, OPEN);
+        let (decoded, end) = decode(&stream, step, AUTHENTICATED);
         prop_assert_eq!(decoded, requests);
         prop_assert!(end.is_ok());
     }

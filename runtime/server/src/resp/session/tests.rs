@@ -3,13 +3,13 @@ use crate::observe::metrics::Metrics;
 use crate::resp::CallRequest;
 use crate::resp::token::Tokens;
 use crate::secret::Secret;
-use crate::view::{Cluster, ClusterView, Figures, MemberView};
+use crate::view::{Cluster, ClusterView, MemberView, NodeStats};
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::cluster::Change;
 use quorate_core::io::effect::{Outcome, Unavailable};
 use quorate_core::io::input::{ClientRequest, Command as NodeCommand, Lifetime};
-use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::id::{ClusterId, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::time::WallTime;
@@ -27,7 +27,7 @@ fn endpoint(password: Option<&str>, limits: SessionLimits) -> Rc<Endpoint> {
     let members = ids.map(|id| Member::new(id, "z", format!("r{id}")));
     let keyspace = |prefix: &'static str, mode| Keyspace::new(Bytes::from_static(prefix.as_bytes()), mode, [3, 2, 2]);
     let keyspaces = vec![keyspace("", Mode::Lww), keyspace("reg/", Mode::Register), keyspace("sib/", Mode::Siblings)];
-    let founding = Founding::checked(ClusterId(1), members.to_vec(), 16, 3, keyspaces).unwrap();
+    let bootstrap = BootstrapConfig::checked(ClusterId(1), members.to_vec(), 16, 3, keyspaces).unwrap();
     let views = ids.map(|id| MemberView {
         id,
         name: format!("{id}"),
@@ -37,7 +37,7 @@ fn endpoint(password: Option<&str>, limits: SessionLimits) -> Rc<Endpoint> {
         peer_port: 8000 + id.0 as u16,
         admin: String::new(),
     });
-    let view = ClusterView::new("test".to_owned(), NodeId(1), founding, views.to_vec());
+    let view = ClusterView::new("test".to_owned(), NodeId(1), bootstrap, views.to_vec());
     let metrics = Arc::new(Metrics::new("0", "0", "0"));
     let (cluster, password) = (Rc::new(Cluster::new(view, metrics)), password.map(Secret::new));
     Rc::new(Endpoint {
@@ -65,29 +65,29 @@ fn at(micros: u64) -> Now {
 }
 
 impl SessionCall {
-    fn of_node(&self) -> &ClientRequest {
+    fn node_request(&self) -> &ClientRequest {
         let CallRequest::Node(request) = &self.request else { panic!("these tests make no calls to the host") };
         request
     }
 }
 
 /// A session backed by a mock node, which stores keys in a map and responds only when the test says so.
-struct Bench {
+struct TestSession {
     session: Session,
     store: BTreeMap<Bytes, Bytes>,
-    open: Vec<SessionCall>,
+    in_flight: Vec<SessionCall>,
     clock: u64,
 }
 
-impl Bench {
+impl TestSession {
     fn new() -> Self {
         Self::with(None, SessionLimits::default())
     }
     fn with(password: Option<&str>, limits: SessionLimits) -> Self {
         let endpoint = endpoint(password, limits);
-        endpoint.cluster.set_figures(Figures { keys: 12, is_ready: true, ..Figures::default() });
+        endpoint.cluster.set_stats(NodeStats { keys: 12, is_ready: true, ..NodeStats::default() });
         let session = Session::new(endpoint, 7, "127.0.0.1:5".to_owned(), at(0));
-        Self { session, store: BTreeMap::new(), open: Vec::new(), clock: 0 }
+        Self { session, store: BTreeMap::new(), in_flight: Vec::new(), clock: 0 }
     }
     fn now(&mut self) -> Now {
         self.clock += 10;
@@ -106,12 +106,12 @@ impl Bench {
     }
     fn advance(&mut self) {
         let now = self.now();
-        self.session.advance(now, &mut self.open);
+        self.session.advance(now, &mut self.in_flight);
     }
     /// Makes the mock node respond to the in-flight call at `index`.
-    fn answer_one(&mut self, place: usize) {
-        let call = self.open.remove(place);
-        let (sequence, ClientRequest { key, command, .. }) = (call.sequence, call.of_node().clone());
+    fn answer_one(&mut self, index: usize) {
+        let call = self.in_flight.remove(index);
+        let (sequence, ClientRequest { key, command, .. }) = (call.sequence, call.node_request().clone());
         let outcome = match command {
             NodeCommand::Get { .. } => self
                 .store
@@ -129,17 +129,17 @@ impl Bench {
             NodeCommand::Expire { .. } if self.store.contains_key(key.bytes()) => Outcome::Stored,
             NodeCommand::Expire { .. } => Outcome::Missing,
             NodeCommand::Attempt(attempt) => {
-                let there = self.store.get(key.bytes()).cloned();
-                let held = there.clone().map(|value| (version(), Content::Value(value)));
-                match attempt.on(held.as_ref(), 1 << 20) {
-                    None => Outcome::Unmet { held: there },
+                let current = self.store.get(key.bytes()).cloned();
+                let held = current.clone().map(|value| (version(), Content::Value(value)));
+                match attempt.evaluate(held.as_ref(), 1 << 20) {
+                    None => Outcome::Unmet { held: current },
                     Some(Content::Value(value)) => {
                         self.store.insert(key.bytes().clone(), value);
-                        Outcome::Changed { before: there }
+                        Outcome::Changed { before: current }
                     }
                     Some(Content::Tombstone) => {
                         self.store.remove(key.bytes());
-                        Outcome::Changed { before: there }
+                        Outcome::Changed { before: current }
                     }
                 }
             }
@@ -150,10 +150,10 @@ impl Bench {
         let via = [1, 3].map(NodeId).to_vec();
         let response = ClientResponse { context: context(), acks: 2, via, ..ClientResponse::of(outcome, version()) };
         let now = self.now();
-        self.session.complete(now, sequence, response, &mut self.open);
+        self.session.complete(now, sequence, response, &mut self.in_flight);
     }
     fn answer_all(&mut self) {
-        while !self.open.is_empty() {
+        while !self.in_flight.is_empty() {
             self.answer_one(0);
             self.advance();
         }
@@ -169,7 +169,7 @@ impl Bench {
         String::from_utf8_lossy(&written).into_owned()
     }
     /// Sends an inline command and returns its reply, with line endings replaced by spaces.
-    fn say(&mut self, line: &str) -> String {
+    fn run(&mut self, line: &str) -> String {
         self.feed(format!("{line}\r\n").as_bytes());
         self.answer_all();
         self.written().replace("\r\n", " ").trim_end().to_owned()
@@ -194,8 +194,8 @@ fn encoded(args: &[&[u8]]) -> Vec<u8> {
 }
 
 #[test]
-fn keys_are_set_got_counted_and_deleted() {
-    let mut bench = Bench::new();
+fn basic_key_commands_reply_like_redis() {
+    let mut test = TestSession::new();
     for (line, expected) in [
         ("get k", "$-1"),
         ("SET k hello", "+OK"),
@@ -215,13 +215,13 @@ fn keys_are_set_got_counted_and_deleted() {
         ("get \"\"", "-ERR a key has 1 to 4096 bytes, not 0"),
         ("mget a \"\"", "-ERR a key has 1 to 4096 bytes, not 0"),
     ] {
-        assert_eq!(bench.say(line), expected, "{line}");
+        assert_eq!(test.run(line), expected, "{line}");
     }
 }
 
 #[test]
-fn a_command_that_cannot_be_kept_names_what_can() {
-    let mut bench = Bench::new();
+fn rejected_command_names_an_alternative() {
+    let mut test = TestSession::new();
     for (line, expected) in [
         ("set k v ex 0", "-ERR invalid expire time in 'set' command"),
         ("set k v px soon", "-ERR value is not an integer or out of range"),
@@ -240,29 +240,29 @@ fn a_command_that_cannot_be_kept_names_what_can() {
         ("client kill x", "-ERR unknown subcommand"),
         ("multi", "-ERR 'multi' is not supported: there are no transactions"),
     ] {
-        let said = bench.say(line);
-        assert!(said.starts_with(expected), "{line}: {said}");
-        assert_eq!(bench.store.len(), 0, "nothing was executed");
+        let reply = test.run(line);
+        assert!(reply.starts_with(expected), "{line}: {reply}");
+        assert_eq!(test.store.len(), 0, "nothing was executed");
     }
 }
 
 #[test]
-fn own_commands_show_versions_and_levels() {
-    let mut bench = Bench::new();
+fn quorate_commands_report_versions_and_levels() {
+    let mut test = TestSession::new();
     let token_of = |key: &str| tokens().encode(key.as_bytes(), &context());
     let token = token_of("k");
-    assert_eq!(bench.say("q.put k v"), format!("$124 {token}"));
+    assert_eq!(test.run("q.put k v"), format!("$124 {token}"));
     assert_eq!(
-        bench.say("q.get k meta level quorum"),
+        test.run("q.get k meta level quorum"),
         format!(
             "*14 $6 values *1 $1 v $7 version $10 17.n2.i9.4 $3 ctx $124 {token} $5 level $6 quorum $4 acks :2 \
              $3 via *2 $2 n1 $2 n3 $6 age_ms :1700000000000"
         )
     );
-    bench.say("hello 3");
+    test.run("hello 3");
     let token = token_of("none");
     assert_eq!(
-        bench.say("q.get none meta"),
+        test.run("q.get none meta"),
         format!(
             "%7 $6 values *0 $7 version $10 17.n2.i9.4 $3 ctx $124 {token} $5 level $3 r=2 $4 acks :2 \
              $3 via *2 $2 n1 $2 n3 $6 age_ms :1700000000000"
@@ -270,45 +270,48 @@ fn own_commands_show_versions_and_levels() {
     );
     let token = token_of("reg/k");
     assert_eq!(
-        bench.say(&format!("q.del reg/k ctx {token} meta")),
+        test.run(&format!("q.del reg/k ctx {token} meta")),
         format!("%4 $7 version $10 17.n2.i9.4 $3 ctx $124 {token} $5 level $12 linearizable $4 acks :2")
     );
-    assert_eq!(bench.say("q.get none"), "_");
+    assert_eq!(test.run("q.get none"), "_");
     let held = "%4 $7 version $10 17.n2.i9.4 $6 values :1 $5 bytes :1 $6 age_ms :1700000000000";
-    assert_eq!(bench.say("q.held k"), held);
-    assert_eq!(bench.say("q.siblings k level one"), "*1 $1 v");
+    assert_eq!(test.run("q.held k"), held);
+    assert_eq!(test.run("q.siblings k level one"), "*1 $1 v");
     assert_eq!(
-        (bench.say("q.siblings none"), bench.say("q.version none")),
+        (test.run("q.siblings none"), test.run("q.version none")),
         ("*0".to_owned(), "$10 17.n2.i9.4".to_owned())
     );
-    assert_eq!(bench.say("q.siblings k w 1"), "-ERR W applies only to writes; use R for a read");
+    assert_eq!(test.run("q.siblings k w 1"), "-ERR W applies only to writes; use R for a read");
 }
 
 #[test]
-fn whoever_wants_copies_compared_is_heard_by_the_driver() {
-    let mut bench = Bench::new();
-    let wishes = |bench: &Bench| bench.session.exchange.endpoint.wants_comparison.take();
-    assert!(!wishes(&bench));
-    assert_eq!((bench.say("q.repair"), wishes(&bench), wishes(&bench)), ("+OK".to_owned(), true, false));
+fn q_repair_signals_the_driver_once() {
+    let mut test = TestSession::new();
+    let take_repair_request = |test: &TestSession| test.session.exchange.endpoint.wants_comparison.take();
+    assert!(!take_repair_request(&test));
+    assert_eq!(
+        (test.run("q.repair"), take_repair_request(&test), take_repair_request(&test)),
+        ("+OK".to_owned(), true, false)
+    );
 }
 
 #[test]
-fn whoever_asks_for_the_next_epoch_has_the_cluster_decide_on_nothing() {
-    let mut bench = Bench::new();
-    let proposed = |bench: &Bench| bench.session.exchange.endpoint.proposes.take();
-    assert_eq!((bench.say("q.epoch"), proposed(&bench)), (":1".to_owned(), None));
-    assert_eq!((bench.say("q.epoch next"), proposed(&bench)), (":1".to_owned(), Some(Change::Nothing)));
+fn q_epoch_next_proposes_a_no_op() {
+    let mut test = TestSession::new();
+    let proposed = |test: &TestSession| test.session.exchange.endpoint.proposes.take();
+    assert_eq!((test.run("q.epoch"), proposed(&test)), (":1".to_owned(), None));
+    assert_eq!((test.run("q.epoch next"), proposed(&test)), (":1".to_owned(), Some(Change::Nothing)));
     // A pending real proposal is not replaced by the no-op.
     let leaves = Change::Leave { node: NodeId(3), is_lost: false };
-    bench.session.exchange.endpoint.proposes.replace(Some(leaves.clone()));
-    bench.say("q.epoch next");
-    assert_eq!(proposed(&bench), Some(leaves));
-    assert!(bench.say("q.epoch last").starts_with("-ERR syntax error"));
+    test.session.exchange.endpoint.proposes.replace(Some(leaves.clone()));
+    test.run("q.epoch next");
+    assert_eq!(proposed(&test), Some(leaves));
+    assert!(test.run("q.epoch last").starts_with("-ERR syntax error"));
 }
 
 #[test]
-fn a_set_replaces_what_its_own_connection_has_seen_where_keys_have_siblings() {
-    let mut bench = Bench::new();
+fn set_in_siblings_keyspace_uses_connection_context() {
+    let mut test = TestSession::new();
     for (line, seen) in [
         ("set k a", None),
         ("set k b", None),
@@ -319,41 +322,41 @@ fn a_set_replaces_what_its_own_connection_has_seen_where_keys_have_siblings() {
         ("q.put sib/k e", None),
         ("set sib/new f", None),
     ] {
-        bench.feed(format!("{line}\r\n").as_bytes());
-        let NodeCommand::Put { context, .. } = &bench.open[0].of_node().command else { panic!("{line}") };
+        test.feed(format!("{line}\r\n").as_bytes());
+        let NodeCommand::Put { context, .. } = &test.in_flight[0].node_request().command else { panic!("{line}") };
         assert_eq!(*context, seen, "{line}");
-        bench.answer_all();
+        test.answer_all();
     }
     for (line, seen) in [("del k", None), ("del sib/new", Some(context()))] {
-        bench.feed(format!("{line}\r\n").as_bytes());
-        bench.answer_one(0);
-        let NodeCommand::Delete { context, .. } = &bench.open[0].of_node().command else { panic!("{line}") };
+        test.feed(format!("{line}\r\n").as_bytes());
+        test.answer_one(0);
+        let NodeCommand::Delete { context, .. } = &test.in_flight[0].node_request().command else { panic!("{line}") };
         assert_eq!(*context, seen, "{line}: the delete uses the context of the preceding read");
-        bench.answer_all();
+        test.answer_all();
     }
 }
 
 #[test]
-fn how_long_a_value_lasts_reaches_the_node_as_a_span() {
-    let lasting = |micros| Some(Lifetime::For(Duration::from_micros(micros)));
+fn expiry_reaches_the_node_as_a_duration() {
+    let lifetime_of = |micros| Some(Lifetime::For(Duration::from_micros(micros)));
     // In these tests, the node's wall clock starts at 1,700,000,000 s.
     for (line, expected) in [
         ("set k v", Some(Lifetime::Forever)),
-        ("set k v ex 10", lasting(10_000_000)),
-        ("set k v PX 10", lasting(10_000)),
-        ("setex k 10 v", lasting(10_000_000)),
-        ("psetex k 10 v", lasting(10_000)),
-        ("q.put k v ttl 10", lasting(10_000)),
+        ("set k v ex 10", lifetime_of(10_000_000)),
+        ("set k v PX 10", lifetime_of(10_000)),
+        ("setex k 10 v", lifetime_of(10_000_000)),
+        ("psetex k 10 v", lifetime_of(10_000)),
+        ("q.put k v ttl 10", lifetime_of(10_000)),
         ("set k v keepttl", Some(Lifetime::AsBefore)),
-        ("set k v exat 1700000010", lasting(9_999_990)),
+        ("set k v exat 1700000010", lifetime_of(9_999_990)),
         // An expiry in the past turns the write into a delete.
         ("set k v pxat 1699999999999", None),
     ] {
-        let mut bench = Bench::new();
-        bench.feed(format!("{line}\r\n").as_bytes());
-        let command = &bench.open[0].of_node().command;
-        let lasts = if let NodeCommand::Put { lasts, .. } = command { Some(*lasts) } else { None };
-        assert_eq!(lasts, expected, "{line}");
+        let mut test = TestSession::new();
+        test.feed(format!("{line}\r\n").as_bytes());
+        let command = &test.in_flight[0].node_request().command;
+        let lifetime = if let NodeCommand::Put { lasts: lifetime, .. } = command { Some(*lifetime) } else { None };
+        assert_eq!(lifetime, expected, "{line}");
     }
     for (line, after) in [
         ("expire k 10", Some(10_000_000)),
@@ -362,46 +365,47 @@ fn how_long_a_value_lasts_reaches_the_node_as_a_span() {
         ("pexpireat k 1700000010000", Some(9_999_990)),
         ("persist k", None),
     ] {
-        let mut bench = Bench::new();
-        bench.feed(format!("{line}\r\n").as_bytes());
+        let mut test = TestSession::new();
+        test.feed(format!("{line}\r\n").as_bytes());
         let after = after.map(Duration::from_micros);
-        assert_eq!(bench.open[0].of_node().command, NodeCommand::Expire { after }, "{line}");
+        assert_eq!(test.in_flight[0].node_request().command, NodeCommand::Expire { after }, "{line}");
     }
 }
 
 #[test]
-fn how_long_a_value_lasts_is_told() {
-    let mut bench = Bench::new();
+fn ttl_and_pttl_report_remaining_time() {
+    let mut test = TestSession::new();
     for line in ["ttl k", "pttl k"] {
-        assert_eq!(bench.say(line), ":-2", "{line}");
+        assert_eq!(test.run(line), ":-2", "{line}");
     }
     assert_eq!(
-        (bench.say("expire k 5"), bench.say("persist k"), bench.say("expire k -1")),
+        (test.run("expire k 5"), test.run("persist k"), test.run("expire k -1")),
         (":0".into(), ":0".into(), ":0".into())
     );
-    bench.say("set k v");
-    assert_eq!((bench.say("ttl k"), bench.say("expire k 5")), (":-1".into(), ":1".into()));
+    test.run("set k v");
+    assert_eq!((test.run("ttl k"), test.run("expire k 5")), (":-1".into(), ":1".into()));
     for (micros, ttl, pttl) in [(1, ":0", ":1"), (1_400_000, ":1", ":1400"), (9_999_990, ":10", ":10000")] {
         for (line, expected) in [("ttl k", ttl), ("pttl k", pttl)] {
-            bench.feed(format!("{line}\r\n").as_bytes());
-            let call = bench.open.remove(0).sequence;
+            test.feed(format!("{line}\r\n").as_bytes());
+            let call = test.in_flight.remove(0).sequence;
             let outcome = Outcome::Values(Values::one(Bytes::from_static(b"v")));
-            let lasts = Some(Duration::from_micros(micros));
-            let (now, response) = (bench.now(), ClientResponse { lasts, ..ClientResponse::of(outcome, version()) });
-            bench.session.complete(now, call, response, &mut bench.open);
-            assert_eq!(bench.written(), format!("{expected}\r\n"), "{line}");
+            let lifetime = Some(Duration::from_micros(micros));
+            let (now, response) =
+                (test.now(), ClientResponse { lasts: lifetime, ..ClientResponse::of(outcome, version()) });
+            test.session.complete(now, call, response, &mut test.in_flight);
+            assert_eq!(test.written(), format!("{expected}\r\n"), "{line}");
         }
     }
     // An expiry that is not in the future deletes the key and reports whether it existed.
-    assert_eq!((bench.say("expire k 0"), bench.say("get k")), (":1".into(), "$-1".into()));
+    assert_eq!((test.run("expire k 0"), test.run("get k")), (":1".into(), "$-1".into()));
 }
 
 #[test]
 fn options_reach_the_node() {
-    let mut bench = Bench::new();
-    let name = tokens().name_write(b"k", version(), Some(b"v"));
-    bench.feed(format!("q.put k v w 2 id me 7 version {name} timeout 250\r\n").as_bytes());
-    let ClientRequest { id, timeout, consistency, command, .. } = bench.open[0].of_node();
+    let mut test = TestSession::new();
+    let name = tokens().retry_token(b"k", version(), Some(b"v"));
+    test.feed(format!("q.put k v w 2 id me 7 version {name} timeout 250\r\n").as_bytes());
+    let ClientRequest { id, timeout, consistency, command, .. } = test.in_flight[0].node_request();
     assert_eq!(id.as_ref().unwrap().sequence, 7);
     assert_eq!(*timeout, Some(Duration::from_millis(250)));
     assert_eq!(*consistency, quorate_core::types::keyspace::Consistency::Homes(2));
@@ -413,9 +417,9 @@ fn options_reach_the_node() {
 }
 
 #[test]
-fn a_connection_has_levels_of_its_own_for_keys_that_have_levels() {
+fn connection_levels_apply_only_to_keyspaces_with_levels() {
     use quorate_core::types::keyspace::{Consistency, Regional};
-    let mut bench = Bench::new();
+    let mut test = TestSession::new();
     for (line, expected) in [
         ("", "*4 $4 read $8 keyspace $5 write $8 keyspace"),
         ("all", "*4 $4 read $3 all $5 write $3 all"),
@@ -427,8 +431,8 @@ fn a_connection_has_levels_of_its_own_for_keys_that_have_levels() {
         ("write 2", "*4 $4 read $12 local_quorum $5 write $1 2"),
         ("", "*4 $4 read $12 local_quorum $5 write $1 2"),
     ] {
-        let said = bench.say(&format!("q.consistency {line}"));
-        assert!(said.starts_with(expected), "{line}: {said}");
+        let reply = test.run(&format!("q.consistency {line}"));
+        assert!(reply.starts_with(expected), "{line}: {reply}");
     }
     let local = Consistency::Regional(Regional::LocalQuorum);
     for (line, expected) in [
@@ -441,83 +445,83 @@ fn a_connection_has_levels_of_its_own_for_keys_that_have_levels() {
         ("q.get k r 1", Consistency::Homes(1)),
         ("get reg/k", Consistency::Keyspace),
     ] {
-        bench.feed(format!("{line}\r\n").as_bytes());
-        assert_eq!(bench.open.last().unwrap().of_node().consistency, expected, "{line}");
-        bench.answer_one(0);
+        test.feed(format!("{line}\r\n").as_bytes());
+        assert_eq!(test.in_flight.last().unwrap().node_request().consistency, expected, "{line}");
+        test.answer_one(0);
     }
     // `DEL` uses the read level for its read step and the write level for its delete step.
-    bench.feed(b"del k\r\n");
-    assert_eq!(bench.open[0].of_node().consistency, local);
-    bench.answer_one(0);
-    assert_eq!(bench.open[0].of_node().consistency, Consistency::Homes(2));
-    bench.answer_one(0);
+    test.feed(b"del k\r\n");
+    assert_eq!(test.in_flight[0].node_request().consistency, local);
+    test.answer_one(0);
+    assert_eq!(test.in_flight[0].node_request().consistency, Consistency::Homes(2));
+    test.answer_one(0);
 }
 
 #[test]
-fn a_session_asks_for_what_it_has_seen_and_goes_on_elsewhere() {
-    let mut bench = Bench::new();
-    let seen = |bench: &Bench| match &bench.open[0].of_node().command {
+fn session_passes_its_contexts_and_resumes_on_another_connection() {
+    let mut test = TestSession::new();
+    let seen = |test: &TestSession| match &test.in_flight[0].node_request().command {
         NodeCommand::Get { context, .. } | NodeCommand::Put { context, .. } => context.clone(),
         other => panic!("{other:?}"),
     };
-    bench.say("q.session");
-    bench.say("q.held k");
-    bench.feed(b"get k\r\n");
-    assert_eq!(seen(&bench), None, "Q.HELD does not count as a read");
-    bench.answer_all();
-    let mut bench = Bench::new();
-    bench.say("get k");
-    bench.feed(b"get k\r\n");
-    assert_eq!(seen(&bench), None, "contexts are not remembered outside a session");
-    bench.answer_all();
-    bench.written();
-    bench.say("q.session");
-    bench.say("set k v");
-    let token = bench.say("q.session").split(' ').next_back().unwrap().to_owned();
-    let mut other = Bench::new();
-    assert_eq!(other.say(&format!("q.session token {token}")), "+OK");
-    for bench in [&mut bench, &mut other] {
+    test.run("q.session");
+    test.run("q.held k");
+    test.feed(b"get k\r\n");
+    assert_eq!(seen(&test), None, "Q.HELD does not count as a read");
+    test.answer_all();
+    let mut test = TestSession::new();
+    test.run("get k");
+    test.feed(b"get k\r\n");
+    assert_eq!(seen(&test), None, "contexts are not remembered outside a session");
+    test.answer_all();
+    test.written();
+    test.run("q.session");
+    test.run("set k v");
+    let token = test.run("q.session").split(' ').next_back().unwrap().to_owned();
+    let mut other = TestSession::new();
+    assert_eq!(other.run(&format!("q.session token {token}")), "+OK");
+    for test in [&mut test, &mut other] {
         for line in ["get k", "mget k", "set k w"] {
-            bench.feed(format!("{line}\r\n").as_bytes());
-            assert_eq!(seen(bench), Some(context()), "{line}");
-            bench.answer_all();
+            test.feed(format!("{line}\r\n").as_bytes());
+            assert_eq!(seen(test), Some(context()), "{line}");
+            test.answer_all();
         }
     }
     other.written();
-    assert!(other.say("q.session token q3ab").starts_with("-ERR invalid TOKEN"));
+    assert!(other.run("q.session token q3ab").starts_with("-ERR invalid TOKEN"));
 }
 
 #[test]
-fn a_key_is_explained_without_asking_anybody() {
-    let mut bench = Bench::new();
-    let told = bench.say("q.explain {foo}.a");
-    for words in ["\"\" lww n=3 r=2 w=2", ":12182", "127.0.0.1:7002", "default", "up"] {
-        assert!(told.contains(words), "{words}: {told}");
+fn q_explain_makes_no_call_to_the_node() {
+    let mut test = TestSession::new();
+    let reply = test.run("q.explain {foo}.a");
+    for expected in ["\"\" lww n=3 r=2 w=2", ":12182", "127.0.0.1:7002", "default", "up"] {
+        assert!(reply.contains(expected), "{expected}: {reply}");
     }
-    assert!(bench.open.is_empty());
+    assert!(test.in_flight.is_empty());
 }
 
 #[test]
-fn replies_leave_in_the_order_of_their_requests() {
-    let mut bench = Bench::new();
-    bench.session.exchange.read_charge = 10;
-    bench.store.insert(Bytes::from_static(b"a"), Bytes::from_static(b"1"));
-    bench.store.insert(Bytes::from_static(b"b"), Bytes::from_static(b"2"));
-    bench.feed(b"get a\r\nping\r\nget b\r\nmget a b\r\nbad\r\nset c 3\r\n");
-    assert_eq!(bench.open.len(), 5);
-    for place in [4, 3, 2, 1] {
-        bench.answer_one(place);
-        assert_eq!(bench.written(), "", "the first request is not answered yet");
+fn replies_are_written_in_request_order() {
+    let mut test = TestSession::new();
+    test.session.exchange.read_bytes_estimate = 10;
+    test.store.insert(Bytes::from_static(b"a"), Bytes::from_static(b"1"));
+    test.store.insert(Bytes::from_static(b"b"), Bytes::from_static(b"2"));
+    test.feed(b"get a\r\nping\r\nget b\r\nmget a b\r\nbad\r\nset c 3\r\n");
+    assert_eq!(test.in_flight.len(), 5);
+    for index in [4, 3, 2, 1] {
+        test.answer_one(index);
+        assert_eq!(test.written(), "", "the first request is not answered yet");
     }
-    bench.answer_one(0);
+    test.answer_one(0);
     assert_eq!(
-        bench.written(),
+        test.written(),
         "$1\r\n1\r\n+PONG\r\n$1\r\n2\r\n*2\r\n$1\r\n1\r\n$1\r\n2\r\n-ERR unknown command 'bad'\r\n+OK\r\n"
     );
 }
 
 #[test]
-fn a_request_never_overtakes_one_for_the_same_key() {
+fn request_never_overtakes_earlier_one_on_same_key() {
     for (lines, calls_at_once) in [
         // A read must see the write before it, and must not see the write after it.
         ("set k 1\r\nget k\r\n", 1),
@@ -536,21 +540,21 @@ fn a_request_never_overtakes_one_for_the_same_key() {
         ("mset reg/k 1 reg/k 2\r\n", 1),
         ("del k k\r\n", 1),
     ] {
-        let mut bench = Bench::new();
-        bench.feed(lines.as_bytes());
-        assert_eq!(bench.open.len(), calls_at_once, "{lines:?}");
-        bench.answer_all();
-        assert!(bench.session.waiting_calls().is_empty() && bench.session.wants_input(), "{lines:?}");
+        let mut test = TestSession::new();
+        test.feed(lines.as_bytes());
+        assert_eq!(test.in_flight.len(), calls_at_once, "{lines:?}");
+        test.answer_all();
+        assert!(test.session.waiting_calls().is_empty() && test.session.wants_input(), "{lines:?}");
     }
 }
 
 #[test]
-fn a_deletion_reads_then_deletes_and_says_how_far_it_came() {
-    let mut bench = Bench::new();
-    bench.store.insert(Bytes::from_static(b"a"), Bytes::from_static(b"1"));
-    bench.feed(b"del a b\r\n");
-    bench.answer_one(0);
-    let commands: Vec<_> = bench.open.iter().map(|call| call.of_node().command.clone()).collect();
+fn del_reads_then_deletes_and_reports_partial_progress() {
+    let mut test = TestSession::new();
+    test.store.insert(Bytes::from_static(b"a"), Bytes::from_static(b"1"));
+    test.feed(b"del a b\r\n");
+    test.answer_one(0);
+    let commands: Vec<_> = test.in_flight.iter().map(|call| call.node_request().command.clone()).collect();
     assert_eq!(
         commands,
         [
@@ -558,32 +562,32 @@ fn a_deletion_reads_then_deletes_and_says_how_far_it_came() {
             NodeCommand::Delete { context: None, presented: None }
         ]
     );
-    let mut waiting = bench.session.waiting_calls();
+    let mut waiting = test.session.waiting_calls();
     waiting.sort_unstable();
-    let mut open: Vec<_> = bench.open.iter().map(|call| call.sequence).collect();
+    let mut open: Vec<_> = test.in_flight.iter().map(|call| call.sequence).collect();
     open.sort_unstable();
     assert_eq!(waiting, open);
-    let sequence = bench.open.remove(0).sequence;
-    bench.finish(sequence, Outcome::Unavailable(Unavailable::TimedOut { have: 1, need: 2 }));
-    bench.answer_all();
-    assert_eq!(bench.written(), "-QUORUM have 1 need 2 (timed out) (key 2 of 2; 1 deleted)\r\n");
+    let sequence = test.in_flight.remove(0).sequence;
+    test.finish(sequence, Outcome::Unavailable(Unavailable::TimedOut { have: 1, need: 2 }));
+    test.answer_all();
+    assert_eq!(test.written(), "-QUORUM have 1 need 2 (timed out) (key 2 of 2; 1 deleted)\r\n");
 }
 
 #[test]
-fn an_unknown_end_is_told_with_the_name_of_the_write() {
-    let mut bench = Bench::new();
+fn indeterminate_write_returns_retry_token() {
+    let mut test = TestSession::new();
     for (line, value) in [("set k v", Some(&b"v"[..])), ("q.del k", None)] {
-        bench.feed(format!("{line}\r\n").as_bytes());
-        let sequence = bench.open.remove(0).sequence;
-        bench.finish(sequence, Outcome::Unknown);
-        let name = tokens().name_write(b"k", version(), value);
-        assert_eq!(bench.written(), format!("-QUORUM have 2 need 2 (indeterminate) version={name}\r\n"));
+        test.feed(format!("{line}\r\n").as_bytes());
+        let sequence = test.in_flight.remove(0).sequence;
+        test.finish(sequence, Outcome::Unknown);
+        let name = tokens().retry_token(b"k", version(), value);
+        assert_eq!(test.written(), format!("-QUORUM have 2 need 2 (indeterminate) version={name}\r\n"));
     }
 }
 
 #[test]
-fn strangers_may_only_greet() {
-    let mut bench = Bench::with(Some("pw"), SessionLimits::default());
+fn unauthenticated_client_can_only_run_handshake_commands() {
+    let mut test = TestSession::with(Some("pw"), SessionLimits::default());
     for (line, expected) in [
         ("get k", "-NOAUTH Authentication required."),
         ("nonsense", "-NOAUTH Authentication required."),
@@ -595,113 +599,113 @@ fn strangers_may_only_greet() {
         ("reset", "+RESET"),
         ("get k", "-NOAUTH Authentication required."),
     ] {
-        assert_eq!(bench.say(line), expected, "{line}");
+        assert_eq!(test.run(line), expected, "{line}");
     }
-    assert!(bench.say("hello 3").starts_with("-NOAUTH HELLO must be called"));
-    assert!(bench.say("hello 3 auth default pw setname me").starts_with("%7 $6 server $5 redis"));
-    assert_eq!(bench.say("client getname"), "$2 me");
-    assert!(bench.say("hello 4").starts_with("-NOPROTO"));
-    let mut stranger = Bench::with(Some("pw"), SessionLimits::default());
-    stranger.feed(b"*9\r\n");
-    assert!(stranger.written().starts_with("-ERR Protocol error: invalid multibulk length"));
-    assert_eq!(stranger.session.close(), Close::AfterOutput);
-    let mut open = Bench::new();
-    assert!(open.say("auth pw").starts_with("-ERR AUTH called without any password"));
+    assert!(test.run("hello 3").starts_with("-NOAUTH HELLO must be called"));
+    assert!(test.run("hello 3 auth default pw setname me").starts_with("%7 $6 server $5 redis"));
+    assert_eq!(test.run("client getname"), "$2 me");
+    assert!(test.run("hello 4").starts_with("-NOPROTO"));
+    let mut unauthenticated = TestSession::with(Some("pw"), SessionLimits::default());
+    unauthenticated.feed(b"*9\r\n");
+    assert!(unauthenticated.written().starts_with("-ERR Protocol error: invalid multibulk length"));
+    assert_eq!(unauthenticated.session.close(), Close::AfterOutput);
+    let mut open = TestSession::new();
+    assert!(open.run("auth pw").starts_with("-ERR AUTH called without any password"));
 }
 
 #[test]
-fn no_byte_after_a_broken_request_is_executed() {
-    let mut bench = Bench::new();
-    bench.feed(b"set a 1\r\nPOST / HTTP/1.1\r\nHost: x\r\n\r\nset b 2\r\n");
-    bench.answer_all();
+fn nothing_after_a_protocol_error_is_executed() {
+    let mut test = TestSession::new();
+    test.feed(b"set a 1\r\nPOST / HTTP/1.1\r\nHost: x\r\n\r\nset b 2\r\n");
+    test.answer_all();
     let expected = "+OK\r\n-ERR this port speaks the Redis protocol, not HTTP; nothing was executed\r\n";
-    assert_eq!(bench.written(), expected);
-    assert_eq!(bench.session.close(), Close::AfterOutput);
-    bench.feed(b"set c 3\r\n");
-    assert_eq!(bench.store.len(), 1);
+    assert_eq!(test.written(), expected);
+    assert_eq!(test.session.close(), Close::AfterOutput);
+    test.feed(b"set c 3\r\n");
+    assert_eq!(test.store.len(), 1);
 }
 
 #[test]
 fn replies_can_be_turned_off() {
-    let mut bench = Bench::new();
-    assert_eq!(bench.say("client reply skip"), "");
-    assert_eq!(bench.say("set k v"), "");
-    assert_eq!(bench.say("get k"), "$1 v");
-    assert_eq!(bench.say("client reply off"), "");
-    assert_eq!(bench.say("set k w"), "");
-    assert_eq!(bench.say("ping"), "");
-    assert_eq!(bench.say("client reply on"), "+OK");
-    assert_eq!(bench.say("get k"), "$1 w");
+    let mut test = TestSession::new();
+    assert_eq!(test.run("client reply skip"), "");
+    assert_eq!(test.run("set k v"), "");
+    assert_eq!(test.run("get k"), "$1 v");
+    assert_eq!(test.run("client reply off"), "");
+    assert_eq!(test.run("set k w"), "");
+    assert_eq!(test.run("ping"), "");
+    assert_eq!(test.run("client reply on"), "+OK");
+    assert_eq!(test.run("get k"), "$1 w");
 }
 
 #[test]
-fn the_cluster_is_told_with_reachable_homes_first() {
-    let mut bench = Bench::new();
-    let slots = bench.say("cluster slots");
+fn cluster_topology_lists_reachable_replicas_first() {
+    let mut test = TestSession::new();
+    let slots = test.run("cluster slots");
     assert!(slots.starts_with("*16 ") || slots.starts_with("*15 "), "{slots}");
-    let nodes = bench.say("cluster nodes").replace("\n", "|");
+    let nodes = test.run("cluster nodes").replace("\n", "|");
     assert!(nodes.contains("127.0.0.1:7001@8001 myself,master - 0 0 1 connected 0-"), "{nodes}");
     assert!(nodes.contains("127.0.0.1:7002@8002 master - 0 0 2 connected "), "{nodes}");
-    bench.session.exchange.endpoint.cluster.set_peers([(NodeId(2), Default::default())].into_iter());
-    let text = bench.session.exchange.endpoint.cluster.metrics.encode();
+    test.session.exchange.endpoint.cluster.set_peers([(NodeId(2), Default::default())].into_iter());
+    let text = test.session.exchange.endpoint.cluster.metrics.encode();
     assert!(text.contains(r#"quorate_cluster_partitions{health="quorum"} 16"#), "{text}");
     assert!(text.contains("quorate_cluster_failures_tolerated 0"), "{text}");
-    let nodes = bench.say("cluster nodes");
+    let nodes = test.run("cluster nodes");
     assert!(nodes.contains("127.0.0.1:7002@8002 master,fail - 0 0 2 disconnected\n"), "{nodes}");
-    assert_eq!(bench.say("cluster keyslot foo"), ":12182");
-    assert_eq!(bench.say("cluster myid"), format!("$40 {}", bench.session.exchange.endpoint.cluster.view().hex_id(0)));
-    assert!(bench.say("cluster info").contains("cluster_state:ok"));
-    assert_eq!(bench.say("cluster countkeysinslot 16384"), "-ERR Invalid slot");
-    assert_eq!(bench.say("cluster countkeysinslot 7"), ":1");
-    assert!(bench.say("cluster shards").contains("$4 role $6 master"));
+    assert_eq!(test.run("cluster keyslot foo"), ":12182");
+    assert_eq!(test.run("cluster myid"), format!("$40 {}", test.session.exchange.endpoint.cluster.view().hex_id(0)));
+    assert!(test.run("cluster info").contains("cluster_state:ok"));
+    assert_eq!(test.run("cluster countkeysinslot 16384"), "-ERR Invalid slot");
+    assert_eq!(test.run("cluster countkeysinslot 7"), ":1");
+    assert!(test.run("cluster shards").contains("$4 role $6 master"));
 }
 
 #[test]
-fn a_refused_transaction_is_refused_whole() {
-    let mut bench = Bench::new();
-    assert!(bench.say("multi").contains("transaction=False"), "the first error names the workaround");
+fn transaction_is_rejected_as_a_whole() {
+    let mut test = TestSession::new();
+    assert!(test.run("multi").contains("transaction=False"), "the first error names the workaround");
     for inside in ["set a 1", "get a", "ping", "nonsense", "q.put a 1", "mset a 1 b 2", "set a", "multi"] {
-        let answer = bench.say(inside);
-        assert!(answer.starts_with("-ERR") && bench.store.is_empty(), "{inside}: {answer}");
+        let answer = test.run(inside);
+        assert!(answer.starts_with("-ERR") && test.store.is_empty(), "{inside}: {answer}");
     }
-    assert!(bench.say("exec").starts_with("-EXECABORT"));
-    assert_eq!(bench.say("ping"), "+PONG", "EXEC ends the rejected transaction");
-    assert!(bench.say("exec").starts_with("-ERR 'exec' is not supported"));
-    assert!(bench.say("MULTI").starts_with("-ERR 'multi' is not supported"));
-    assert_eq!(bench.say("discard"), "+OK");
-    assert_eq!(bench.say("ping"), "+PONG");
-    assert!(bench.say("multi").starts_with("-ERR"));
-    assert_eq!(bench.say("reset"), "+RESET");
-    assert_eq!(bench.say("ping"), "+PONG", "RESET ends the rejected transaction");
+    assert!(test.run("exec").starts_with("-EXECABORT"));
+    assert_eq!(test.run("ping"), "+PONG", "EXEC ends the rejected transaction");
+    assert!(test.run("exec").starts_with("-ERR 'exec' is not supported"));
+    assert!(test.run("MULTI").starts_with("-ERR 'multi' is not supported"));
+    assert_eq!(test.run("discard"), "+OK");
+    assert_eq!(test.run("ping"), "+PONG");
+    assert!(test.run("multi").starts_with("-ERR"));
+    assert_eq!(test.run("reset"), "+RESET");
+    assert_eq!(test.run("ping"), "+PONG", "RESET ends the rejected transaction");
 }
 
 #[test]
-fn the_server_tells_of_itself() {
-    let mut bench = Bench::new();
-    let info = bench.say("info");
+fn introspection_commands_describe_the_server() {
+    let mut test = TestSession::new();
+    let info = test.run("info");
     for line in ["redis_mode:cluster", "cluster_enabled:1", "role:master", "loading:0", "# Quorate", "members:3"] {
         assert!(info.contains(line), "{line} in {info}");
     }
-    assert!(!bench.say("info keyspace").contains("role:master"));
-    assert_eq!(bench.say("dbsize"), ":12");
-    assert_eq!(bench.say("config get save appendonly"), "*4 $10 appendonly $3 yes $4 save $0");
-    assert_eq!(bench.say("command count"), format!(":{}", commands::COMMANDS.len()));
-    assert!(bench.say("command info get nope").starts_with("*2 *10 $3 get :2 *2 +readonly +fast :1 :1 :1"));
-    assert!(bench.say("command docs set").contains("$7 summary"));
-    assert!(bench.say("time").starts_with("*2 $10 1700000000"));
-    assert_eq!(bench.say("client id"), ":7");
-    assert!(bench.say("client info").contains("addr=127.0.0.1:5"));
-    assert_eq!(bench.say("quit"), "+OK");
-    assert_eq!(bench.session.close(), Close::AfterOutput);
+    assert!(!test.run("info keyspace").contains("role:master"));
+    assert_eq!(test.run("dbsize"), ":12");
+    assert_eq!(test.run("config get save appendonly"), "*4 $10 appendonly $3 yes $4 save $0");
+    assert_eq!(test.run("command count"), format!(":{}", commands::COMMANDS.len()));
+    assert!(test.run("command info get nope").starts_with("*2 *10 $3 get :2 *2 +readonly +fast :1 :1 :1"));
+    assert!(test.run("command docs set").contains("$7 summary"));
+    assert!(test.run("time").starts_with("*2 $10 1700000000"));
+    assert_eq!(test.run("client id"), ":7");
+    assert!(test.run("client info").contains("addr=127.0.0.1:5"));
+    assert_eq!(test.run("quit"), "+OK");
+    assert_eq!(test.session.close(), Close::AfterOutput);
 }
 
 #[test]
-fn ended_requests_are_counted() {
-    let mut bench = Bench::new();
-    bench.say("get none");
-    bench.say("q.put k v level one");
-    bench.say("del k");
-    let metrics = bench.session.exchange.endpoint.cluster.metrics.clone();
+fn completed_requests_are_counted() {
+    let mut test = TestSession::new();
+    test.run("get none");
+    test.run("q.put k v level one");
+    test.run("del k");
+    let metrics = test.session.exchange.endpoint.cluster.metrics.clone();
     let text = metrics.encode();
     for line in [
         r#"quorate_requests_total{api="resp",op="get",level="keyspace",result="miss"} 1"#,
@@ -737,52 +741,52 @@ proptest! {
     /// For any chunking of the input and any order of the node's responses, a pipelining client sees the same replies
     /// as one that waits for each reply before sending the next request.
     #[test]
-    fn a_pipeline_reads_like_one_request_at_a_time(
-        lines in lines(), cut in 1usize..40, picks in prop::collection::vec(any::<prop::sample::Index>(), 200),
+    fn pipelined_replies_match_sequential_replies(
+        lines in lines(), chunk_bytes in 1usize..40, picks in prop::collection::vec(any::<prop::sample::Index>(), 200),
     ) {
-        let mut alone = Bench::new();
+        let mut sequential = TestSession::new();
         let mut expected = String::new();
         for line in &lines {
-            alone.feed(format!("{line}\r\n").as_bytes());
-            alone.answer_all();
-            expected += &alone.written();
+            sequential.feed(format!("{line}\r\n").as_bytes());
+            sequential.answer_all();
+            expected += &sequential.written();
         }
-        let mut bench = Bench::new();
+        let mut test = TestSession::new();
         let stream: String = lines.iter().map(|line| format!("{line}\r\n")).collect();
         let mut bytes = stream.as_bytes();
         let mut seen = String::new();
         let mut picks = picks.into_iter().cycle();
-        while !bytes.is_empty() || !bench.open.is_empty() || bench.session.is_blocked() {
-            if !bytes.is_empty() && bench.session.wants_input() {
-                let step = cut.min(bytes.len());
-                bench.feed(&bytes[..step]);
+        while !bytes.is_empty() || !test.in_flight.is_empty() || test.session.is_blocked() {
+            if !bytes.is_empty() && test.session.wants_input() {
+                let step = chunk_bytes.min(bytes.len());
+                test.feed(&bytes[..step]);
                 bytes = &bytes[step..];
-            } else if bench.open.is_empty() {
-                bench.advance();
+            } else if test.in_flight.is_empty() {
+                test.advance();
             }
             // The node applies writes to one lww key in order, so only the oldest call of each key may complete next.
-            let ready: Vec<usize> = (0..bench.open.len())
-                .filter(|&place| bench.open[..place].iter().all(|call| call.of_node().key != bench.open[place].of_node().key))
+            let ready: Vec<usize> = (0..test.in_flight.len())
+                .filter(|&index| test.in_flight[..index].iter().all(|call| call.node_request().key != test.in_flight[index].node_request().key))
                 .collect();
             if let (false, Some(pick)) = (ready.is_empty(), picks.next()) {
-                bench.answer_one(*pick.get(&ready));
-                bench.advance();
+                test.answer_one(*pick.get(&ready));
+                test.advance();
             }
-            seen += &bench.written();
+            seen += &test.written();
         }
         prop_assert_eq!(seen, expected);
-        prop_assert_eq!(bench.session.exchange.in_flight_bytes, 0);
-        prop_assert_eq!(bench.session.exchange.held_bytes, 0);
-        prop_assert!(bench.session.exchange.marks.is_empty());
+        prop_assert_eq!(test.session.exchange.in_flight_bytes, 0);
+        prop_assert_eq!(test.session.exchange.held_bytes, 0);
+        prop_assert!(test.session.exchange.marks.is_empty());
     }
 
     #[test]
-    fn any_bytes_leave_the_session_whole(bytes in prop::collection::vec(any::<u8>(), 0..400), cut in 1usize..50) {
-        let mut bench = Bench::new();
-        for piece in bytes.chunks(cut) {
-            bench.feed(piece);
-            bench.answer_all();
+    fn arbitrary_bytes_leave_session_consistent(bytes in prop::collection::vec(any::<u8>(), 0..400), chunk_bytes in 1usize..50) {
+        let mut test = TestSession::new();
+        for piece in bytes.chunks(chunk_bytes) {
+            test.feed(piece);
+            test.answer_all();
         }
-        prop_assert_eq!(bench.session.exchange.held_bytes, 0);
+        prop_assert_eq!(test.session.exchange.held_bytes, 0);
     }
 }

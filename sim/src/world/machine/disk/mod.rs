@@ -82,9 +82,9 @@ pub struct SimDisk {
     lying: bool,
     armed: Vec<Fault>,
     /// The faults that were triggered since they were last collected.
-    struck: Vec<Fault>,
+    triggered: Vec<Fault>,
     /// Whether data reported as durable may be missing, with no sign of the loss.
-    has_broken_its_word: bool,
+    has_undetected_loss: bool,
     written_last: Option<(SegmentId, u64)>,
 }
 
@@ -96,8 +96,8 @@ impl SimDisk {
             capacity_bytes,
             lying: false,
             armed: Vec::new(),
-            struck: Vec::new(),
-            has_broken_its_word: false,
+            triggered: Vec::new(),
+            has_undetected_loss: false,
             written_last: None,
         }
     }
@@ -119,8 +119,8 @@ impl SimDisk {
     }
 
     /// Returns the faults triggered since the last call.
-    pub fn take_struck(&mut self) -> Vec<Fault> {
-        std::mem::take(&mut self.struck)
+    pub fn take_triggered(&mut self) -> Vec<Fault> {
+        std::mem::take(&mut self.triggered)
     }
 
     /// Sets the capacity. If it is below the current usage, no new segment fits.
@@ -155,15 +155,15 @@ impl SimDisk {
     /// sector order.
     pub fn crash_keeping(&mut self, mut keep: impl FnMut(SegmentId, u64) -> bool) {
         for segment in &mut self.segments {
-            let Segment { id, platter, cache, is_owed, .. } = segment.change();
+            let Segment { id, durable: platter, cache, has_faked_sync, .. } = segment.make_mut();
             for (sector, cached) in cache.0.drain(..) {
                 if cached.dirty && keep(*id, sector) {
                     persist(platter, sector, cached.bytes);
                 } else {
-                    self.has_broken_its_word |= cached.dirty && *is_owed;
+                    self.has_undetected_loss |= cached.dirty && *has_faked_sync;
                 }
             }
-            *is_owed = false;
+            *has_faked_sync = false;
         }
     }
 
@@ -179,8 +179,8 @@ impl SimDisk {
     pub fn written(&self) -> impl Iterator<Item = (SegmentId, u64)> + '_ {
         self.segments.iter().flat_map(|segment| {
             let cached = segment.cache.0.iter().map(|(sector, _)| sector);
-            let unpersisted = cached.filter(|sector| !segment.platter.contains_key(sector));
-            let mut sectors: Vec<u64> = segment.platter.keys().chain(unpersisted).copied().collect();
+            let unpersisted = cached.filter(|sector| !segment.durable.contains_key(sector));
+            let mut sectors: Vec<u64> = segment.durable.keys().chain(unpersisted).copied().collect();
             sectors.sort_unstable();
             sectors.into_iter().map(|sector| (segment.id, sector))
         })
@@ -204,16 +204,16 @@ impl SimDisk {
             return false;
         }
         let (sector, at) = (byte / SECTOR_BYTES, (byte % SECTOR_BYTES) as usize);
-        let turned = |bytes: &Bytes| {
+        let flipped = |bytes: &Bytes| {
             let mut bytes = BytesMut::from(&bytes[..]);
             bytes[at] ^= mask;
             bytes.freeze()
         };
-        let old = segment.platter.get(&sector).cloned().unwrap_or_else(|| Bytes::from_static(&ZEROS));
-        persist(&mut segment.platter, sector, turned(&old));
-        if let Ok(at) = segment.cache.place(sector) {
+        let old = segment.durable.get(&sector).cloned().unwrap_or_else(|| Bytes::from_static(&ZEROS));
+        persist(&mut segment.durable, sector, flipped(&old));
+        if let Ok(at) = segment.cache.search(sector) {
             let cached = &mut segment.cache.0[at].1;
-            cached.bytes = turned(&cached.bytes);
+            cached.bytes = flipped(&cached.bytes);
         }
         true
     }
@@ -223,7 +223,7 @@ impl SimDisk {
         let Ok(segment) = self.segment_mut(segment) else { return false };
         segment.bytes = segment.bytes.min(bytes);
         let sectors = segment.bytes.div_ceil(SECTOR_BYTES);
-        segment.platter.split_off(&sectors);
+        segment.durable.split_off(&sectors);
         segment.cache.0.retain(|(sector, _)| *sector < sectors);
         true
     }
@@ -231,19 +231,19 @@ impl SimDisk {
     /// Replaces the disk with an empty one.
     pub fn wipe(&mut self) {
         self.segments.clear();
-        self.has_broken_its_word = false;
+        self.has_undetected_loss = false;
     }
 
     /// Restores the contents of an older copy.
     pub fn restore(&mut self, older: &Self) {
         self.segments.clone_from(&older.segments);
-        (self.has_broken_its_word, self.written_last) = (older.has_broken_its_word, older.written_last);
+        (self.has_undetected_loss, self.written_last) = (older.has_undetected_loss, older.written_last);
     }
 
     /// Returns whether data reported as durable may be gone without any sign, because a crash followed a lying sync, or
     /// a read or write was misdirected.
-    pub fn has_broken_its_word(&self) -> bool {
-        self.has_broken_its_word
+    pub fn has_undetected_loss(&self) -> bool {
+        self.has_undetected_loss
     }
 
     /// Returns the bytes that the segments occupy.
@@ -258,7 +258,7 @@ impl SimDisk {
 
     fn segment_mut(&mut self, id: SegmentId) -> Result<&mut Segment, DiskError> {
         let at = self.segments.binary_search_by_key(&id, |segment| segment.id).map_err(|_| DiskError::Missing)?;
-        Ok(self.segments[at].change())
+        Ok(self.segments[at].make_mut())
     }
 
     fn insert(&mut self, segment: Segment) -> Result<(), DiskError> {
@@ -273,10 +273,10 @@ impl SimDisk {
     }
 
     /// Triggers and returns the first armed fault that `is_match` accepts.
-    fn strike(&mut self, is: impl Fn(&Fault) -> bool) -> Option<Fault> {
-        let at = self.armed.iter().position(is)?;
+    fn trigger(&mut self, is_match: impl Fn(&Fault) -> bool) -> Option<Fault> {
+        let at = self.armed.iter().position(is_match)?;
         let fault = self.armed.remove(at);
-        self.struck.push(fault.clone());
+        self.triggered.push(fault.clone());
         Some(fault)
     }
 }
@@ -287,18 +287,24 @@ impl Disk for SimDisk {
     }
 
     fn create(&mut self, segment: SegmentId) -> Result<(), DiskError> {
-        if self.strike(|fault| matches!(fault, Fault::CreateFails)).is_some() {
+        if self.trigger(|fault| matches!(fault, Fault::CreateFails)).is_some() {
             return Err(DiskError::Io);
         }
         let bytes = u64::from(segment.bytes);
         if self.bytes_used() + bytes > self.capacity_bytes {
             return Err(DiskError::Full);
         }
-        self.insert(Segment { id: segment, bytes, platter: BTreeMap::new(), cache: Cache::default(), is_owed: false })
+        self.insert(Segment {
+            id: segment,
+            bytes,
+            durable: BTreeMap::new(),
+            cache: Cache::default(),
+            has_faked_sync: false,
+        })
     }
 
     fn recycle(&mut self, from: SegmentId, to: SegmentId) -> Result<(), DiskError> {
-        if self.strike(|fault| matches!(fault, Fault::CreateFails)).is_some() {
+        if self.trigger(|fault| matches!(fault, Fault::CreateFails)).is_some() {
             return Err(DiskError::Io);
         }
         let old = self.segment(from)?.clone();
@@ -320,24 +326,24 @@ impl Disk for SimDisk {
     }
 
     fn read(&mut self, segment: SegmentId, offset: u64, bytes: usize) -> Result<Bytes, DiskError> {
-        if self.strike(|fault| matches!(fault, Fault::ReadFails)).is_some() {
+        if self.trigger(|fault| matches!(fault, Fault::ReadFails)).is_some() {
             return Err(DiskError::Io);
         }
-        let misdirected = self.strike(|fault| matches!(fault, Fault::ReadMisdirected { .. }));
-        self.has_broken_its_word |= misdirected.is_some();
+        let misdirected = self.trigger(|fault| matches!(fault, Fault::ReadMisdirected { .. }));
+        self.has_undetected_loss |= misdirected.is_some();
         let segment = self.segment(segment)?;
         let length = segment.bytes.saturating_sub(offset).min(bytes as u64);
         let offset = match misdirected {
-            Some(Fault::ReadMisdirected { sectors }) => segment.beside(offset, length, sectors),
+            Some(Fault::ReadMisdirected { sectors }) => segment.shifted_offset(offset, length, sectors),
             Some(_) | None => offset,
         };
         Ok(segment.read(offset, length))
     }
 
     fn write(&mut self, segment: SegmentId, offset: u64, chunks: &[Bytes]) -> Result<(), DiskError> {
-        let failing = self.strike(|fault| matches!(fault, Fault::WriteFails { .. }));
-        let misdirected = self.strike(|fault| matches!(fault, Fault::WriteMisdirected { .. }));
-        self.has_broken_its_word |= misdirected.is_some();
+        let failing = self.trigger(|fault| matches!(fault, Fault::WriteFails { .. }));
+        let misdirected = self.trigger(|fault| matches!(fault, Fault::WriteMisdirected { .. }));
+        self.has_undetected_loss |= misdirected.is_some();
         let length: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
         self.written_last = Some((segment, offset.saturating_add(length).saturating_sub(1) / SECTOR_BYTES));
         let segment = self.segment_mut(segment)?;
@@ -346,7 +352,7 @@ impl Disk for SimDisk {
             return Err(DiskError::Full);
         }
         let offset = match misdirected {
-            Some(Fault::WriteMisdirected { sectors }) => segment.beside(offset, length, sectors),
+            Some(Fault::WriteMisdirected { sectors }) => segment.shifted_offset(offset, length, sectors),
             Some(_) | None => offset,
         };
         match failing {
@@ -362,18 +368,18 @@ impl Disk for SimDisk {
     }
 
     fn sync(&mut self, segment: SegmentId) -> Result<(), DiskError> {
-        let failing = self.strike(|fault| matches!(fault, Fault::SyncFails { .. }));
+        let failing = self.trigger(|fault| matches!(fault, Fault::SyncFails { .. }));
         let lying = self.lying;
         let segment = self.segment_mut(segment)?;
         if let Some(Fault::SyncFails { persisted, visible }) = failing {
             // Data that an earlier, lying sync reported as durable is lost as well.
-            let is_owed = segment.is_owed;
-            segment.forget(persisted, visible);
-            self.has_broken_its_word |= is_owed;
+            let has_faked_sync = segment.has_faked_sync;
+            segment.fail_sync(persisted, visible);
+            self.has_undetected_loss |= has_faked_sync;
             return Err(DiskError::Io);
         }
         if lying {
-            segment.is_owed = true;
+            segment.has_faked_sync = true;
         } else {
             segment.sync();
         }

@@ -18,7 +18,7 @@ fn get(disk: &mut SimDisk, offset: u64, bytes: usize) -> String {
 }
 
 #[test]
-fn what_is_synced_survives_a_crash_and_what_is_not_may_be_lost() {
+fn synced_data_survives_crash_and_unsynced_data_may_not() {
     let mut disk = disk();
     put(&mut disk, 510, "dry!");
     disk.sync(SEGMENT).expect("the sync succeeds");
@@ -29,7 +29,7 @@ fn what_is_synced_survives_a_crash_and_what_is_not_may_be_lost() {
 }
 
 #[test]
-fn a_failed_sync_forgets_although_reads_may_still_show_it() {
+fn failed_sync_loses_data_that_reads_may_still_return() {
     for visible in [false, true] {
         let mut disk = disk();
         put(&mut disk, 0, "gone");
@@ -43,7 +43,7 @@ fn a_failed_sync_forgets_although_reads_may_still_show_it() {
 }
 
 #[test]
-fn a_lying_sync_keeps_nothing() {
+fn faked_sync_persists_nothing() {
     let mut disk = disk();
     disk.set_lying(true);
     put(&mut disk, 0, "gone");
@@ -53,7 +53,7 @@ fn a_lying_sync_keeps_nothing() {
 }
 
 #[test]
-fn a_full_disk_refuses_a_segment_and_takes_it_when_there_is_room() {
+fn full_disk_rejects_new_segment_until_space_is_freed() {
     let mut disk = disk();
     let second = SegmentId { sequence: 2, ..SEGMENT };
     let third = SegmentId { sequence: 3, ..SEGMENT };
@@ -64,7 +64,7 @@ fn a_full_disk_refuses_a_segment_and_takes_it_when_there_is_room() {
 }
 
 #[test]
-fn a_recycled_segment_keeps_its_old_content_under_a_new_name() {
+fn recycled_segment_keeps_old_content() {
     let mut disk = disk();
     put(&mut disk, 0, "old");
     let renamed = SegmentId { sequence: 2, ..SEGMENT };
@@ -74,7 +74,7 @@ fn a_recycled_segment_keeps_its_old_content_under_a_new_name() {
 }
 
 #[test]
-fn misdirected_operations_land_beside_and_inside() {
+fn misdirected_operations_are_shifted_within_segment() {
     let mut disk = disk();
     disk.arm(Fault::WriteMisdirected { sectors: 2 });
     put(&mut disk, 0, "lost");
@@ -87,7 +87,7 @@ fn misdirected_operations_land_beside_and_inside() {
 }
 
 #[test]
-fn rot_turns_one_bit_for_good() {
+fn bit_rot_flips_one_bit_permanently() {
     let mut disk = disk();
     put(&mut disk, 0, "a");
     disk.sync(SEGMENT).expect("the sync succeeds");
@@ -97,7 +97,7 @@ fn rot_turns_one_bit_for_good() {
 }
 
 #[test]
-fn segments_that_hold_zeros_cost_nothing() {
+fn zero_sectors_are_not_stored() {
     let mut disk = disk();
     disk.write(SEGMENT, 0, &[Bytes::from_static(&[0; 4_096])]).expect("the write fits");
     disk.sync(SEGMENT).expect("the sync succeeds");
@@ -105,7 +105,7 @@ fn segments_that_hold_zeros_cost_nothing() {
 }
 
 #[test]
-fn a_write_that_fails_has_written_its_beginning() {
+fn failed_write_leaves_written_prefix() {
     let mut disk = disk();
     disk.arm(Fault::WriteFails { sectors: 1, error: DiskError::Io });
     let long = Bytes::from(vec![b'x'; 1_024]);

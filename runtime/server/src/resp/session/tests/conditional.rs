@@ -1,10 +1,10 @@
 //! Tests of the replies to atomic read-modify-write commands.
 
-use super::Bench;
+use super::TestSession;
 
 #[test]
-fn attempts_are_answered_as_clients_know_it() {
-    let mut bench = Bench::new();
+fn conditional_commands_reply_like_redis() {
+    let mut test = TestSession::new();
     for (line, expected) in [
         ("set k 1 nx", "+OK"),
         ("set k 2 nx", "$-1"),
@@ -46,7 +46,7 @@ fn attempts_are_answered_as_clients_know_it() {
         ("set k 1 nx xx", "-ERR syntax error"),
         ("set k 1 nx ex 5", "-ERR SET with a condition or GET works only in chain keyspaces"),
     ] {
-        let said = bench.say(line);
-        assert!(said == expected || said.starts_with("-ERR") && said.starts_with(expected), "{line}: {said}");
+        let reply = test.run(line);
+        assert!(reply == expected || reply.starts_with("-ERR") && reply.starts_with(expected), "{line}: {reply}");
     }
 }

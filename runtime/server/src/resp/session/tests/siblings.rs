@@ -3,92 +3,92 @@
 use super::*;
 
 /// Sends a write command and returns the causal context of the resulting request.
-fn context_of(bench: &mut Bench, line: &str) -> Option<CausalContext> {
-    bench.feed(format!("{line}\r\n").as_bytes());
-    let call = &bench.open[0];
-    let NodeCommand::Put { context, .. } = &call.of_node().command else { panic!("expected a write") };
+fn context_of(test: &mut TestSession, line: &str) -> Option<CausalContext> {
+    test.feed(format!("{line}\r\n").as_bytes());
+    let call = &test.in_flight[0];
+    let NodeCommand::Put { context, .. } = &call.node_request().command else { panic!("expected a write") };
     let context = context.clone();
-    bench.answer_all();
-    bench.written();
+    test.answer_all();
+    test.written();
     context
 }
 
 #[test]
-fn who_has_only_asked_about_a_value_has_not_read_it() {
-    for asked in ["ttl", "pttl", "strlen", "type", "exists", "q.version", "q.held"] {
+fn metadata_queries_do_not_count_as_reading_the_value() {
+    for command in ["ttl", "pttl", "strlen", "type", "exists", "q.version", "q.held"] {
         for session in [false, true] {
-            let mut bench = Bench::new();
+            let mut test = TestSession::new();
             if session {
-                bench.say("q.session");
+                test.run("q.session");
             }
-            bench.store.insert("sib/k".into(), "theirs".into());
-            bench.say(&format!("{asked} sib/k"));
-            assert_eq!(context_of(&mut bench, "set sib/k mine"), None, "{asked}");
+            test.store.insert("sib/k".into(), "theirs".into());
+            test.run(&format!("{command} sib/k"));
+            assert_eq!(context_of(&mut test, "set sib/k mine"), None, "{command}");
         }
     }
     for read in ["get", "mget", "q.get", "q.siblings"] {
-        let mut bench = Bench::new();
-        bench.store.insert("sib/k".into(), "theirs".into());
-        bench.say(&format!("{read} sib/k"));
-        assert_eq!(context_of(&mut bench, "set sib/k mine"), Some(context()), "{read}");
+        let mut test = TestSession::new();
+        test.store.insert("sib/k".into(), "theirs".into());
+        test.run(&format!("{read} sib/k"));
+        assert_eq!(context_of(&mut test, "set sib/k mine"), Some(context()), "{read}");
     }
 }
 
 #[test]
-fn where_one_value_of_several_will_not_do_it_is_said_that_there_are_more() {
+fn siblings_error_mode_rejects_single_value_reads() {
     let mut endpoint = endpoint(None, SessionLimits::default());
     Rc::get_mut(&mut endpoint).unwrap().refuses_siblings = true;
-    let mut bench = Bench::new();
-    bench.session = Session::new(endpoint, 7, "127.0.0.1:5".to_owned(), at(0));
+    let mut test = TestSession::new();
+    test.session = Session::new(endpoint, 7, "127.0.0.1:5".to_owned(), at(0));
     let two = || Outcome::Values(Values::of(vec!["a".into(), "b".into()]).unwrap());
     for (line, expected) in [
         ("get sib/k", "-ERR the key has 2 unmerged siblings: read them"),
         ("mget sib/k", "-ERR the key has 2 unmerged siblings: read them"),
         ("q.siblings sib/k", "*2\r\n$1\r\na"),
     ] {
-        bench.feed(format!("{line}\r\n").as_bytes());
-        let sequence = bench.open.remove(0).sequence;
-        bench.finish(sequence, two());
-        let written = bench.written();
+        test.feed(format!("{line}\r\n").as_bytes());
+        let sequence = test.in_flight.remove(0).sequence;
+        test.finish(sequence, two());
+        let written = test.written();
         assert!(written.starts_with(expected), "{line}: {written}");
     }
 }
 
 #[test]
-fn where_clients_know_one_value_who_has_read_it_has_read_all() {
+fn siblings_lww_mode_reads_context_of_all_siblings() {
     for buries_siblings in [false, true] {
         let mut endpoint = endpoint(None, SessionLimits::default());
         Rc::get_mut(&mut endpoint).unwrap().buries_siblings = buries_siblings;
-        let mut bench = Bench::new();
-        bench.session = Session::new(endpoint, 7, "127.0.0.1:5".to_owned(), at(0));
+        let mut test = TestSession::new();
+        test.session = Session::new(endpoint, 7, "127.0.0.1:5".to_owned(), at(0));
         for line in ["get sib/k", "mget sib/k", "q.get sib/k"] {
-            bench.feed(format!("{line}\r\n").as_bytes());
-            let asked = &bench.open[0].of_node().command;
-            assert_eq!(*asked, NodeCommand::Get { context: None, newest_only: !buries_siblings }, "{line}");
-            bench.answer_all();
+            test.feed(format!("{line}\r\n").as_bytes());
+            let command = &test.in_flight[0].node_request().command;
+            assert_eq!(*command, NodeCommand::Get { context: None, newest_only: !buries_siblings }, "{line}");
+            test.answer_all();
         }
     }
 }
 
 #[test]
-fn who_takes_no_answers_gets_no_more_once_all_clients_together_take_much() {
+fn slow_reader_is_paused_at_node_wide_buffer_limit() {
     let limits = SessionLimits { all_bytes_max: 100_000, ..SessionLimits::default() };
-    let mut bench = Bench::with(None, limits);
-    bench.session.exchange.read_charge = 10;
-    bench.store.insert("k".into(), vec![b'v'; 40_000].into());
+    let mut test = TestSession::with(None, limits);
+    test.session.exchange.read_bytes_estimate = 10;
+    test.store.insert("k".into(), vec![b'v'; 40_000].into());
     let mut served = 0;
     while served < 9 {
-        bench.feed(b"get k\r\n");
-        if bench.open.is_empty() {
+        test.feed(b"get k\r\n");
+        if test.in_flight.is_empty() {
             break;
         }
-        bench.answer_one(0);
+        test.answer_one(0);
         served += 1;
     }
     assert_eq!(served, 3);
-    bench.written();
-    bench.session.wrote();
-    assert_eq!(bench.session.exchange.endpoint.occupied.get(), 0);
-    bench.advance();
-    assert_eq!(bench.open.len(), 1, "the request proceeds once the client has read its replies");
+    test.written();
+    test.session.wrote();
+    assert_eq!(test.session.exchange.endpoint.occupied.get(), 0);
+    test.advance();
+    assert_eq!(test.in_flight.len(), 1, "the request proceeds once the client has read its replies");
 }
