@@ -78,7 +78,7 @@ fn trace_show_prints_and_filters_events() {
         assert!(line.starts_with('{') && line.contains("\"at_us\":") && line.ends_with('}'), "{line}");
     }
     // JSON output is one document for any number of events. `replay` prints only the verdict document, without events.
-    for extra_args in [&["--format", "json"][..], &["--format", "json", "--key", "nobody's"]] {
+    for extra_args in [&["--format", "json"][..], &["--format", "json", "--key", "unused"]] {
         let document: serde_json::Value =
             serde_json::from_str(&show_events(extra_args)).expect("the output is a single JSON document");
         assert_eq!(document["events"].as_array().unwrap().is_empty(), extra_args.len() > 2);
@@ -103,7 +103,10 @@ fn trace_show_prints_and_filters_events() {
             && session_output.contains("shared.store_bytes_waiting: 6 → 0"),
         "{session_output}"
     );
-    assert!(session_output.contains("n1 holds nothing\n") && session_output.contains("on its way"), "{session_output}");
+    assert!(
+        session_output.contains("n1 holds nothing\n") && session_output.contains("in flight until "),
+        "{session_output}"
+    );
     assert!(stderr.contains("no operation in this run uses that key"), "{stderr}");
 }
 
@@ -117,7 +120,7 @@ fn piped_debugger_commands_step_forward_and_back() {
          until 100\nclear\nuntil 50ms\nhelp\ngo\nshow report\nquit\n",
     );
     assert_eq!(code, 0, "{stdout}\n{stderr}");
-    assert!(stderr.contains("'fly' is no command"), "{stderr}");
+    assert!(stderr.contains("unknown command 'fly'"), "{stderr}");
     let at = |step: u64| -> Vec<&str> {
         let head = format!("after event {step} ");
         stdout.lines().filter(|line| line.starts_with(&head)).collect()
@@ -133,7 +136,7 @@ fn piped_debugger_commands_step_forward_and_back() {
     let stop = stdout.lines().find(|line| line.starts_with("stop ")).expect("the run stops at the breakpoint");
     assert!(stop.contains(">n2/") && stop.contains("arrives"), "{stop}");
     assert!(stdout.contains("== n2 after event"), "{stdout}");
-    assert!(stdout.contains("the run is over") && stdout.contains("\nok  "), "{stdout}");
+    assert!(stdout.contains("the run has ended") && stdout.contains("\nok  "), "{stdout}");
     // The session ends with the same digest as a non-interactive replay.
     let (_, full_output, _) = run(folder.path(), &["replay", "7"]);
     let end = stdout.lines().rfind(|line| line.starts_with("after event")).unwrap();
@@ -178,7 +181,7 @@ fn snapshot_of_another_build_continues_after_a_rerun() {
         let (own, other) = (run_with("own.snap"), run_with("other.snap"));
         assert_eq!((other.0, &other.1), (0, &own.1), "{line}");
         assert_eq!(own.2, "", "{line}");
-        assert!(other.2.contains("re-ran its plan to event 300; the run is the same"), "{line}: {}", other.2);
+        assert!(other.2.contains("re-ran its plan to event 300; the run is identical"), "{line}: {}", other.2);
     }
 }
 
@@ -203,7 +206,7 @@ fn failure_can_be_explained_and_branched() {
     let last = format!("s.trace.jsonl@{}", events - 1);
     let (code, branch_output, stderr) = run(folder.path(), &["sim", "branch", &last]);
     assert_eq!(code, 1, "{branch_output}{stderr}");
-    assert!(branch_output.contains("16 of 16 other futures fail"), "{branch_output}");
+    assert!(branch_output.contains("16 of 16 branches failed"), "{branch_output}");
     let (code, healed, _) = run(folder.path(), &["sim", "branch", "7@200", "--set", "heal", "--set", "ops=40"]);
     assert_eq!(code, 0, "{healed}");
     assert!(healed.contains("  heal "), "{healed}");
@@ -218,7 +221,7 @@ fn failure_can_be_explained_and_branched() {
     }
     let (code, diff_output, _) = run(folder.path(), &["trace", "diff", "s.trace.jsonl", "7"]);
     assert_eq!(code, 1);
-    assert!(diff_output.starts_with("the runs part at event "), "{diff_output}");
+    assert!(diff_output.starts_with("the runs diverge at event "), "{diff_output}");
 }
 
 #[test]
@@ -231,7 +234,7 @@ fn diff_in_separate_processes_finds_the_divergence() {
     run(folder.path(), &["replay", "7", "--until", "203", "--save-snapshot", "b.snap"]);
     let (code, diff_output, _) = run(folder.path(), &["trace", "diff", "a.snap", "b.snap", "--apart"]);
     assert_eq!(code, 1, "{diff_output}");
-    assert!(diff_output.starts_with("they differ from the beginning\n"), "{diff_output}");
+    assert!(diff_output.starts_with("the runs differ from the start\n"), "{diff_output}");
     assert!(diff_output.contains(" differs\n") && diff_output.contains("      first   "), "{diff_output}");
 }
 

@@ -272,7 +272,7 @@ fn branch_that_changes_nothing_exits_with_code_4() {
     assert_eq!(branch("heal").0, Some(0));
     for message in ["n1>n2/Store#9999", "n1>n2/Introduce#1"] {
         let (code, stderr) = branch(&format!("drop {message}"));
-        assert!(code == Some(4) && stderr.contains("nothing would be changed"), "{message}: {code:?} {stderr}");
+        assert!(code == Some(4) && stderr.contains("the change would have no effect"), "{message}: {code:?} {stderr}");
     }
 }
 

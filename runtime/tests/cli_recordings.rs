@@ -109,7 +109,7 @@ fn released_snapshots_replay_to_the_end_and_report_divergence() {
             let (stdout, stderr) = release.run(&format!("replay {name} --format json"), &[0]);
             assert_eq!(json(&stdout)["digest"], format!("q:{:016x}", quorate_sim::run(session.plan()).digest));
 
-            let outcome = if rerun.unwrap().is_identical { "the run is the same" } else { "the run now differs" };
+            let outcome = if rerun.unwrap().is_identical { "the run is identical" } else { "the run now differs" };
             let expected = format!("re-ran its plan to event {}; {outcome}", release.position(name).0);
             assert!(stderr.contains(&expected), "{commit}/{name}: {stderr}");
         }

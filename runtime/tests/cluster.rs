@@ -161,7 +161,7 @@ fn wiped_node_does_not_serve_even_after_new_bootstrap() {
     std::thread::sleep(Duration::from_millis(1_500));
     let reply = cluster.client(2).request(&["GET", "k"]);
     assert!(reply.is_error(), "the node must be fenced, because its peers know an earlier incarnation: {reply:?}");
-    assert!(cluster.log(2).contains("founded anew"), "the log must give the reason:\n{}", cluster.log(2));
+    assert!(cluster.log(2).contains("was bootstrapped again"), "the log must give the reason:\n{}", cluster.log(2));
     assert_eq!(cluster.client(1).request(&["GET", "k"]), Reply::bulk("v"), "the other nodes must keep serving");
 }
 
@@ -202,7 +202,7 @@ fn locked_or_foreign_data_directory_is_rejected_with_a_reason() {
     assert!(message.contains("belongs to n2") && message.contains("n3"), "{message}");
     cluster.engine = "memory";
     let message = cluster.run_on_directory_of(1, 1);
-    assert!(message.contains("would begin anew without it"), "{message}");
+    assert!(message.contains("would start empty and ignore it"), "{message}");
     cluster.engine = "lsm";
     std::fs::remove_dir_all(cluster.directory(1).join("log")).unwrap();
     cluster.restart(1);
@@ -223,7 +223,7 @@ fn node_exits_with_a_reason_when_its_data_directory_is_removed() {
     std::fs::create_dir(exchanged.join("log")).unwrap();
     for node in 0..3 {
         assert!(!cluster.wait_exit(node).success());
-        cluster.wait_for_log(node, "is no longer the directory that this process works in");
+        cluster.wait_for_log(node, "was deleted, moved or replaced while this process was using it");
     }
 }
 
@@ -277,7 +277,7 @@ fn bootstrap_reports_the_members_it_waits_for() {
     cluster.restart(1);
     cluster.wait_for_reply_containing(0, &["GET", "k"], &["LOADING", "waiting for n3 at 127.0.0.1:"]);
     cluster.wait_for_reply_containing(1, &["INFO"], &["cluster_state:fail", "founding_waits_for:n3 at 127.0.0.1:"]);
-    cluster.wait_for_log(1, "needs every member once; waiting for n3 at");
+    cluster.wait_for_log(1, "requires every member to connect once; waiting for n3 at");
     cluster.restart(2);
     cluster.wait_for(0, Duration::from_secs(60), &["SET", "k", "v"], &Reply::status("OK"));
     cluster.wait_for_reply_containing(1, &["INFO"], &["cluster_state:ok", "founding_waits_for:\r"]);
@@ -288,9 +288,9 @@ fn node_of_another_cluster_is_logged_once_on_both_sides() {
     let cluster = Cluster::start(3);
     // n1 keeps reconnecting to n2 and logs the identity of the peer that answers; n2 logs the identity of the caller.
     let foreign_node = cluster.run_as_other_cluster(0);
-    foreign_node.wait_for_log("n2 of cluster \"test\" answered: the peer belongs to");
-    cluster.wait_for_log(1, "n1 of cluster \"elsewhere\" called: the peer belongs to");
-    cluster.wait_for_log(2, "n1 of cluster \"elsewhere\" called: the peer belongs to");
+    foreign_node.wait_for_log("n2 of cluster \"test\" failed: the peer belongs to");
+    cluster.wait_for_log(1, "n1 of cluster \"elsewhere\": the peer belongs to");
+    cluster.wait_for_log(2, "n1 of cluster \"elsewhere\": the peer belongs to");
     // The foreign node reconnects at least once a second.
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(cluster.log(1).matches("elsewhere").count(), 1, "{}", cluster.log(1));
@@ -304,7 +304,7 @@ fn skewed_clock_is_reported_and_loses_no_write() {
     let Some(cluster) = Cluster::start_with_fake_clocks(3) else { return eprintln!("skipped: no libfaketime") };
     let keys: Vec<String> = (0..40).map(|at| format!("k{at}")).collect();
     for ahead in [3_600, -3_600] {
-        let skew_message = if ahead > 0 { "s ahead of most others" } else { "s behind most others" };
+        let skew_message = if ahead > 0 { "s ahead of most other members" } else { "s behind most other members" };
         keys.iter().for_each(|key| assert_eq!(cluster.client(1).request(&["SET", key, "before"]), Reply::status("OK")));
         cluster.set_clock_offset(0, ahead);
         cluster.wait_for_reply_containing(0, &["SET", "k0", "never"], &["TRYAGAIN this node's clock is", skew_message]);
@@ -342,7 +342,7 @@ fn values_written_by_a_skewed_majority_can_be_overwritten() {
     let Some(cluster) = Cluster::start_with_fake_clocks(3) else { return eprintln!("skipped: no libfaketime") };
     let keys: Vec<String> = (0..20).map(|at| format!("k{at}")).collect();
     [0, 1].into_iter().for_each(|node| cluster.set_clock_offset(node, 3_600));
-    cluster.wait_for_reply_containing(2, &["SET", "k0", "never"], &["s behind most others"]);
+    cluster.wait_for_reply_containing(2, &["SET", "k0", "never"], &["s behind most other members"]);
     for key in &keys {
         cluster.wait_for(0, TIMEOUT, &["SET", key, "from the future"], &Reply::status("OK"));
     }

@@ -160,18 +160,18 @@ fn signals_shut_down_reload_or_are_ignored() {
     for signal in ["PIPE", "USR1", "USR2", "ALRM", "VTALRM", "PROF", "XFSZ", "XCPU", "IO"] {
         server.signal(signal);
     }
-    server.wait_until("the ignored signal is logged", |server| server.log_contains("means nothing"));
+    server.wait_until("the ignored signal is logged", |server| server.log_contains("has no meaning for a node"));
     let path = server.folder.path().join("quorate.toml");
     let before = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, format!("{before}[limits]\nmax_clients = 0\n")).unwrap();
     server.signal("HUP");
     server.wait_until("the invalid setting is logged", |server| {
-        server.log_contains("the old one stays: limits.max_clients")
+        server.log_contains("the old one stays in effect: limits.max_clients")
     });
     std::fs::write(&path, format!("{before}[limits]\nmax_clients = 1\n[storage]\nmemtable = \"32MiB\"\n")).unwrap();
     server.signal("HUP");
     server
-        .wait_until("the configuration is reloaded", |server| server.log_contains("needs a restart: storage.memtable"));
+        .wait_until("the configuration is reloaded", |server| server.log_contains("need a restart: storage.memtable"));
     assert!(server.log_contains("changed: limits.max_clients"));
     let held = TcpStream::connect(("127.0.0.1", server.client)).unwrap();
     server.wait_until("the limit of one client applies", |server| {
@@ -228,7 +228,7 @@ fn executed_commands_are_answered_before_the_connection_closes() {
         ("too many arguments", many_arguments, "-ERR Protocol error: invalid multibulk length, at most"),
         ("unterminated line", vec![b'x'; 100_000], "-ERR Protocol error: request too long"),
         ("HTTP", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(), "-ERR this port speaks the Redis protocol"),
-        ("TLS", b"\x16\x03\x01".to_vec(), "-ERR this port speaks plain text"),
+        ("TLS", b"\x16\x03\x01".to_vec(), "-ERR this port does not support TLS"),
         (
             "value above the protocol limit",
             format!("*2\r\n${}\r\n", 65 << 20).into_bytes(),
@@ -255,7 +255,7 @@ fn executed_commands_are_answered_before_the_connection_closes() {
     let request = [&b"SET a 4\r\n"[..], &large_set(2 << 20).concat(), b"\r\nGET a\r\n"].concat();
     let received = exchange(&server, &request, true);
     assert!(
-        received.starts_with("+OK\r\n-ERR the request is too long") && received.ends_with("\r\n$1\r\n4\r\n"),
+        received.starts_with("+OK\r\n-ERR the request exceeds the limit") && received.ends_with("\r\n$1\r\n4\r\n"),
         "{received:?}"
     );
 }

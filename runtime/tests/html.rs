@@ -16,7 +16,7 @@ const PASSING_TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corp
 /// A run of about two hundred events.
 const LONG_TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/dots-outlive-a-power-loss.trace.jsonl");
 /// Text for a key and a value that would run scripts if it were inserted as markup.
-const HOSTILE: &str = r#"</script><script>complain('run')</script><!--<img src=x onerror=complain(1)>&\"'"#;
+const HOSTILE: &str = r#"</script><script>showError('run')</script><!--<img src=x onerror=showError(1)>&\"'"#;
 
 fn quorate(folder: &Path, arguments: &[&str]) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -135,7 +135,7 @@ fn url_fragment_defines_the_view_and_keys_update_it() {
         element(&dom, "event", "section").contains("op 40 arrives at n3"),
         "the event in the URL fragment must be selected"
     );
-    assert!(element(&dom, "lanes", "table").contains("does not reach"), "n1 must be shown as partitioned at that step");
+    assert!(element(&dom, "lanes", "table").contains("cannot reach"), "n1 must be shown as partitioned at that step");
     let events = rows(&dom, "events");
     assert!(events.iter().all(|row| row.to_lowercase().contains("store")), "the filter must apply");
     assert!(events.iter().any(|row| row.contains("lost: flap")), "a dropped message must show the reason");
@@ -160,14 +160,14 @@ fn url_fragment_defines_the_view_and_keys_update_it() {
 #[test]
 fn events_over_budget_are_omitted_with_a_command_to_see_them() {
     let folder = TempDir::new().unwrap();
-    let line = ["trace", "html", LONG_TRACE, "--budget", "60kB"];
+    let line = ["trace", "html", LONG_TRACE, "--budget", "64kB"];
     let (code, output) = quorate(folder.path(), &line);
     assert_eq!(code, 0, "{output}");
     let html = std::fs::read_to_string(folder.path().join("run.html")).unwrap();
-    assert!(html.len() <= 60_000, "{}", html.len());
+    assert!(html.len() <= 64_000, "{}", html.len());
     let banner = element(&html, "left-out", "p");
     let more = format!("quorate trace html {LONG_TRACE} --at");
-    assert!(banner.contains("Only events ") && banner.contains(&more), "{banner}");
+    assert!(banner.contains("This file contains only events ") && banner.contains(&more), "{banner}");
     let (code, output) = quorate(folder.path(), &[&line[..], &["--at", "0.54s", "-o", "there.html"]].concat());
     assert_eq!(code, 0, "{output}");
     let Some(browser) = browser() else { return };
@@ -221,7 +221,7 @@ fn history_page_shows_counterexample_first_and_escapes_keys() {
     let dom = render_dom(&browser, &page, "order=1");
     assert!(!dom.contains("<img"), "a value was inserted as markup");
     let findings = element(&dom, "findings", "section");
-    assert!(findings.contains("key cart") && findings.contains("c1 read cart → apple"), "{findings}");
+    assert!(findings.contains("key cart") && findings.contains("c1 read key cart → apple"), "{findings}");
     let calls = rows(&dom, "operations");
     assert!(calls.len() == 4 && calls[3].contains("unknown") && calls[3].contains("never"), "{calls:?}");
     assert_eq!(rows(&dom, "keys").len(), 2);
@@ -261,7 +261,7 @@ fn long_run_page_fits_budget_and_includes_operations_of_its_events() {
     assert!((100_000..=300_000).contains(&bytes), "{bytes} bytes");
     let Some(browser) = browser() else { return };
     let dom = render_dom(&browser, &page, "");
-    assert!(dom.contains("are in this file, with their operations and all faults"));
+    assert!(element(&dom, "left-out", "p").contains(", with their operations and all faults"));
     assert!(element(&dom, "event", "section").contains("op "), "{}", element(&dom, "event", "section"));
 }
 
@@ -297,7 +297,7 @@ fn sweep_report_links_failures_and_lists_unreached_coverage_points() {
         element(&dom, "marks", "table").contains("never"),
         "so few seeds must leave some coverage points unreached"
     );
-    assert!(element(&dom, "properties", "table").contains("broken in"));
+    assert!(element(&dom, "properties", "table").contains("violated in"));
     assert!(rows(&dom, "longest").len() == 12);
     let run = render_dom(&browser, &folder.path().join("out").join(linked[0]), "");
     assert!(element(&run, "event", "section").contains("✗ linearizable"));

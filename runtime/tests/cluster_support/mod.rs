@@ -166,7 +166,7 @@ impl Cluster {
 
     /// Starts `node` as a member of a cluster with a different name, with its own ports and data directory.
     pub(crate) fn run_as_other_cluster(&self, node: usize) -> ForeignNode {
-        let path = self.folder.path().join("stranger.log");
+        let path = self.folder.path().join("foreign.log");
         let mut command = self.command(node, self.clients.len(), File::create(&path).unwrap());
         self.use_fresh_ports(&mut command, node);
         command.env("QUORATE_TEST_CLUSTER", "elsewhere");
@@ -452,7 +452,7 @@ impl Client {
 
 /// The `[cluster]` section used by all tests.
 const CLUSTER_SECTION: &str = "[cluster]\nname = \"test\"\npartitions = 64";
-/// The line of `CLUSTER` that is replaced when `QUORATE_TEST_CLUSTER` sets another cluster name.
+/// The line of `CLUSTER_SECTION` that is replaced when `QUORATE_TEST_CLUSTER` sets another cluster name.
 const CLUSTER_NAME_LINE: &str = "name = \"test\"";
 
 /// Returns the settings of node `index` in a cluster on the given ports.
@@ -485,26 +485,26 @@ pub(crate) fn invalid_peer_traffic(cluster: &Cluster) -> Vec<(&'static str, Vec<
     let mut huge = encoded(hello)[..20].to_vec();
     huge.extend([0xff; 60]);
     vec![
-        ("HTTP", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(), "is no hello"),
-        ("RESP", b"*1\r\n$4\r\nPING\r\n".to_vec(), "is no hello"),
-        ("noise", (0..10_000u32).map(|at| (at * 7 % 251) as u8).collect(), "is no hello"),
-        ("corrupt hello", damaged, "is no hello"),
-        ("hello with an oversized length", huge, "is no hello"),
+        ("HTTP", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(), "invalid hello"),
+        ("RESP", b"*1\r\n$4\r\nPING\r\n".to_vec(), "invalid hello"),
+        ("noise", (0..10_000u32).map(|at| (at * 7 % 251) as u8).collect(), "invalid hello"),
+        ("corrupt hello", damaged, "invalid hello"),
+        ("hello with an oversized length", huge, "invalid hello"),
         ("hello from another cluster", encoded(Hello { cluster: ClusterId(1), ..hello }), "belongs to"),
         (
             "hello with a different bootstrap configuration",
             encoded(Hello { founding: 1, ..hello }),
-            "founded otherwise",
+            "different bootstrap configuration",
         ),
-        ("hello from a non-member", encoded(Hello { from: NodeId(9), ..hello }), "which no other member is"),
-        ("hello with the node's own ID", encoded(Hello { from: NodeId(2), ..hello }), "which no other member is"),
+        ("hello from a non-member", encoded(Hello { from: NodeId(9), ..hello }), "is not another member"),
+        ("hello with the node's own ID", encoded(Hello { from: NodeId(2), ..hello }), "is not another member"),
         (
             "hello from a member that should not initiate the connection",
             encoded(Hello { from: NodeId(3), ..hello }),
-            "never calls it",
+            "must not dial this node",
         ),
-        ("hello addressed to another node", encoded(Hello { to: NodeId(3), ..hello }), "takes this node for"),
-        ("noise after a valid hello", trailing_noise, "what no node sends"),
+        ("hello addressed to another node", encoded(Hello { to: NodeId(3), ..hello }), "the peer expected node"),
+        ("noise after a valid hello", trailing_noise, "received invalid data"),
     ]
 }
 

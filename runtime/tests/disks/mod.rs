@@ -293,7 +293,8 @@ fn node_with_damaged_directory_serves_all_data_or_reports_the_loss() {
             let (log, folder) = (cluster.log(2), data.to_str().unwrap());
             assert!(log.contains(folder), "{damage_name}: the log must name the directory:\n{log}");
             let reports_loss =
-                ["this node's copy of all keys is lost", "this node stays out"].map(|what| log.contains(what));
+                ["this node's copy of all keys is lost", "this node is fenced", "this node is not serving yet"]
+                    .map(|what| log.contains(what));
             assert!(
                 !has_started || reports_loss.contains(&true),
                 "{damage_name}: the log must describe the loss:\n{log}"

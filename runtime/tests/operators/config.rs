@@ -23,7 +23,7 @@ fn generated_files_are_valid_from_any_working_directory() {
     assert!(output.starts_with("cluster prod: 3 members, any 1 may fail\n"), "{output}");
     for member in ["n1", "n2", "n3"] {
         let (code, output) = run(folder.path(), &format!("serve --config conf/{member}.toml --check-config"));
-        assert!(code == 0 && output.contains("fit to run"), "{member}: {output}");
+        assert!(code == 0 && output.contains("the configuration is valid"), "{member}: {output}");
     }
     let password = folder.path().join("conf/clients.password");
     assert_eq!(fs::metadata(&password).unwrap().permissions().mode() & 0o777, 0o600);
@@ -43,11 +43,11 @@ fn files_are_overwritten_only_with_force_and_password_is_kept() {
     fs::write(folder.path().join("n2.toml"), "mine").unwrap();
     fs::remove_file(folder.path().join("n1.toml")).unwrap();
     let (code, output) = run(folder.path(), &format!("config new --members {MEMBERS}"));
-    assert!(code == 2 && output.contains("n2.toml, n3.toml: there already"), "{output}");
+    assert!(code == 2 && output.contains("n2.toml, n3.toml: already exists"), "{output}");
     assert!(!folder.path().join("n1.toml").exists(), "no file may be written");
     assert_eq!(read("n2.toml"), "mine");
     let (code, output) = run(folder.path(), &format!("config new --members {MEMBERS} --force"));
     assert!(code == 0 && output.contains("clients.password  kept: "), "{output}");
-    assert!(read("n2.toml").starts_with("# What n2 runs on."));
+    assert!(read("n2.toml").starts_with("# Configuration of n2."));
     assert_eq!(read("clients.password"), password);
 }

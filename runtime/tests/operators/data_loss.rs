@@ -57,7 +57,7 @@ fn recover_works_on_the_restarted_survivor_that_status_names_twice() {
             output.contains("quorate cluster recover n1")
         });
         let (code, output) = cluster(&machines, &["recover", "n2", "--accept-loss"]);
-        assert!(code == 2 && output.contains("runs on its own data"), "{output}");
+        assert!(code == 2 && output.contains("running with its own data"), "{output}");
         let (code, output) = cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "120s"]);
         assert!(code == 0 && output.contains("RECOVERED"), "{output}");
         for key in &keys {
@@ -73,10 +73,10 @@ fn recover_works_on_the_restarted_survivor_that_status_names_twice() {
 fn remove_lost_refuses_a_running_member_and_accepts_it_once_stopped() {
     let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3", "n4"]);
     let (code, output) = cluster(&machines, &["remove", "n4", "--lost", "--within", "5s"]);
-    assert!(code == 2 && output.contains("n4 is running"), "{output}");
+    assert!(code == 2 && output.contains("n4 is still running"), "{output}");
     for at in [0, 3] {
         wait_until("the node also rejects the command", || {
-            machines.send_command(at, "Q.REMOVE n4 LOST").starts_with("-ERR n4 is running")
+            machines.send_command(at, "Q.REMOVE n4 LOST").starts_with("-ERR n4 is still running")
         });
     }
     assert!(!machines.http_get(0, "/v1/members").contains(r#""leaving":true"#));

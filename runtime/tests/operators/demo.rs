@@ -80,7 +80,7 @@ fn ctrl_c_prints_the_verdict() {
 fn killed_demo_leaves_no_processes_or_files() {
     let mut demo = Demo::start();
     // Even a stopped (SIGSTOP) node must be cleaned up.
-    assert_eq!(demo.send_command("stop n1"), "n1 is stopped");
+    assert_eq!(demo.send_command("stop n1"), "n1 is paused");
     assert_eq!(demo.stop_with_signal("-KILL").0, None);
 }
 

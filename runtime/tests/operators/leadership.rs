@@ -42,7 +42,10 @@ fn leader_loss_appears_in_follower_events_and_metrics() {
     let events = ["cluster", "events", "--of", "leader", "--admin", &machines.admins[others[0]]];
     let (_, output) = quorate(machines.folder.path(), &events);
     assert!(
-        output.lines().any(|line| line.contains("leader.lost") && line.contains(&format!("{name} no longer leads"))),
+        output
+            .lines()
+            .any(|line| line.contains("leader.lost")
+                && line.contains(&format!("no longer sees {name} as the Raft leader"))),
         "{output}"
     );
     let suspicion = format!("quorate_peer_suspicion{{peer=\"{name}\"}}");

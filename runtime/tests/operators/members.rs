@@ -74,7 +74,7 @@ fn add_remove_and_replace_preserve_every_key() {
         machines.wait_for_status("n4 has requested to join", |_, output| output.contains("quorate cluster add n4"));
     assert!(output.starts_with("OK"), "{output}");
     let (code, output) = cluster(&["add", "n4"]);
-    assert!(code == 0 && output.contains("n4 has its place"), "{output}");
+    assert!(code == 0 && output.contains("WHOLE  n4 is a member"), "{output}");
     let deadline = Instant::now() + TIMEOUT;
     while partition_count(&machines, 0, "n4") < 12 {
         assert!(Instant::now() < deadline, "n4 must receive its share of partitions");
@@ -87,7 +87,7 @@ fn add_remove_and_replace_preserve_every_key() {
     let (code, output) = cluster(&["remove", "n2"]);
     assert!(code == 0 && output.contains("GONE  n2"), "{output}");
     let (_, output) = cluster(&["events"]);
-    for event in ["leader.elected", "n4 joined", "move.start", "move.done", "n2 is to leave", "peer.left"] {
+    for event in ["leader.elected", "n4 joined", "move.start", "move.done", "n2 is leaving", "peer.left"] {
         assert!(output.contains(event), "{event}\n{output}");
     }
     let document = |path: &str| serde_json::from_str::<Value>(&machines.http_get(fourth, path)).unwrap();
@@ -103,7 +103,7 @@ fn add_remove_and_replace_preserve_every_key() {
     assert_eq!(member_changes, expected.map(|(name, change)| json!({ "name": name, "change": change })).each_ref());
     assert!(changes.iter().any(|change| change["moves"]["done"].as_u64() > Some(0)), "{epochs}");
     let left = document("/v1/events?of=peer.left");
-    assert_eq!((&left["events"][0]["text"], &left["events"][1]), (&"n2 is no member any more".into(), &Value::Null));
+    assert_eq!((&left["events"][0]["text"], &left["events"][1]), (&"n2 has left the cluster".into(), &Value::Null));
     let (code, output) = cluster(&["remove", "n3"]);
     assert!(code != 0 && output.contains("too few members"), "{output}");
     machines.kill(1);

@@ -27,7 +27,7 @@ fn node_recording_replays_and_divergence_is_reported() {
     machines.kill(0);
     let (code, output) = quorate(&folder, &["replay", "n1.node.jsonl"]);
     assert!(
-        code == 0 && output.starts_with("OK  ") && output.ends_with("each answered as it was recorded\n"),
+        code == 0 && output.starts_with("OK  ") && output.ends_with("all identical to the recording\n"),
         "{output}"
     );
 
@@ -38,5 +38,5 @@ fn node_recording_replays_and_divergence_is_reported() {
     let modified = recording.replacen("\"outcome\":\"Stored\"", "\"outcome\":\"Missing\"", 1) + "{\"now\":[1";
     fs::write(folder.join("other.node.jsonl"), modified).unwrap();
     let (code, output) = quorate(&folder, &["replay", "other.node.jsonl"]);
-    assert!(code != 0 && output.contains("is answered otherwise"), "{output}");
+    assert!(code != 0 && output.contains("differs from the recording"), "{output}");
 }

@@ -18,7 +18,7 @@ fn missed_writes_are_hinted_and_replayed_until_replicas_are_equal() {
     assert_eq!(cluster(&["hints"]), (0, "no hints are pending\n".to_owned()));
     let (code, output) = cluster(&["merkle"]);
     assert!(
-        code == 1 && output.starts_with("NOT YET  copies of n1 and n2, n1 and n3, n2 and n3 were not found"),
+        code == 1 && output.starts_with("NOT YET  replicas on n1 and n2, n1 and n3, n2 and n3 were not found"),
         "{output}"
     );
 
@@ -34,7 +34,7 @@ fn missed_writes_are_hinted_and_replayed_until_replicas_are_equal() {
     let replicas: Vec<&str> = output.lines().skip(1).collect();
     assert!(code == 0 && replicas.len() == 3 && output.contains("keyspace \"lin:\""), "{output}");
     for replica in &replicas {
-        let expected = if replica.starts_with("n3 ") { "away" } else { "1 value, 5 bytes, written " };
+        let expected = if replica.starts_with("n3 ") { "unreachable" } else { "1 value, 5 bytes, written " };
         assert!(replica.contains(expected), "{output}");
     }
     let tags = replicas.iter().filter(|replica| !replica.starts_with("n3 ")).map(|replica| replica.rsplit(' ').next());
@@ -42,22 +42,22 @@ fn missed_writes_are_hinted_and_replayed_until_replicas_are_equal() {
     machines.wait_for_status("hints are stored for n3", |_, output| output.contains("n3 has missed writes in "));
     let (_, output) = quorate(&folder, &["key", "explain", "k7", "--addr", &machines.clients[0]]);
     let n3_line = output.lines().find(|replica| replica.starts_with("n3 ")).unwrap_or_default();
-    assert!(n3_line.contains("away  what it has missed: n"), "{output}");
+    assert!(n3_line.contains("unreachable  hints held by: n"), "{output}");
     let (_, output) = cluster(&["hints"]);
-    assert!(output.starts_with("n3 has missed writes in ") && output.contains("; kept by n1"), "{output}");
+    assert!(output.starts_with("n3 has missed writes in ") && output.contains("; hints held by n1"), "{output}");
     let (code, output) = cluster(&["repair"]);
-    assert!(code == 75 && output.starts_with("EQUAL BUT FOR n3  which did not answer"), "{output}");
+    assert!(code == 75 && output.starts_with("EQUAL BUT FOR n3  which did not respond"), "{output}");
     let (code, output) = cluster(&["merkle"]);
-    assert!(code == 1 && output.starts_with("EQUAL BUT FOR n3  which did not answer"), "{output}");
+    assert!(code == 1 && output.starts_with("EQUAL BUT FOR n3  which did not respond"), "{output}");
 
     machines.serve(2, "n3");
     machines.wait_for_status("n3 is up again", |code, _| code == 0);
     let (code, output) = cluster(&["repair"]);
-    assert!(code == 0 && output.starts_with("EQUAL  all copies are the same\n"), "{output}");
+    assert!(code == 0 && output.starts_with("EQUAL  all replicas are identical\n"), "{output}");
     // Hints are deleted shortly after their writes have been delivered.
     machines.wait_for_status("no hints remain for n3", |_, output| !output.contains("has missed writes"));
     let (code, output) = cluster(&["merkle"]);
-    assert!(code == 0 && output.starts_with("EQUAL  all copies were found the same within the last "), "{output}");
+    assert!(code == 0 && output.starts_with("EQUAL  all replicas were found equal within the last "), "{output}");
     let held = |at: usize| quorate(&folder, &["get", "k7", "--level", "one", "--addr", &machines.clients[at]]);
     assert_eq!(held(2), (0, "v".to_owned()));
     let (_, output) = cluster(&["merkle", "--format", "json"]);
@@ -98,7 +98,7 @@ fn member_that_lost_tables_is_rebuilt_without_an_operator() {
     machines.serve(2, "n3");
     let log = || fs::read_to_string(folder.join("n3.log")).unwrap();
     let deadline = Instant::now() + TIMEOUT;
-    while !log().contains("it has passed") {
+    while !log().contains("disk alarm cleared") {
         assert!(Instant::now() < deadline, "the node must discard the lost data and recover:\n{}", log());
         std::thread::sleep(Duration::from_millis(50));
     }

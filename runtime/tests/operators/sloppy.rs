@@ -39,7 +39,10 @@ fn sloppy_reply_is_never_reported_as_quorum() {
     }
     for args in [&["put", &key, "v"][..], &["get", &key]] {
         let (code, output) = run(args);
-        assert!(code == 0 && output.contains("sloppy, not a quorum: others stood in for 1 home; "), "{output}");
+        assert!(
+            code == 0 && output.contains("sloppy quorum: fallback nodes answered in place of 1 replica; "),
+            "{output}"
+        );
         assert_eq!(sloppy_and_hints(args), (true, 1));
     }
     for method in ["PUT", "GET"] {

@@ -46,7 +46,7 @@ fn member_restored_from_old_backup_is_not_counted_as_up() {
     }
     let output = machines
         .wait_for_status("no further failure is tolerated", |_, output| output.contains("no other member may fail"));
-    assert!(output.starts_with("DEGRADED") && !output.contains("look at the network"), "{output}");
+    assert!(output.starts_with("DEGRADED") && !output.contains("check the network"), "{output}");
     // A restart clears n1's in-memory record that n3 is fenced.
     machines.kill(0);
     machines.serve(0, "n1");
@@ -128,7 +128,7 @@ fn member_with_damaged_wal_is_fenced_until_replaced() {
 #[test]
 fn healthy_member_rejects_rejoin_command() {
     let machines = start_three_nodes();
-    for (name, answer) in [("n1", "-ERR nobody refuses n1"), ("n2", "-ERR this node is called 'n1'")] {
+    for (name, answer) in [("n1", "-ERR n1 has not been refused"), ("n2", "-ERR wrong node: this node is named 'n1'")] {
         let mut client = TcpStream::connect(&machines.clients[0]).unwrap();
         write!(client, "*2\r\n$8\r\nQ.REJOIN\r\n$2\r\n{name}\r\n").unwrap();
         let output = BufReader::new(client).lines().next().unwrap().unwrap();

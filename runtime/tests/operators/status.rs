@@ -20,7 +20,7 @@ fn headline_reports_down_members_and_availability() {
     let (verdict, summary) = headline(&output);
     assert!(verdict == "DEGRADED" && summary.starts_with("n3 down for "), "{output}");
     assert!(summary.ends_with("; every key can be read and written; in all 256 partitions no other member may fail"));
-    assert!(output.contains("\nn3 keeps its place: start it again on the same data directory\n"), "{output}");
+    assert!(output.contains("\nn3 is still a member: restart it with the same data directory\n"), "{output}");
     let overview = machines.send_command(0, "Q.CLUSTER");
     for expected in
         ["verdict $8 degraded", " n3 down for ", "failures_tolerated :0 $7 weakest :256", "state $4 down $5 votes :1"]

@@ -27,7 +27,7 @@ fn intact_directories_give_no_warning() {
     let before = fixture.checksums("n1.data");
     for arguments in ["n1.toml", "n4.toml", "n1.toml --set node.data_dir=missing"] {
         let output = fixture.run(&format!("serve --check-config --config {arguments}"));
-        assert_eq!((output.code, output.stderr.as_str()), (0, "the configuration is fit to run\n"));
+        assert_eq!((output.code, output.stderr.as_str()), (0, "the configuration is valid\n"));
     }
     assert_eq!(fixture.checksums("n1.data"), before);
     assert!(!fixture.path("missing").exists());
@@ -52,19 +52,19 @@ fn lost_log_is_reported() {
 
     let fixture = Fixture::unpack("c59d46f", "single");
     fixture.segments("n1").iter().for_each(|segment| fs::remove_file(segment).unwrap());
-    check(&fixture, "n1", "", 74, "has lost its newest segment");
+    check(&fixture, "n1", "", 74, "is missing its newest segment");
 }
 
 #[test]
 fn damaged_tree_is_a_warning_only_if_a_start_can_repair_it() {
     let fixture = Fixture::unpack("c59d46f", "single");
     corrupt(&fixture.path("n1.data/tree/current"), 10);
-    check(&fixture, "n1", "", 0, "is damaged");
+    check(&fixture, "n1", "", 0, "is corrupt");
 
     corrupt(&fixture.segments("n1")[0], 0);
     fs::remove_file(fixture.path("n1.data/tree.ledger")).unwrap();
-    check(&fixture, "n1", "", 74, "the checksum does not fit");
-    fixture.run("serve --config n1.toml").expect(74, "the checksum does not fit");
+    check(&fixture, "n1", "", 74, "checksum mismatch");
+    fixture.run("serve --config n1.toml").expect(74, "checksum mismatch");
 }
 
 #[test]

@@ -14,8 +14,6 @@ use crate::client::poll;
 use crate::expected::from_hex;
 use crate::fixture::{Fixture, fixtures_dir};
 
-const ADVICE: &str = "303aaef, which has no rolling upgrade";
-
 fn hello_of(commit: &str) -> Vec<u8> {
     from_hex(&fs::read_to_string(fixtures_dir(commit).join("hello.hex")).unwrap())
 }
@@ -58,7 +56,7 @@ fn connection_from_303aaef_is_refused_with_advice_to_stop_all_nodes() {
     node.wait_for_log("\"serving\"");
     let mut stream = TcpStream::connect(("127.0.0.1", fixture.port("n2", "peer"))).unwrap();
     stream.write_all(&hello_of("303aaef")).unwrap();
-    node.wait_for_log(&format!("the peer runs release {ADVICE}; stop all nodes"));
+    node.wait_for_log("the peer runs release 303aaef, which does not support rolling upgrades; stop all nodes");
 }
 
 /// The node with the lowest ID initiates all of its connections, so it never receives an old frame.
@@ -71,8 +69,8 @@ fn connection_to_303aaef_fails_with_advice_to_stop_all_nodes() {
     // That release reads the start of the hello and closes the connection, which is reset if bytes are left unread.
     for ((listener, bytes), peer) in listeners.iter().zip([5, 512]).zip(["n2", "n3"]) {
         assert!(listener.accept().unwrap().0.read(&mut vec![0; bytes]).unwrap() > 0);
-        let advice = format!("if it runs release {ADVICE}, stop all nodes");
-        let is_advice = |line: &str| line.contains(&advice) && line.contains(&format!("\"peer\":\"{peer}\""));
+        let advice = "if it runs release 303aaef, which has no rolling upgrade, stop all nodes";
+        let is_advice = |line: &str| line.contains(advice) && line.contains(&format!("\"peer\":\"{peer}\""));
         poll(|| if node.log().lines().any(is_advice) { Ok(()) } else { Err(node.log()) });
     }
 }

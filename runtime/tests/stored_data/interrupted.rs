@@ -10,7 +10,7 @@ use crate::node::Node;
 
 /// Log messages that mark the end of a migration, whether or not it began in this process.
 const ENDED: [&str; 2] = ["migrated ", "finished the interrupted migration"];
-const WAITING_FOR_SPACE: &str = "cannot start without room";
+const WAITING_FOR_SPACE: &str = "cannot start until its disk has free space";
 
 /// Size to which the old segments are truncated to speed up each run. Only unused space is dropped.
 const OLD_SEGMENT_BYTES: u64 = 3 << 20;

@@ -39,9 +39,9 @@ fn data_in_the_working_directory_is_used() {
         fixture.verify(&mut node);
         node.wait_for_log(USES_OLD);
         node.signal(Signal::HUP);
-        node.wait_for_log("the configuration was read again");
+        node.wait_for_log("configuration reloaded");
         node.terminate();
-        assert!(!node.log().contains("needs a restart"), "{}", node.log());
+        assert!(!node.log().contains("need a restart"), "{}", node.log());
     }
     assert!(!fixture.path("conf/n1.data").exists());
 }

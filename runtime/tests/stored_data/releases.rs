@@ -87,7 +87,9 @@ fn example_configuration_of_each_release_is_accepted() {
         let fixture = Fixture::unpack(commit, "single");
         fs::copy(fixtures_dir(commit).join("example.toml"), fixture.path("example.toml")).unwrap();
         let settings = format!("--set node.id=n1 --set cluster.rf={rf}");
-        fixture.run(&format!("serve --config example.toml {settings} --check-config")).expect(0, "fit to run");
+        fixture
+            .run(&format!("serve --config example.toml {settings} --check-config"))
+            .expect(0, "the configuration is valid");
     }
 }
 
