@@ -33,33 +33,33 @@ fn main() {
     let mut next = 1;
     for file in files {
         let text = fs::read_to_string(&file).expect("the source file is readable");
-        let mut finder = MutantFinder { text: &text, bugs: Vec::new() };
+        let mut finder = MutantFinder { text: &text, mutants: Vec::new() };
         // Do not mutate tests, or the coverage point tables, which affect no behavior.
         let name = file.strip_prefix(source).expect("the file is under SOURCE").to_string_lossy().into_owned();
         if !name.contains("tests") && !["coverage_points.rs", "types/coverage.rs", "compat.rs"].contains(&name.as_str())
         {
             finder.visit_file(&syn::parse_file(&text).expect("the source file parses"));
         }
-        let mut bugs = finder.bugs;
+        let mut mutants = finder.mutants;
         // Sort an enclosing range before the ranges within it.
-        bugs.sort_by_key(|bug| (bug.range.0, usize::MAX - bug.range.1));
-        for bug in &mut bugs {
-            bug.number = next;
+        mutants.sort_by_key(|mutant| (mutant.range.0, usize::MAX - mutant.range.1));
+        for mutant in &mut mutants {
+            mutant.number = next;
             next += 1;
-            let line = text[..bug.range.0].matches('\n').count() + 1;
-            let what = text[bug.range.0..bug.range.1].split_whitespace().collect::<Vec<_>>().join(" ");
+            let line = text[..mutant.range.0].matches('\n').count() + 1;
+            let what = text[mutant.range.0..mutant.range.1].split_whitespace().collect::<Vec<_>>().join(" ");
             let what: String = what.chars().take(120).collect();
             println!(
                 "{}",
-                serde_json::json!({"n": bug.number, "file": name, "line": line, "op": bug.operator, "what": what})
+                serde_json::json!({"n": mutant.number, "file": name, "line": line, "op": mutant.operator, "what": what})
             );
         }
-        bugs.retain(|bug| !skipped.contains(&bug.number));
-        let (planted, _) = plant(&text, (0, text.len()), &bugs);
-        let place = copy.join(&name);
-        fs::create_dir_all(place.parent().expect("the output file has a parent directory"))
+        mutants.retain(|mutant| !skipped.contains(&mutant.number));
+        let (mutated, _) = insert_mutants(&text, (0, text.len()), &mutants);
+        let destination = copy.join(&name);
+        fs::create_dir_all(destination.parent().expect("the output file has a parent directory"))
             .expect("the output directory can be created");
-        fs::write(place, planted).expect("the output file can be written");
+        fs::write(destination, mutated).expect("the output file can be written");
     }
 }
 
@@ -94,18 +94,18 @@ enum Form {
 
 /// Returns the text of a range with its mutants inserted, and the number of mutants consumed. The inserted code
 /// contains no line breaks.
-fn plant(text: &str, (from, to): (usize, usize), bugs: &[Mutant]) -> (String, usize) {
+fn insert_mutants(text: &str, (from, to): (usize, usize), mutants: &[Mutant]) -> (String, usize) {
     let (mut out, mut at, mut used) = (String::new(), from, 0);
-    while let Some(bug) = bugs.get(used).filter(|bug| bug.range.1 <= to) {
-        out += &text[at..bug.range.0];
-        let (inner, within) = plant(text, bug.range, &bugs[used + 1..]);
-        let (number, on) = (bug.number, bug.on.replace('\n', " "));
-        out += &match bug.form {
+    while let Some(mutant) = mutants.get(used).filter(|mutant| mutant.range.1 <= to) {
+        out += &text[at..mutant.range.0];
+        let (inner, within) = insert_mutants(text, mutant.range, &mutants[used + 1..]);
+        let (number, on) = (mutant.number, mutant.on.replace('\n', " "));
+        out += &match mutant.form {
             Form::Expression => format!("(if crate::switch({number}) {{ {on} }} else {{ {inner} }})"),
             Form::Statement => format!("if crate::switch({number}) {{ {on} }} else {{ {inner} }}"),
             Form::Before => format!("if crate::switch({number}) {{ {on} }} {inner}"),
         };
-        at = bug.range.1;
+        at = mutant.range.1;
         used += 1 + within;
     }
     (out + &text[at..to], used)
@@ -113,7 +113,7 @@ fn plant(text: &str, (from, to): (usize, usize), bugs: &[Mutant]) -> (String, us
 
 struct MutantFinder<'text> {
     text: &'text str,
-    bugs: Vec<Mutant>,
+    mutants: Vec<Mutant>,
 }
 
 impl MutantFinder<'_> {
@@ -136,7 +136,7 @@ impl MutantFinder<'_> {
 
     fn add(&mut self, operator: &'static str, span: Span, on: String, form: Form) {
         let range = self.range(span);
-        self.bugs.push(Mutant { number: 0, operator, range, on, form });
+        self.mutants.push(Mutant { number: 0, operator, range, on, form });
     }
 
     fn condition(&mut self, condition: &Expr) {
@@ -179,7 +179,7 @@ impl MutantFinder<'_> {
                 let both = (self.range(first).0, self.range(second).1);
                 let on = format!("{} {}", self.at(second), self.at(first));
                 let form = Form::Statement;
-                self.bugs.push(Mutant { number: 0, operator: "swapped", range: both, on, form });
+                self.mutants.push(Mutant { number: 0, operator: "swapped", range: both, on, form });
             }
         }
     }
@@ -207,11 +207,11 @@ fn has_let(expression: &Expr) -> bool {
 }
 
 fn is_test(attributes: &[syn::Attribute]) -> bool {
-    let of_tests = |attribute: &syn::Attribute| match &attribute.meta {
+    let is_cfg_test = |attribute: &syn::Attribute| match &attribute.meta {
         syn::Meta::List(list) => list.path.is_ident("cfg") && list.tokens.to_string().contains("test"),
         meta => meta.path().is_ident("test"),
     };
-    attributes.iter().any(of_tests)
+    attributes.iter().any(is_cfg_test)
 }
 
 impl<'ast> Visit<'ast> for MutantFinder<'_> {
@@ -236,8 +236,9 @@ impl<'ast> Visit<'ast> for MutantFinder<'_> {
         }
     }
     fn visit_impl_item_fn(&mut self, item: &'ast syn::ImplItemFn) {
-        let is_for_people = ["fmt", "invariants", "scan"].iter().any(|name| item.sig.ident == name);
-        if item.sig.constness.is_none() && !is_test(&item.attrs) && !is_for_people {
+        let is_diagnostic =
+            ["fmt", "check_invariants", "check_all_invariants", "scan"].iter().any(|name| item.sig.ident == name);
+        if item.sig.constness.is_none() && !is_test(&item.attrs) && !is_diagnostic {
             self.body(&item.sig.output, &item.block);
             visit::visit_impl_item_fn(self, item);
         }
