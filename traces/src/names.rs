@@ -3,6 +3,7 @@
 //!
 //! Each submodule is for use with `#[serde(with = ...)]`. Input that is not in the expected form is rejected.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -216,40 +217,14 @@ impl<'de> Deserialize<'de> for Blob {
     }
 }
 
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
 /// Encodes standard base64 with padding (RFC 4648, section 4).
 pub(crate) fn base64(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let word = group.iter().fold(0u32, |word, &byte| word << 8 | u32::from(byte)) << (8 * (3 - group.len()));
-        for at in 0..4 {
-            let digit = BASE64[(word >> (18 - 6 * at) & 63) as usize] as char;
-            text.push(if at <= group.len() { digit } else { '=' });
-        }
-    }
-    text
+    BASE64_STANDARD.encode(bytes)
 }
 
-/// Decodes base64. Returns `None` unless the text is exactly what [`base64`] would write.
+/// Decodes base64. Returns `None` unless the text is exactly what [`base64()`] would write.
 pub(crate) fn from_base64(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(4) {
-        return None;
-    }
-    let digits = text.trim_end_matches('=');
-    if text.len() - digits.len() > 2 {
-        return None;
-    }
-    let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
-    for group in digits.as_bytes().chunks(4) {
-        let mut word = 0u32;
-        for &digit in group {
-            word = word << 6 | BASE64.iter().position(|&known| known == digit)? as u32;
-        }
-        word <<= 6 * (4 - group.len());
-        bytes.extend_from_slice(&word.to_be_bytes()[1..group.len()]);
-    }
-    (base64(&bytes) == text).then_some(bytes)
+    BASE64_STANDARD.decode(text).ok()
 }
 
 #[cfg(test)]
@@ -264,6 +239,15 @@ mod tests {
             assert_eq!(serde_json::from_str::<Blob>(&text).unwrap(), blob, "{text}");
         }
         assert_eq!(serde_json::to_string(&Blob(vec![7; 2_000].into())).unwrap(), r#"{"fill":7,"len":2000}"#);
+    }
+
+    #[test]
+    fn only_canonical_base64_is_accepted() {
+        assert_eq!(base64(b"\xfb\xff"), "+/8=");
+        assert_eq!(from_base64("+/8="), Some(b"\xfb\xff".to_vec()));
+        for text in ["+/8", "+/9=", "-_8=", "+/8==", "+/8=\n", "===="] {
+            assert_eq!(from_base64(text), None, "{text}");
+        }
     }
 
     #[test]

@@ -1,40 +1,49 @@
-//! Base64 encoding and decoding.
+//! Base64 encoding and decoding of byte strings in histories.
+
+use base64::Engine;
+use base64::alphabet;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, STANDARD};
+
+/// Decodes text without padding, and ignores the unused bits of the last symbol.
+const LENIENT: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// Decodes standard base64. Padding is optional.
 pub(crate) fn decode_base64(text: &[u8]) -> Result<Vec<u8>, String> {
+    // Strip the padding here, because every padding mode of the library rejects a surplus `=`.
     let text = text.strip_suffix(b"==").or(text.strip_suffix(b"=")).unwrap_or(text);
-    let mut bytes = Vec::with_capacity(text.len() / 4 * 3 + 2);
-    let (mut bits, mut count) = (0u32, 0);
-    for digit in text {
-        let sextet = match digit {
-            b'A'..=b'Z' => digit - b'A',
-            b'a'..=b'z' => digit - b'a' + 26,
-            b'0'..=b'9' => digit - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return Err("invalid base64".to_string()),
-        };
-        bits = bits << 6 | u32::from(sextet);
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count) as u8);
-            bits &= (1 << count) - 1;
-        }
-    }
-    if count >= 6 { Err("invalid base64".to_string()) } else { Ok(bytes) }
+    LENIENT.decode(text).map_err(|_| "invalid base64".to_string())
 }
 
 /// Encodes as standard base64 with padding.
 pub(crate) fn encode_base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let bits = chunk.iter().enumerate().fold(0u32, |bits, (at, byte)| bits | u32::from(*byte) << (16 - 8 * at));
-        for digit in 0..4 {
-            let has_data = digit <= chunk.len();
-            text.push(if has_data { char::from(DIGITS[(bits >> (18 - 6 * digit) & 63) as usize]) } else { '=' });
+    STANDARD.encode(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn padding_is_written_but_not_required() {
+        assert_eq!(encode_base64(b"\xfb\xff"), "+/8=");
+        for (text, bytes) in [
+            ("", ""),
+            ("==", ""),
+            ("Zg==", "f"),
+            ("Zg=", "f"),
+            ("Zg", "f"),
+            ("Zh", "f"),
+            ("Zm8==", "fo"),
+            ("Zm9v=", "foo"),
+        ] {
+            assert_eq!(decode_base64(text.as_bytes()), Ok(bytes.into()), "{text}");
         }
     }
-    text
+
+    #[test]
+    fn other_alphabets_whitespace_and_partial_bytes_are_rejected() {
+        for text in ["-_8=", "Zm 9v", "Zm9v\n", "Z", "Zm9vZ", "Zg===", "Zg==Zg=="] {
+            assert_eq!(decode_base64(text.as_bytes()), Err("invalid base64".to_string()), "{text}");
+        }
+    }
 }

@@ -12,6 +12,8 @@ use super::connections::RequestOrigin;
 use crate::secret::Secret;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use base64::{Engine, alphabet};
 use std::net::IpAddr;
 
 /// Returns `None` if the request is authorized. Otherwise returns an error response that explains how to get access.
@@ -64,18 +66,17 @@ pub(super) fn presented_token(headers: &HeaderMap) -> Option<Vec<u8>> {
     Some(pair[colon + 1..].to_vec())
 }
 
+/// Decodes standard base64 with any amount of padding. Trailing bits that do not fill a byte are ignored.
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let (mut bytes, mut bits, mut bit_count) = (Vec::new(), 0_u32, 0);
-    for symbol in text.trim_end_matches('=').bytes() {
-        let value = ALPHABET.iter().position(|&known| known == symbol)?;
-        bits = (bits << 6 | value as u32) & 0xffff;
-        bit_count += 6;
-        if bit_count >= 8 {
-            bit_count -= 8;
-            bytes.push((bits >> bit_count) as u8);
-        }
+    const LENIENT: GeneralPurpose =
+        GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
+    let text = text.trim_end_matches('=');
+    if text.len() % 4 != 1 {
+        return LENIENT.decode(text).ok();
     }
+    // The library rejects a last group of one symbol, so complete it and drop the byte that this adds.
+    let mut bytes = LENIENT.decode(format!("{text}A")).ok()?;
+    bytes.pop();
     Some(bytes)
 }
 
@@ -83,6 +84,16 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
     use axum::http::HeaderValue;
+
+    #[test]
+    fn padding_and_trailing_bits_are_ignored() {
+        for (text, bytes) in [("Zg==", "f"), ("Zg", "f"), ("Zh====", "f"), ("Zm9vZ", "foo"), ("", "")] {
+            assert_eq!(decode_base64(text), Some(bytes.into()), "{text}");
+        }
+        for text in ["-_8=", "Zm 9v", "Zm9v!", "Zg==Zg=="] {
+            assert_eq!(decode_base64(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn only_local_requests_or_valid_token_are_authorized() {

@@ -7,6 +7,7 @@
 use std::io;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -211,21 +212,8 @@ pub fn reply_text(reply: &Reply) -> Option<String> {
 pub fn text_or_base64(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => json!(text),
-        Err(_) => json!({"b64": base64(bytes)}),
+        Err(_) => json!({"b64": BASE64_STANDARD.encode(bytes)}),
     }
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let group = chunk.iter().fold(0u32, |group, byte| group << 8 | u32::from(*byte)) << (8 * (3 - chunk.len()));
-        for at in 0..4 {
-            let digit = DIGITS[(group >> (18 - 6 * at) & 63) as usize] as char;
-            text.push(if at <= chunk.len() { digit } else { '=' });
-        }
-    }
-    text
 }
 
 #[cfg(test)]
@@ -242,7 +230,8 @@ mod tests {
             ("QUORUM have 1 need 2 (indeterminate) version=17.n2.i9.4", true, Some("17.n2.i9.4")),
             ("QUORUM have 1 need 2 (indeterminate)", true, None),
             (
-                "QUORUM have 2 need 2 (indeterminate) version=17.n2.i9.4; a value from 0.9 s ahead may hide it",
+                "QUORUM have 2 need 2 (indeterminate) version=17.n2.i9.4; a value with a timestamp 0.900 s ahead of this \
+                 node's clock may supersede it: write again to replace both",
                 true,
                 Some("17.n2.i9.4"),
             ),
@@ -286,10 +275,10 @@ mod tests {
     }
 
     #[test]
-    fn base64_is_padded() {
-        for (bytes, text) in [(&b""[..], ""), (b"f", "Zg=="), (b"fo", "Zm8="), (b"foo", "Zm9v"), (b"foob", "Zm9vYg==")]
-        {
-            assert_eq!(base64(bytes), text);
+    fn binary_values_are_encoded_as_padded_base64() {
+        assert_eq!(text_or_base64(b"foo"), json!("foo"));
+        for (bytes, text) in [(&b"\xff"[..], "/w=="), (b"\xfb\xff", "+/8="), (b"\xff\0\x01", "/wAB")] {
+            assert_eq!(text_or_base64(bytes), json!({"b64": text}));
         }
     }
 }
