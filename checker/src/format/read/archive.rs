@@ -2,7 +2,9 @@
 
 use std::io::{self, Cursor, Read};
 
-use flate2::read::{DeflateDecoder, MultiGzDecoder};
+use flate2::read::MultiGzDecoder;
+use zip::unstable::read::ZipIterable;
+use zip::{CompressionMethod, ZipReadOptions};
 
 use super::limits::ReadLimits;
 use super::{DETECTION_BYTES, Interrupted, ReadError, folder, jepsen_store, read_whole};
@@ -39,8 +41,8 @@ pub(crate) fn unpack<'a>(
                 Box::new(Decompressor { decoder, name: "zstd" })
             }
             Container::Zip | Container::Tar => {
-                let (mut full_input, mut bytes) = (full_input, Vec::new());
-                bytes.append(&mut read_whole(&mut full_input, limits)?);
+                let mut full_input = full_input;
+                let bytes = read_whole(&mut full_input, limits)?;
                 let (name, content) =
                     if let Container::Zip = container { from_zip(&bytes, limits)? } else { from_tar(&bytes)? };
                 notes.push(format!("read {name} from the archive"));
@@ -148,21 +150,21 @@ fn from_utf16(bytes: &[u8], little_endian: bool) -> Result<Vec<u8>, ReadError> {
 }
 
 /// Returns the name and contents of the history file in a tar archive.
+///
+/// This steps through the headers itself, because `tar::Archive` rejects archives whose history is still readable:
+/// those with a wrong header checksum, or that are cut off after the last byte of a file.
 fn from_tar(bytes: &[u8]) -> Result<(String, Vec<u8>), ReadError> {
     const BLOCK: usize = 512;
     let damaged = || ReadError::at(0, "damaged tar archive");
-    let field = |header: &[u8]| {
-        String::from_utf8_lossy(header.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned()
-    };
-    let (mut files, mut at) = (Vec::new(), 0);
-    while let Some(header) = bytes.get(at..at + BLOCK).filter(|header| header[0] != 0) {
-        let size = usize::from_str_radix(field(&header[124..136]).trim(), 8).map_err(|_| damaged())?;
-        let content = bytes.get(at + BLOCK..at + BLOCK + size).ok_or_else(damaged)?;
-        if matches!(header[156], b'0' | 0) {
-            let (prefix, name) = (field(&header[345..500]), field(&header[..100]));
-            files.push((if prefix.is_empty() { name } else { format!("{prefix}/{name}") }, content));
+    let (mut files, mut rest) = (Vec::new(), bytes);
+    while let Some((header, body)) = rest.split_at_checked(BLOCK).filter(|(header, _)| header[0] != 0) {
+        let header = tar::Header::from_byte_slice(header);
+        let size = header.entry_size().ok().and_then(|size| usize::try_from(size).ok()).ok_or_else(damaged)?;
+        let content = body.get(..size).ok_or_else(damaged)?;
+        if header.entry_type().is_file() {
+            files.push((String::from_utf8_lossy(&header.path_bytes()).into_owned(), content));
         }
-        at += BLOCK + size.div_ceil(BLOCK) * BLOCK;
+        rest = body.get(size.next_multiple_of(BLOCK)..).unwrap_or_default();
     }
     let selected = folder::select_history_file(files.iter().map(|(name, _)| name.as_str()))?;
     let content = files.iter().find(|(name, _)| name == selected).expect("the selected file is in the archive").1;
@@ -170,45 +172,139 @@ fn from_tar(bytes: &[u8]) -> Result<(String, Vec<u8>), ReadError> {
 }
 
 /// Returns the name and contents of the history file in a zip archive.
+///
+/// This iterates over the entries instead of using `zip::ZipArchive`, which allocates an index for as many entries as
+/// the archive claims to have, outside the memory limit, and hides all but one of the entries that share a name.
 fn from_zip(bytes: &[u8], limits: &mut ReadLimits) -> Result<(String, Vec<u8>), ReadError> {
-    const DIRECTORY_END: &[u8] = b"PK\x05\x06";
-    let damaged = || ReadError::at(0, "damaged zip archive");
-    let number = |at: usize, width: usize| -> Result<usize, ReadError> {
-        let digits = bytes.get(at..at + width).ok_or_else(damaged)?;
-        Ok(digits.iter().rev().fold(0, |number, digit| number << 8 | usize::from(*digit)))
-    };
-    let end = bytes.windows(4).rposition(|magic| magic == DIRECTORY_END).ok_or_else(damaged)?;
-    let (count, mut at) = (number(end + 10, 2)?, number(end + 16, 4)?);
-    let mut files = Vec::new();
-    for _ in 0..count {
-        let (method, compressed_size, uncompressed_size) =
-            (number(at + 10, 2)?, number(at + 20, 4)?, number(at + 24, 4)?);
-        let (name, extra, comment) = (number(at + 28, 2)?, number(at + 30, 2)?, number(at + 32, 2)?);
-        let local = number(at + 42, 4)?;
-        let name_bytes = bytes.get(at + 46..at + 46 + name).ok_or_else(damaged)?;
-        files.push((
-            String::from_utf8_lossy(name_bytes).into_owned(),
-            method,
-            compressed_size,
-            uncompressed_size,
-            local,
-        ));
-        at += 46 + name + extra + comment;
+    const END_RECORD_MAGIC: &[u8] = b"PK\x05\x06";
+    const END_RECORD_BYTES_MAX: usize = 22 + u16::MAX as usize;
+    fn damaged(_: impl Sized) -> ReadError {
+        ReadError::at(0, "damaged zip archive")
     }
-    let selected = folder::select_history_file(files.iter().map(|file| file.0.as_str()))?.to_string();
-    let (_, method, compressed_size, uncompressed_size, local) =
-        files.iter().find(|file| file.0 == selected).expect("the selected file is in the archive");
-    let begin = local + 30 + number(local + 26, 2)? + number(local + 28, 2)?;
-    let content = bytes.get(begin..begin + compressed_size).ok_or_else(damaged)?;
-    limits.charge(*uncompressed_size, 0)?;
-    match method {
-        0 => Ok((selected, content.to_vec())),
-        8 => {
-            let mut content = DeflateDecoder::new(content).take(*uncompressed_size as u64 + 1);
-            let mut bytes = Vec::new();
-            content.read_to_end(&mut bytes).map_err(|_| damaged())?;
-            if bytes.len() == *uncompressed_size { Ok((selected, bytes)) } else { Err(damaged()) }
+    // The library looks for the end record only in the last 64 KiB, so cut off any longer trailer.
+    let end = bytes.windows(4).rposition(|magic| magic == END_RECORD_MAGIC).ok_or_else(|| damaged(()))?;
+    let bytes = bytes.get(..end + END_RECORD_BYTES_MAX).unwrap_or(bytes);
+    let mut archive = ZipIterable::try_new(Cursor::new(bytes), zip::read::Config::default()).map_err(damaged)?;
+    let mut names = Vec::new();
+    for entry in archive.files().map_err(damaged)? {
+        names.push(String::from_utf8_lossy(entry.map_err(damaged)?.name_raw()).into_owned());
+    }
+    let selected = folder::select_history_file(names.iter().map(String::as_str))?;
+    let index = names.iter().position(|name| name == selected);
+    let entries = archive.files().map_err(damaged)?;
+    let entry = index.and_then(|index| entries.nth(index)).expect("the selected file is in the archive");
+    let entry = entry.map_err(damaged)?;
+
+    // Charge the declared size before unpacking, and unpack at most one byte more, to detect a false declaration.
+    let size = entry.size();
+    limits.charge(usize::try_from(size).unwrap_or(usize::MAX), 0)?;
+    if ![CompressionMethod::STORE, CompressionMethod::DEFLATE].contains(&entry.compression()) {
+        return Err(ReadError::at(0, "the zip archive uses an unsupported compression method; unpack it first"));
+    }
+    let (mut reader, mut content) = (Cursor::new(bytes), Vec::new());
+    // As with tar, a wrong checksum alone does not make the history unreadable.
+    let file = entry.with_reader(&mut reader, ZipReadOptions::new().ignore_crc32(true)).map_err(damaged)?;
+    file.take(size.saturating_add(1)).read_to_end(&mut content).map_err(damaged)?;
+    if content.len() as u64 == size { Ok((selected.to_string(), content)) } else { Err(damaged(())) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+    use crate::options::Options;
+
+    /// Offsets of fields in an entry of a zip archive's central directory.
+    const METHOD: usize = 10;
+    const CHECKSUM: usize = 16;
+    const SIZE: usize = 24;
+    const NAME: usize = 46;
+
+    const FILES: [(&str, &str); 3] = [("t/jepsen.log", "log"), ("t/1/history.edn", "deeper"), ("t/history.edn", "[]")];
+
+    fn tar_of(files: &[(&str, &str)]) -> Vec<u8> {
+        let mut builder = tar::Builder::new(Vec::new());
+        for (name, content) in files {
+            let mut header = tar::Header::new_ustar();
+            header.set_size(content.len() as u64);
+            builder.append_data(&mut header, name, content.as_bytes()).unwrap();
         }
-        _ => Err(ReadError::at(0, "the zip archive uses an unsupported compression method; unpack it first")),
+        builder.into_inner().unwrap()
+    }
+
+    fn zip_of(files: &[(&str, &str)], method: CompressionMethod) -> Vec<u8> {
+        let mut writer = zip::ZipWriter::new(Cursor::new(Vec::new()));
+        for (name, content) in files {
+            writer.start_file(*name, zip::write::SimpleFileOptions::default().compression_method(method)).unwrap();
+            writer.write_all(content.as_bytes()).unwrap();
+        }
+        writer.finish().unwrap().into_inner()
+    }
+
+    /// Overwrites a field of the last entry in the central directory.
+    fn with_field(mut archive: Vec<u8>, offset: usize, value: &[u8]) -> Vec<u8> {
+        let entry = archive.windows(4).rposition(|magic| magic == b"PK\x01\x02").unwrap();
+        archive[entry + offset..][..value.len()].copy_from_slice(value);
+        archive
+    }
+
+    fn unzip(archive: &[u8]) -> Result<(String, Vec<u8>), String> {
+        from_zip(archive, &mut ReadLimits::unlimited()).map_err(|error| error.to_string())
+    }
+
+    fn history() -> (String, Vec<u8>) {
+        ("t/history.edn".to_string(), b"[]".to_vec())
+    }
+
+    #[test]
+    fn tar_is_read_while_its_files_are_complete() {
+        let mut archive = tar_of(&FILES);
+        assert_eq!(from_tar(&archive).unwrap(), history());
+        archive[148..156].fill(b'0');
+        let end = 5 * 512 + 2;
+        assert_eq!(from_tar(&archive[..end]).unwrap(), history(), "wrong checksum and no padding");
+        assert_eq!(from_tar(&archive[..end - 1]).unwrap_err().to_string(), "damaged tar archive");
+    }
+
+    #[test]
+    fn tar_name_includes_its_prefix() {
+        let name = format!("{}/history.edn", "d".repeat(120));
+        assert_eq!(from_tar(&tar_of(&[(&name, "[]")])).unwrap().0, name);
+    }
+
+    #[test]
+    fn zip_is_read_stored_or_deflated() {
+        for method in [CompressionMethod::STORE, CompressionMethod::DEFLATE] {
+            let archive = zip_of(&FILES, method);
+            assert_eq!(unzip(&archive), Ok(history()));
+            assert_eq!(unzip(&[&archive[..], &vec![0; 1 << 17]].concat()), Ok(history()));
+            assert_eq!(unzip(&with_field(archive, CHECKSUM, &[0; 4])), Ok(history()));
+        }
+    }
+
+    #[test]
+    fn unreadable_zip_is_rejected_with_the_reason() {
+        let archive = || zip_of(&FILES, CompressionMethod::DEFLATE);
+        for (archive, reason) in [
+            (archive()[..100].to_vec(), "damaged zip archive"),
+            (with_field(archive(), SIZE, &[1]), "damaged zip archive"),
+            (with_field(archive(), SIZE, &[3]), "damaged zip archive"),
+            (with_field(archive(), METHOD, &[12]), "unsupported compression method"),
+            (zip_of(&[], CompressionMethod::STORE), "no history found"),
+        ] {
+            let error = unzip(&archive).unwrap_err();
+            assert!(error.contains(reason), "{error}");
+        }
+        let archive = zip_of(&[("history.edn", "[]"), ("xistory.edn", "[]")], CompressionMethod::STORE);
+        assert!(unzip(&with_field(archive, NAME, b"h")).unwrap_err().contains("2 histories"));
+    }
+
+    #[test]
+    fn declared_zip_size_is_charged_before_unpacking() {
+        let archive = with_field(zip_of(&FILES, CompressionMethod::DEFLATE), SIZE, &(1u32 << 30).to_le_bytes());
+        let mut options = Options::default();
+        options.budget.bytes = 1 << 20;
+        assert!(matches!(from_zip(&archive, &mut ReadLimits::new(&options)), Err(ReadError::Memory { .. })));
     }
 }

@@ -1,5 +1,7 @@
 //! Parses timestamps in tabular input: integers, decimals and dates.
 
+use jiff::civil::Date;
+
 use crate::history::{Clock, Time};
 
 /// A timestamp as written in the input.
@@ -13,6 +15,8 @@ pub(crate) enum RawTime {
 
 /// Maximum number of decimal places. More would exceed the precision of any clock.
 const DECIMALS_MAX: u32 = 12;
+
+const UNIX_EPOCH: Date = Date::constant(1970, 1, 1);
 
 impl RawTime {
     /// Parses a timestamp. Scientific notation (`1.6E+12`) is rejected, because it means that a spreadsheet rounded the
@@ -41,6 +45,9 @@ impl RawTime {
 
     /// Parses a date such as `2024-03-02T09:14:01.120Z`. A space may replace the `T`, and an offset the `Z`. The
     /// default is UTC.
+    ///
+    /// The fields are split by hand, because `jiff`'s parser rejects slashes, more than nine decimal places and days
+    /// past the end of the month. It also maps a leap second to second 59, which would reorder events.
     fn parse_date(text: &str) -> Option<Self> {
         let number = |from: usize, to: usize| -> Option<i128> {
             let digits = text.get(from..to)?;
@@ -52,7 +59,7 @@ impl RawTime {
         }
         let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
         let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
-        let valid = (1..=12).contains(&month) && (1..=31).contains(&day) && hour < 24 && minute < 60 && second <= 60;
+        let valid = (1..=31).contains(&day) && hour < 24 && minute < 60 && second <= 60;
         let mut rest = &text[19..];
         let mut nanos = 0;
         if let Some(fraction) = rest.strip_prefix(['.', ',']) {
@@ -69,11 +76,9 @@ impl RawTime {
             }
             _ => return None,
         };
-        // Days since 1970 in the Gregorian calendar, computed with years that begin in March.
-        let (shifted_year, shifted_month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-        let era_days = shifted_year * 365 + shifted_year / 4 - shifted_year / 100 + shifted_year / 400;
-        let days = era_days + (153 * shifted_month + 2) / 5 + day - 1 - 719_468;
-        let seconds = ((days * 24 + hour) * 60 + minute - offset_minutes) * 60 + second;
+        let month_start = Date::new(year.try_into().ok()?, month.try_into().ok()?, 1).ok()?;
+        let seconds_in_month = (((day - 1) * 24 + hour) * 60 + minute - offset_minutes) * 60 + second;
+        let seconds = i128::from(month_start.duration_since(UNIX_EPOCH).as_secs()) + seconds_in_month;
         valid.then_some(RawTime::Date(seconds * 1_000_000_000 + nanos))
     }
 }
@@ -135,6 +140,27 @@ impl TimeScale {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn date_forms_leap_days_and_leap_seconds_are_accepted() {
+        for (text, seconds, nanos) in [
+            ("1969-12-31T23:59:59.5Z", -1, 500_000_000),
+            ("2000/02/29 00:00:00", 951_782_400, 0),
+            ("2100-03-01T00:00:00Z", 4_107_542_400, 0),
+            ("2016-12-31T23:59:60.25Z", 1_483_228_800, 250_000_000),
+            ("1970-02-31T00:00:00", 61 * 86_400, 0),
+            ("1970-01-01T00:00:00.1234567899", 0, 123_456_789),
+            ("1970-01-01T00:00:00.-0130", 5_400, 0),
+            ("9999-12-31T23:59:59Z", 253_402_300_799, 0),
+        ] {
+            assert_eq!(RawTime::parse(text, false), Some(RawTime::Date(seconds * 1_000_000_000 + nanos)), "{text}");
+        }
+        for text in
+            ["2024-00-01T00:00:00", "2024-01-32T00:00:00", "2024-01-01T24:00:00", "2024-01-01T00:00:61", "2024-01-01"]
+        {
+            assert_eq!(RawTime::parse(text, false), None, "{text}");
+        }
+    }
 
     #[test]
     fn times_are_parsed_exactly_or_rejected() {
