@@ -5,17 +5,7 @@
 use std::time::Duration;
 
 pub(crate) use quorate_console::format::{format_duration, grouped};
-
-#[cfg_attr(not(feature = "store"), allow(dead_code))]
-const SIZES: [(&str, u64); 7] = [
-    ("KiB", 1 << 10),
-    ("MiB", 1 << 20),
-    ("GiB", 1 << 30),
-    ("kB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("B", 1),
-];
+use quorate_console::units::{parse_duration, parse_size, parse_with_unit};
 
 /// Formats a number of seeds: `1 seed`, `2,000 seeds`.
 pub(crate) fn seeds(count: u64) -> String {
@@ -24,23 +14,15 @@ pub(crate) fn seeds(count: u64) -> String {
 
 /// Parses a duration: `250ms`, `1.5s`, `2m`, `1h`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    const UNITS: [(&str, u64); 6] = [
-        ("ns", 1),
-        ("us", 1_000),
-        ("ms", 1_000_000),
-        ("s", 1_000_000_000),
-        ("m", 60_000_000_000),
-        ("h", 3_600_000_000_000),
-    ];
-    parse_with_unit(text, &UNITS)
-        .map(Duration::from_nanos)
+    parse_duration(text)
+        // The limit of 584 years lets callers add the duration to an `Instant` or cast it to a `u64` without overflow.
+        .filter(|duration| *duration <= Duration::from_nanos(u64::MAX))
         .ok_or_else(|| format!("'{text}' is not a duration; expected a number with a unit, such as 250ms, 10s or 2m"))
 }
 
 /// Parses a size: `256B`, `4KiB`, `1MiB`. A bare number means bytes.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
-    let bare = text.parse::<u64>().ok();
-    bare.or_else(|| parse_with_unit(text, &SIZES)).ok_or_else(|| {
+    parse_size(text).ok_or_else(|| {
         format!("'{text}' is not a size; expected a number of bytes, or a number with a unit, such as 4KiB or 1MiB")
     })
 }
@@ -57,20 +39,6 @@ pub(crate) fn count(text: &str) -> Result<u64, String> {
         .or_else(exponent)
         .or_else(|| parse_with_unit(text, &[("k", 1_000), ("M", 1_000_000)]))
         .ok_or_else(|| format!("'{text}' is not a count; expected a number such as 1000, 1e5 or 10k"))
-}
-
-/// Parses a decimal number followed by one of `units`, rounding down to the base unit.
-fn parse_with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let at = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-    let (number, unit) = text.split_at(at);
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    if fraction.len() > 9 {
-        return None;
-    }
-    let whole = whole.parse::<u64>().ok()?.checked_mul(*factor)?;
-    let fraction = fraction.parse::<u64>().ok()?.checked_mul(*factor)? / 10u64.pow(fraction.len() as u32);
-    whole.checked_add(fraction)
 }
 
 #[cfg(test)]

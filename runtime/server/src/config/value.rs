@@ -1,5 +1,6 @@
 //! Configuration value types: parsing, formatting and allowed values.
 
+use quorate_console::units::{parse_duration, parse_size};
 use quorate_core::types::time::Duration;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -44,9 +45,9 @@ impl Setting for bool {
 }
 
 macro_rules! counts {
-    ($($count:ty, $looks:literal);+) => { $(
+    ($($count:ty, $expected:literal);+) => { $(
         impl Setting for $count {
-            const EXPECTED_FORMAT: &'static str = $looks;
+            const EXPECTED_FORMAT: &'static str = $expected;
             fn from_toml(value: &toml::Value) -> Option<Self> {
                 value.as_integer().and_then(|value| value.try_into().ok())
             }
@@ -59,6 +60,7 @@ macro_rules! counts {
         }
     )+ };
 }
+
 /// A count per name, such as replicas per region.
 impl Setting for BTreeMap<String, u8> {
     const EXPECTED_FORMAT: &'static str = "a table of counts, such as { eu = 2, us = 1 }";
@@ -81,7 +83,7 @@ counts! { u8, "an integer from 0 to 255"; u16, "an integer from 0 to 65535"; u32
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Duration);
 
-/// Time units in microseconds, longest first.
+/// The units in which durations are shown, in microseconds, longest first.
 const TIME_UNITS: [(&str, u64); 5] =
     [("h", 3_600_000_000), ("m", 60_000_000), ("s", 1_000_000), ("ms", 1_000), ("us", 1)];
 
@@ -90,9 +92,7 @@ impl Span {
     pub const fn millis(millis: u64) -> Self {
         Self(Duration::from_millis(millis))
     }
-}
 
-impl Span {
     /// Converts to a `std::time::Duration`.
     pub fn to_std(self) -> std::time::Duration {
         std::time::Duration::from_micros(self.0.as_micros())
@@ -105,7 +105,9 @@ impl Setting for Span {
         Self::from_text(value.as_str()?)
     }
     fn from_text(text: &str) -> Option<Self> {
-        parse_with_unit(text, &TIME_UNITS).map(|micros| Self(Duration::from_micros(micros)))
+        // A node measures time in microseconds. Rounding a finer value could turn it into zero, so reject it.
+        let duration = parse_duration(text).filter(|duration| duration.subsec_nanos().is_multiple_of(1_000))?;
+        Some(Self(Duration::from_micros(duration.as_micros().try_into().ok()?)))
     }
     fn show(&self) -> String {
         format!("\"{self}\"")
@@ -134,18 +136,8 @@ impl Size {
     }
 }
 
-/// Size units in bytes.
-const SIZE_UNITS: [(&str, u64); 9] = [
-    ("TiB", 1 << 40),
-    ("GiB", 1 << 30),
-    ("MiB", 1 << 20),
-    ("KiB", 1 << 10),
-    ("TB", 1_000_000_000_000),
-    ("GB", 1_000_000_000),
-    ("MB", 1_000_000),
-    ("kB", 1_000),
-    ("B", 1),
-];
+/// The units in which sizes are shown, in bytes, largest first.
+const SIZE_UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
 impl Setting for Size {
     const EXPECTED_FORMAT: &'static str = "a size such as 64KiB, 1MiB or 2GB";
@@ -156,7 +148,7 @@ impl Setting for Size {
         }
     }
     fn from_text(text: &str) -> Option<Self> {
-        text.parse().ok().or_else(|| parse_with_unit(text, &SIZE_UNITS)).map(Self)
+        parse_size(text).map(Self)
     }
     fn show(&self) -> String {
         format!("\"{self}\"")
@@ -166,7 +158,7 @@ impl Setting for Size {
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fits = |&&(_, factor): &&(&str, u64)| self.0 > 0 && self.0.is_multiple_of(factor);
-        match SIZE_UNITS.iter().take(4).find(fits) {
+        match SIZE_UNITS.iter().find(fits) {
             Some((unit, factor)) => write!(f, "{}{unit}", self.0 / factor),
             None => write!(f, "{}B", self.0),
         }
@@ -196,14 +188,6 @@ impl fmt::Display for Share {
     }
 }
 
-/// Parses an integer followed by one of `units`, and returns their product.
-fn parse_with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit)?;
-    number.parse::<u64>().ok()?.checked_mul(*factor)
-}
-
 /// A constraint on the values of a key.
 pub(super) trait Allowed<T> {
     /// Returns a message stating what is allowed if `value` violates the constraint.
@@ -223,7 +207,7 @@ impl<const N: usize> Allowed<String> for [&str; N] {
     }
 }
 
-impl<const COUNTS: usize> Allowed<u8> for [u8; COUNTS] {
+impl<const N: usize> Allowed<u8> for [u8; N] {
     fn problem(&self, value: &u8) -> Option<String> {
         (!self.contains(value))
             .then(|| format!("is {value}; allowed values: {}", self.map(|count| count.to_string()).join(", ")))
@@ -241,24 +225,8 @@ impl Allowed<String> for NonEmptyString {
 
 /// Returns the name most similar to `wrong`, if it is similar enough to suggest.
 pub(super) fn nearest<'a>(wrong: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let close = names.into_iter().map(|name| (edit_distance(wrong, name), name)).min()?;
+    let close = names.into_iter().map(|name| (strsim::levenshtein(wrong, name), name)).min()?;
     (close.0 <= (wrong.len() / 3).max(2)).then_some(close.1)
-}
-
-/// Returns the Levenshtein distance between two strings.
-fn edit_distance(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (index, letter) in from.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = index + 1;
-        for (column, other) in to.iter().enumerate() {
-            let changed = diagonal + usize::from(letter != *other);
-            diagonal = row[column + 1];
-            row[column + 1] = changed.min(row[column] + 1).min(diagonal + 1);
-        }
-    }
-    row[to.len()]
 }
 
 #[cfg(test)]
@@ -273,20 +241,27 @@ mod tests {
             ("90s", 90_000_000, "90s"),
             ("3h", 10_800_000_000, "3h"),
             ("0s", 0, "0s"),
+            ("1.5s", 1_500_000, "1500ms"),
+            ("5 s", 5_000_000, "5s"),
+            ("18446744073709551615us", u64::MAX, "18446744073709551615us"),
         ] {
             let span = Span::from_text(text).unwrap();
             assert_eq!((span.0.as_micros(), span.to_string().as_str()), (micros, shown));
         }
-        for (text, bytes, shown) in
-            [("1MiB", 1 << 20, "1MiB"), ("1048576", 1 << 20, "1MiB"), ("1MB", 1_000_000, "1000000B"), ("0", 0, "0B")]
-        {
+        for (text, bytes, shown) in [
+            ("1MiB", 1 << 20, "1MiB"),
+            ("1048576", 1 << 20, "1MiB"),
+            ("1MB", 1_000_000, "1000000B"),
+            ("0", 0, "0B"),
+            ("1.5 MiB", 3 << 19, "1536KiB"),
+        ] {
             let size = Size::from_text(text).unwrap();
             assert_eq!((size.0, size.to_string().as_str()), (bytes, shown));
         }
-        for wrong in ["", "ms", "5", "-5s", "1.5s", "5 s", "5x", "99999999999999999999s", "18446744073709551615h"] {
+        for wrong in ["", "ms", "5", "-5s", "1ns", "1.5us", "5x", "99999999999999999999s", "18446744073709551615h"] {
             assert_eq!(Span::from_text(wrong), None, "{wrong}");
         }
-        for wrong in ["", "MiB", "1mib", "-1", "1 MiB", "18446744073709551615KiB"] {
+        for wrong in ["", "MiB", "1mib", "-1", "1.5", "18446744073709551615KiB"] {
             assert_eq!(Size::from_text(wrong), None, "{wrong}");
         }
     }
