@@ -1,8 +1,11 @@
 //! Log macros with stable targets.
 //!
-//! Every log line shows its target, and users filter by it (`quorate_runtime::peer=debug`), so a target must not change
-//! when code moves. These macros are those of `tracing`, but take the target from a table instead of the module path.
-//! The calling crate must depend on `tracing`.
+//! Log lines show their target (`quorate_runtime::peer::dial`), and tools that process the log may match on it, so a
+//! target must not change when code moves. The node itself has no per-target setting: `log.level` applies to all of
+//! these targets.
+//!
+//! These macros are those of `tracing`, but take the target from a table instead of the module path. The calling crate
+//! must depend on `tracing`.
 
 /// The target of modules that are not in [`TARGETS`].
 const DEFAULT_TARGET: &str = "quorate_runtime";
