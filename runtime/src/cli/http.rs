@@ -1,13 +1,19 @@
 //! A minimal HTTP client for the admin endpoint: one request per connection.
 
+use std::error::Error;
 use std::io;
 use std::time::Duration;
 
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::body::Bytes;
+use hyper::client::conn::http1;
+use hyper::{Request, header};
+use hyper_util::rt::TokioIo;
 use quorate_server::client::dial;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Maximum response size. The admin endpoint never sends more.
-const RESPONSE_BYTES_MAX: u64 = 16 << 20;
+/// Maximum size of a response body. The admin endpoint never sends more.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// The status code and body of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,37 +24,103 @@ pub(crate) struct HttpResponse {
 
 /// Sends a GET request, with the admin token if one is given. Fails after `timeout`.
 pub(crate) async fn get(address: &str, path: &str, token: Option<&str>, timeout: Duration) -> io::Result<HttpResponse> {
-    let token = token.map_or(String::new(), |token| format!("Authorization: Bearer {token}\r\n"));
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{token}Connection: close\r\n\r\n");
-    let exchange = async {
-        let mut stream = dial(address, timeout).await?;
-        stream.write_all(request.as_bytes()).await?;
-        let mut response = Vec::new();
-        stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
-        parse(&response).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::InvalidData, "the response is not HTTP; check that this is an admin port")
-        })
+    let response = async {
+        let stream = dial(address, timeout).await?;
+        exchange(stream, request(address, path, token)?).await
     };
-    tokio::time::timeout(timeout, exchange).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    tokio::time::timeout(timeout, response).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
-fn parse(response: &[u8]) -> Option<HttpResponse> {
-    let head = response.windows(4).position(|end| end == b"\r\n\r\n")?;
-    let line = response[..head].split(|&byte| byte == b'\r').next()?;
-    let code = std::str::from_utf8(line).ok()?.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()?;
-    Some(HttpResponse { code, body: response[head + 4..].to_vec() })
+fn request(address: &str, path: &str, token: Option<&str>) -> io::Result<Request<Empty<Bytes>>> {
+    let mut request = Request::get(path).header(header::HOST, address);
+    if let Some(token) = token {
+        request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+    }
+    request.header(header::CONNECTION, "close").body(Empty::new()).map_err(|_| {
+        io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "the admin token contains a line break or another control character",
+        )
+    })
+}
+
+/// Sends one request over `stream` and reads the whole response.
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Empty<Bytes>>,
+) -> io::Result<HttpResponse> {
+    let handshake = http1::Builder::new().title_case_headers(true).handshake(TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.map_err(to_io_error)?;
+    let response = async move {
+        let response = sender.send_request(request).await.map_err(to_io_error)?;
+        let code = response.status().as_u16();
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+        let body = body.map_err(|error| io::Error::other(format!("cannot read the response: {error}")))?;
+        Ok(HttpResponse { code, body: body.to_bytes().into() })
+    };
+    // The connection does the I/O, and ends when `sender` is dropped. Its errors also reach the response.
+    let (response, _) = tokio::join!(response, connection);
+    response
+}
+
+/// Returns the I/O error behind `error`. Any other cause means that the peer does not speak HTTP.
+fn to_io_error(error: hyper::Error) -> io::Error {
+    match error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
+        Some(cause) => io::Error::new(cause.kind(), cause.to_string()),
+        None => {
+            io::Error::new(io::ErrorKind::InvalidData, "the response is not HTTP; check that this is an admin port")
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    /// Runs one request against an in-memory server that checks it, sends `reply` and closes the connection.
+    async fn get_reply(reply: &[u8]) -> io::Result<HttpResponse> {
+        const REQUEST: &[u8] =
+            b"GET /v1/ring HTTP/1.1\r\nHost: n1:7401\r\nAuthorization: Bearer secret\r\nConnection: close\r\n\r\n";
+        let (client, mut server) = tokio::io::duplex(1 << 16);
+        let serve = async move {
+            let mut received = [0; REQUEST.len()];
+            server.read_exact(&mut received).await.unwrap();
+            assert_eq!(received, REQUEST);
+            // The client may close the connection before it has read everything.
+            let _ = server.write_all(reply).await;
+        };
+        tokio::join!(exchange(client, request("n1:7401", "/v1/ring", Some("secret")).unwrap()), serve).0
+    }
+
+    #[tokio::test]
+    async fn response_is_parsed_into_code_and_body() {
+        for reply in
+            [&b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 3\r\n\r\nno\n"[..], b"HTTP/1.0 503 No\r\n\r\nno\n"]
+        {
+            assert_eq!(get_reply(reply).await.unwrap(), HttpResponse { code: 503, body: b"no\n".to_vec() });
+        }
+    }
+
+    #[tokio::test]
+    async fn other_protocols_are_reported_as_not_http() {
+        for other in [&b"-ERR this port speaks the Redis protocol\r\n"[..], b"HTTP/1.1 200 OK\r\n", b"", b"\r\n\r\n"] {
+            let error = get_reply(other).await.unwrap_err();
+            assert!(error.to_string().starts_with("the response is not HTTP"), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn oversized_or_truncated_body_is_an_error() {
+        let oversized = [b"HTTP/1.1 200 OK\r\n\r\n".to_vec(), vec![b'x'; 2 * RESPONSE_BYTES_MAX]].concat();
+        for reply in [&oversized[..], b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nn"] {
+            let error = get_reply(reply).await.unwrap_err();
+            assert!(error.to_string().starts_with("cannot read the response"), "{error}");
+        }
+    }
 
     #[test]
-    fn response_is_parsed_into_code_and_body() {
-        let response = parse(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 3\r\n\r\nno\n").unwrap();
-        assert_eq!(response, HttpResponse { code: 503, body: b"no\n".to_vec() });
-        for other in [&b"-ERR this port speaks the Redis protocol\r\n"[..], b"HTTP/1.1 200 OK\r\n", b"", b"\r\n\r\n"] {
-            assert_eq!(parse(other), None);
-        }
+    fn token_with_a_line_break_is_rejected() {
+        assert!(request("n1:7401", "/v1/ring", Some("two\nlines")).is_err());
     }
 }
