@@ -146,6 +146,7 @@ impl Blocked {
             "memory" => "the memory budget was exhausted",
             "time" => "the time limit was reached",
             "a signal" => "interrupted by a signal",
+            "a call that the model does not know" => "an operation is not supported by the model",
             other => other,
         }
     }

@@ -81,7 +81,7 @@ fn witness_is_rejected_after_a_result_changes() {
             let mut operation = operation.clone();
             operation.client = changed.client(&format!("c{}", operation.client.0));
             if at == read {
-                operation.value = Value::text("nobody wrote this");
+                operation.value = Value::text("never written");
             }
             changed.push(operation);
         }
@@ -410,7 +410,7 @@ fn verification_of_large_texts_has_bounded_memory() {
     }
     let client = history.client("late");
     history.push(Operation::new(client, key, Kind::Write, Value::text("w"), 0, 100));
-    history.push(Operation::new(client, key, Kind::Read, Value::text("nobody wrote this"), 200, 210));
+    history.push(Operation::new(client, key, Kind::Read, Value::text("never written"), 200, 210));
     let options = Options { model: ModelKind::Kv, ..options() };
     let mut report = check_history(&history, &options).keys.remove(0);
     report.violation.as_mut().expect("the impossible read is a violation").operations = (0..10).collect();

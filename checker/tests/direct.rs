@@ -244,7 +244,8 @@ fn set_violation_reports_missing_element_its_add_and_the_read() {
     assert_eq!((anomaly, operations), (Anomaly::Missing, vec![4, 1]));
     assert_eq!(
         description,
-        "b read k → [1 3] at 0.000009s (from 0.000008s), without 2, which was there before (a added 2 to k at 0.000003s)"
+        "b read key k → [1 3] at 0.000009s (invoked at 0.000008s), without 2, which was added earlier (a added 2 to \
+         key k at 0.000003s)"
     );
     assert_eq!(expect_violation(set, "a get {} 0-9\n b add 1 2-9\n c get {1} 3-4\n c get {} 5-6").1, vec![3, 2, 1]);
     assert_eq!(
@@ -274,7 +275,7 @@ fn violation_is_found_despite_other_removed_or_duplicate_elements() {
         Anomaly::OutOfOrder
     );
     let (_, report) = check_and_verify(set, "a add 2 0-1\n a remove 2 2-3\n b get {} 4-5");
-    assert_eq!((report.verdict, report.keys[0].premise), (Verdict::Ok, Some("elements are removed")));
+    assert_eq!((report.verdict, report.keys[0].premise), (Verdict::Ok, Some("the history contains removals")));
 }
 
 #[test]
@@ -285,7 +286,8 @@ fn queue_violation_reports_overtaken_and_remaining_elements() {
     assert_eq!((anomaly, operations), (Anomaly::OutOfOrder, vec![2, 0, 1, 3]));
     assert_eq!(
         description,
-        "b dequeued 2 from k at 0.000005s, but 1 was put in before 2 (a enqueued 1 in k at 0.000001s; 2 from 0.000002s on) and was taken only from 0.000006s on"
+        "b dequeued 2 from key k at 0.000005s, but 1 was enqueued before 2 (a enqueued 1 in key k at 0.000001s; the \
+         enqueue of 2 began at 0.000002s) and was not dequeued before 0.000006s"
     );
     assert_eq!(expect_violation(queue, "a enq 1 0-1\n a enq 2 2-3\n b deq 2 4-5").1, vec![2, 0, 1]);
     expect_ok(queue, "a enq 1 0-1\n a enq 2 1-3\n b deq 2 4-5\n b deq 1 6-7");
@@ -321,7 +323,7 @@ fn empty_dequeue_is_refuted_by_long_chain_of_elements() {
     }
     let (anomaly, operations, description) = expect_violation(ModelKind::Queue, &lines);
     assert_eq!(anomaly, Anomaly::NotEmpty);
-    assert!(operations.len() > 1_000 && description.contains("and 892 more were inside all the time"), "{description}");
+    assert!(operations.len() > 1_000 && description.contains("and 892 more (first: "), "{description}");
     expect_ok(ModelKind::Queue, &lines.replace("b500 deq 500 5012-5013", "b500 deq 500 5011-5013"));
 }
 
@@ -339,7 +341,10 @@ fn lock_violation_reports_the_holder() {
     let lock = ModelKind::Mutex;
     let (anomaly, operations, description) = expect_violation(lock, "a acquire nil 1-2\n b acquire nil 3-4");
     assert_eq!((anomaly, operations), (Anomaly::HeldTwice, vec![1, 0]));
-    assert!(description.contains("but a held it") && description.ends_with("and never gave it back"), "{description}");
+    assert!(
+        description.contains("but a held the lock") && description.ends_with("and never released it"),
+        "{description}"
+    );
     assert_eq!(expect_violation(lock, "a acquire nil 1-2\n b acquire nil 3-4\n a release nil 5-6").1, vec![1, 0, 2]);
     assert_eq!(
         expect_violation(lock, "a acquire nil 0-2\n a release nil 9-9\n b acquire nil 3-6\n b release nil 7-8").1,
@@ -357,7 +362,10 @@ fn lock_violation_reports_the_holder() {
     let first = "a acquire 5 1-2\n a release nil 3-4\n";
     expect_ok(fenced, &format!("{first} b acquire 6 5-6"));
     assert_eq!(expect_violation(fenced, &format!("{first} b acquire 5 5-6")).0, Anomaly::TokenBack);
-    assert_eq!(expect_violation(fenced, &format!("{first} b acquire 4 5-6")).0, Anomaly::TokenBack);
+    let (anomaly, _, description) = expect_violation(fenced, &format!("{first} b acquire 4 5-6"));
+    assert_eq!(anomaly, Anomaly::TokenBack);
+    assert_eq!(description.matches("with token").count(), 2, "{description}");
+    assert!(description.contains("b acquired key k with token 4 at"), "{description}");
     expect_ok(fenced, "a acquire 5 0-2\n a release nil 5-6\n b acquire 6 1-5\n b release nil 7-8");
     let later = "b acquire 6 9-10\n b release nil 11-12\n c acquire 7 5-6\n c release nil 7-8";
     assert_eq!(expect_violation(fenced, &format!("{first} {later}")).1, vec![4, 2, 3, 5]);
@@ -378,10 +386,11 @@ fn counter_violation_reports_the_read_and_its_bounds() {
     assert_eq!((anomaly, operations), (Anomaly::Sum, vec![2]));
     assert_eq!(
         description,
-        "c read k → 5 at 0.000005s, but at least 10 was added to the 0 at first, so it must show 10 or more"
+        "c read key k → 5 at 0.000005s, but at least 10 was added to the initial value 0, so the value must be at \
+         least 10"
     );
     assert_eq!(expect_violation(counter, "a add 5 0-1\n b add 3 2-3\n c get 9 4-5").1, vec![2]);
-    assert!(expect_violation(counter, "a add 5 0-1\n c get 3 0-9").2.ends_with("is a multiple of 5, and 3 is none"));
+    assert!(expect_violation(counter, "a add 5 0-1\n c get 3 0-9").2.ends_with("is a multiple of 5, and 3 is not"));
     // Each read is possible on its own, but the counter never decreases.
     assert_eq!(expect_violation(counter, "a add 5 0-9\n b add 3 0-9\n c get 5 1-2\n c get 3 3-4").1, vec![2, 3]);
     // The second read must include the increment between the two reads, whatever the first included.

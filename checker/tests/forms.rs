@@ -3,7 +3,9 @@
 //! The files are written here in the style of real recorders, without the library's own writers. Every format must give
 //! the same verdicts as the first, at every level defined for the data type.
 
-use std::collections::BTreeMap;
+mod support_page;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use quorate_checker::levels::{Level, check_level, defined};
@@ -56,7 +58,7 @@ const CASES: [Case; 10] = [
         (1, "read", Nil, Number(1)),
     ),
     (
-        "register with swaps",
+        "register with compare-and-set",
         &[(0, "write", Number(1), Number(1)), (0, "cas", Numbers(&[1, 2]), Numbers(&[1, 2]))],
         (1, "cas", Numbers(&[2, 3]), Numbers(&[2, 3])),
         (1, "cas", Numbers(&[1, 3]), Numbers(&[1, 3])),
@@ -112,14 +114,14 @@ const CASES: [Case; 10] = [
 ];
 
 const FORMATS: [&str; 7] =
-    ["jsonl", "jepsen-edn", "jepsen-json", "history.txt", "jepsen-log", "csv of events", "csv of calls"];
+    ["jsonl", "jepsen-edn", "jepsen-json", "history.txt", "jepsen-log", "CSV, row per event", "CSV, row per operation"];
 
 /// Renders the operations in a format. Returns `None` if the format cannot express them: a CSV field cannot hold a
 /// list.
 fn render(format_name: &str, calls: &[Call]) -> Option<String> {
     let mut text = String::from(match format_name {
-        "csv of events" => "process,type,f,from,value\n",
-        "csv of calls" => "process,f,from,value,invoke,return\n",
+        "CSV, row per event" => "process,type,f,from,value\n",
+        "CSV, row per operation" => "process,f,from,value,invoke,return\n",
         _ => "",
     });
     for (at, (process, f, argument, result)) in calls.iter().enumerate() {
@@ -142,7 +144,7 @@ fn render(format_name: &str, calls: &[Call]) -> Option<String> {
                 writeln!(text, r#"{{"p":"c{process}","f":"{f}","inv":{begin}{}}}"#, native_fields(*argument)).ok()?;
                 writeln!(text, r#"{{"p":"c{process}","ret":{end},"r":"ok"{}}}"#, native_fields(*result)).ok()?;
             }
-            "csv of calls" => {
+            "CSV, row per operation" => {
                 let literal = if matches!(result, Nil) { argument } else { result };
                 writeln!(text, "{process},{f},{},{begin},{end}", field(*literal)?).ok()?;
             }
@@ -179,30 +181,27 @@ fn verdicts(recorded: &Recorded) -> (Verdict, BTreeMap<Level, Verdict>) {
     (report.verdict, levels.map(verdict_at).collect())
 }
 
-/// Renders `FORMS.md`: the number of histories per format, data type and level.
-fn page(counts: &BTreeMap<(usize, Level), BTreeMap<&str, usize>>) -> String {
-    let mut text = String::from(PAGE_HEADER);
-    writeln!(text, "| object | level | {} |", FORMATS.join(" | ")).expect("writing to a String cannot fail");
-    writeln!(text, "|---|---|{}", "---|".repeat(FORMATS.len())).expect("writing to a String cannot fail");
-    for ((object, level), formats) in counts {
-        let cell = |format_name: &&str| formats.get(format_name).map_or("-".to_string(), usize::to_string);
-        let cells: Vec<String> = FORMATS.iter().map(cell).collect();
-        writeln!(text, "| {} | {} | {} |", CASES[*object].0, level.name(), cells.join(" | "))
-            .expect("writing to a String cannot fail");
+/// Renders the "Formats" section of the support page from the tested pairs of data type and format.
+fn formats_section(tested: &BTreeSet<(&str, &str)>) -> String {
+    let mut text = format!("{SECTION_HEADER}| data type | {} |\n", FORMATS.join(" | "));
+    text += &format!("|---|{}\n", "---|".repeat(FORMATS.len()));
+    for (name, ..) in CASES {
+        let cells = FORMATS.map(|format_name| if tested.contains(&(name, format_name)) { "yes" } else { "-" });
+        text += &format!("| {name} | {} |\n", cells.join(" | "));
     }
     text
 }
 
-const PAGE_HEADER: &str = "# Formats, data types and levels\n\nThe number of histories that `tests/forms.rs` checks per format, data type \
-     and level: one valid and one invalid. `-` means that\nthe format cannot express the history, because a CSV \
-     field cannot hold a list. The test generates this page; set\n`QUORATE_CHECKER_PAGE=write` to regenerate \
-     it.\n\nIn addition, `tests/cases` has real-world sample files, and `tests/levels.rs` generates 2,000 histories \
-     per data type and\nlevel, independent of format ([LEVELS.md](LEVELS.md)).\n\n";
+const SECTION_HEADER: &str = "\
+`yes` means that `checker/tests/forms.rs` checks a valid and an invalid history in this [format](history-formats.md) at
+every level of the data type. `-` means that the format cannot express the history: a CSV field cannot hold a list.
+
+";
 
 #[test]
 fn verdicts_agree_across_formats_for_every_type_and_level() {
-    let (mut counts, mut failures) = (BTreeMap::<_, BTreeMap<&str, usize>>::new(), Vec::new());
-    for (number, (name, calls, valid, invalid)) in CASES.iter().enumerate() {
+    let (mut history_counts, mut failures) = (BTreeMap::<(&str, &str), usize>::new(), Vec::new());
+    for (name, calls, valid, invalid) in &CASES {
         for (last, expected) in [(valid, Verdict::Ok), (invalid, Verdict::Violation)] {
             let calls = [calls, &[*last][..]].concat();
             let mut first = None;
@@ -210,7 +209,7 @@ fn verdicts_agree_across_formats_for_every_type_and_level() {
                 let Some(text) = render(format_name, &calls) else { continue };
                 let recorded = read(text.as_bytes(), None, None).unwrap_or_else(|error| panic!("{error}\n{text}"));
                 let is_csv = recorded.format == Format::Csv;
-                assert_eq!(is_csv, format_name.starts_with("csv"), "{text}");
+                assert_eq!(is_csv, format_name.starts_with("CSV"), "{text}");
                 let found = verdicts(&recorded);
                 let first = first.get_or_insert_with(|| found.clone());
                 if found != *first || found.0 != expected {
@@ -218,16 +217,13 @@ fn verdicts_agree_across_formats_for_every_type_and_level() {
                         "{name}, {format_name}: got {found:?}, expected {expected:?} and {first:?}\n{text}"
                     ));
                 }
-                for level in found.1.keys() {
-                    *counts.entry((number, *level)).or_default().entry(format_name).or_default() += 1;
-                }
+                assert!(!found.1.is_empty(), "{name}, {format_name}: no level is defined");
+                *history_counts.entry((name, format_name)).or_default() += 1;
             }
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("FORMS.md");
-    if std::env::var("QUORATE_CHECKER_PAGE").is_ok_and(|asked| asked == "write") {
-        std::fs::write(&file, page(&counts)).expect("FORMS.md should be writable");
-    }
-    assert_eq!(std::fs::read_to_string(&file).expect("FORMS.md should be readable"), page(&counts));
+    assert!(history_counts.values().all(|count| *count == 2), "a format skipped one history: {history_counts:?}");
+    let tested = history_counts.into_keys().collect();
+    support_page::assert_section("Formats", &formats_section(&tested));
 }

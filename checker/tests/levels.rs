@@ -5,14 +5,15 @@
 //! every level defined for its type, so every cell of the level table gets that many.
 
 mod common;
+mod support_page;
 
 use std::collections::BTreeMap;
 
 use common::Random;
 use common::causality::{Causality, ReadSources, infer_reads_from, without_impossible_swaps};
-use common::cells::{calls, is_linearizable, is_sequential, is_sequential_per_key};
-use common::draw_cells::generate_for_types;
-use common::ends::is_final_state_valid;
+use common::final_state::is_final_state_valid;
+use common::generators::generate_for_types;
+use common::reference_models::{calls, is_linearizable, is_sequential, is_sequential_per_key};
 use quorate_checker::levels::{CheckMethod, Ladder, Level, LevelReport, Object, check_level, ladder, verify};
 use quorate_checker::{History, Kind, ModelKind, Options, Verdict, check_history, verify_all, write_jsonl};
 
@@ -310,9 +311,9 @@ fn undefined_level_error_lists_supported_levels() {
     }
 }
 
-/// Renders `LEVELS.md`, with the full level table.
-fn page() -> String {
-    let mut text = String::from(PAGE_HEADER);
+/// Renders the "Levels" section of the support page.
+fn levels_section() -> String {
+    let mut text = String::from(SECTION_HEADER);
     for level in Level::ALL {
         text.push_str(&format!(" {} |", level.name()));
     }
@@ -334,46 +335,34 @@ fn page() -> String {
         }
         text.push('\n');
     }
-    text.push_str(PAGE_FOOTER);
+    text.push_str(LEGEND);
     text
 }
 
-const PAGE_HEADER: &str = "# Levels\n\nThe table shows which levels are defined for each data type, and how each is checked. `-` means \
-     undefined; requesting such a\nlevel is an error (exit code 2). `tests/levels.rs` generates this page from the \
-     checker's own table; set\n`QUORATE_CHECKER_PAGE=write` to regenerate it.\n\n| |";
+const SECTION_HEADER: &str = "\
+Each cell names the check that decides a level. `-` means that the level is undefined for the data type; requesting it
+is an error (exit code 2). `checker/tests/levels.rs` compares each cell with brute force on 2,000 generated histories.
 
-const PAGE_FOOTER: &str = "\n`tests/levels.rs` tests every cell against its definition on 2,000 generated histories, half with one key \
-     and half with two;\n`QUORATE_CHECKER_HISTORIES` changes the number. The histories include equal times, unknown \
-     outcomes that take effect late or\nnever, failed operations, repeated values, reused client names and reads \
-     marked as final. An independent verifier checks every\nwitness order and every refutation, and rejects forged \
-     ones. It does not verify which writes a text read observed.\n\n- *real time*: a total order of each key that \
-     respects real time. It implies every level to its right, for any data type.\n- *total order*: one order across \
-     all keys that respects each client's program order, and nothing else. Near-linear for\n  \
-     grow-only sets whose elements are added once; otherwise a budgeted search.\n- *order per key*: the same for \
-     each key separately. Near-linear for registers, texts and grow-only sets.\n- *reads-from*: a register read \
-     observes one write, a text read the write it starts with and every later append, and a read of\n  \
-     a grow-only set the add of each element. Every write that causally precedes a read (through sessions and \
-     reads-from) must be\n  \
-     in its result, or be overwritten by a write that is. The appends in a text must also respect causal order. A \
-     set has no\n  \
-     overwrites, so monotonic reads return supersets. If a result could come from more than one write, these levels \
-     are unknown,\n  \
-     unless a stronger level holds or a weaker one is violated.\n- *origin*: no read returns a value that no \
-     operation could have produced. Such a value violates every level.\n- *final reads*: in addition, the final \
-     reads of a key contain everything that must be present and nothing that must be absent.\n  \
-     Final reads are those marked in the history (`:final?`), or else each client's last read that began after all \
-     acknowledged\n  \
-     writes of the key completed. If there are none, the level is unknown. Final reads rely on real time, so a \
-     linearizable history\n  \
-     always passes, but a sequentially consistent one may not.\n- *total queue*: every enqueue acknowledged before \
-     the last drain began was delivered, and nothing else was. Without a completed\n  \
-     drain, the remaining contents are unknown.\n";
+| data type |";
+
+const LEGEND: &str = "
+- **real time**: each key has a valid order of operations that respects real time. This implies every other level.
+- **total order**: one valid order across all keys respects each client's program order. Near-linear for grow-only sets
+  whose elements are added once; otherwise a search within the budget.
+- **order per key**: the same for each key separately. Near-linear for registers, texts and grow-only sets.
+- **reads-from**: each read is matched to the writes that it observed. A write that must precede the read, through
+  program order and reads-from, must be in its result or be overwritten by a write that is. If a result could come from
+  several writes, the verdict is unknown, unless a stronger level holds or a weaker one is violated.
+- **origin**: no read returns a value that no operation could have produced. Such a value violates every level.
+- **final reads**: as origin, and the final reads of a key contain everything that must be present and nothing that must
+  be absent. Final reads are those marked `:final?`, or else each client's last read that began after all acknowledged
+  writes of the key completed. Without one, the verdict is unknown. This check uses real time, so a sequentially
+  consistent history can fail it.
+- **total queue**: every enqueue acknowledged before the last drain began was delivered, and every delivered element was
+  enqueued. Without a completed drain, the remaining contents are unknown.
+";
 
 #[test]
-fn levels_page_matches_the_table() {
-    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("LEVELS.md");
-    if std::env::var("QUORATE_CHECKER_PAGE").is_ok_and(|model_kind| model_kind == "write") {
-        std::fs::write(&file, page()).expect("LEVELS.md should be writable");
-    }
-    assert_eq!(std::fs::read_to_string(&file).expect("LEVELS.md should be readable"), page());
+fn support_page_matches_the_level_table() {
+    support_page::assert_section("Levels", &levels_section());
 }

@@ -140,7 +140,7 @@ fn reading_and_checking_share_the_memory_budget() {
 #[test]
 fn buffered_text_and_parsed_events_count_toward_budget() {
     let dir = TempDir::new("whole");
-    let noise = "INFO  jepsen.core - nothing that anybody asked\n".repeat(10_000);
+    let noise = "INFO  jepsen.core - a line that is not an event\n".repeat(10_000);
     let log = "jepsen.util - 0 :invoke :write 1\njepsen.util - 0 :ok :write 1\n".to_string() + &noise;
     let log = dir.source("log", log);
     assert!(is_out_of_memory(&run_with_budget(&log, 400_000)));

@@ -288,9 +288,9 @@ fn read_without_value_or_at_eventual_level_is_never_illegal() {
     let value = |text: &str| Value::text(text);
     for (level, result, legal) in [
         (Level::Unspecified, Value::Any, true),
-        (Level::One, value("nobody wrote this"), true),
-        (Level::Quorum, value("nobody wrote this"), false),
-        (Level::Unspecified, value("nobody wrote this"), false),
+        (Level::One, value("never written"), true),
+        (Level::Quorum, value("never written"), false),
+        (Level::Unspecified, value("never written"), false),
     ] {
         let mut online = Online::new(&Options::default());
         let read = Operation::new(ClientId(0), KeyId(0), Kind::Read, result, 0, 1).at_level(level);

@@ -188,21 +188,21 @@ fn parse_error_reports_line_and_reason() {
         ("{\"p\":\"a\",\"f\":\"cas\",\"to\":1,\"inv\":0,\"ret\":1}", None, 1, "\"from\""),
         ("{\"quorate_history\":2}", None, 1, "version 2"),
         (&format!("{open}\n{open}"), None, 2, "already has an open operation"),
-        ("{\"p\":\"a\",\"ret\":1,\"r\":\"ok\"}", None, 1, "has no op"),
+        ("{\"p\":\"a\",\"ret\":1,\"r\":\"ok\"}", None, 1, "has no open operation"),
         ("{:process 0, :type :invoke, :f :jump, :value []}", None, 1, ":jump"),
-        ("{:process 0, :type :ok, :f :read, :value 1}", None, 1, "has no op"),
-        ("{:process 0, :type :invoke, :f :read}\n\n{:process 0 :type", None, 3, "missing at the end"),
+        ("{:process 0, :type :ok, :f :read, :value 1}", None, 1, "has no open operation"),
+        ("{:process 0, :type :invoke, :f :read}\n\n{:process 0 :type", None, 3, "the closing '}' is missing"),
         ("{:process 0, :type :invoke, :f :cas, :value 3}\n{:process 0, :type :ok, :f :cas, :value 3}", None, 1, "pair"),
         ("{:process 0, :type :invoke, :f :cas}", None, 1, "pair"),
         ("INFO  jepsen.util - 0 :invoke :jump nil", None, 1, ":jump"),
         ("op,value,invoke,return\nget,x,1,0\n", None, 2, "returns before"),
         ("op,invoke\n", None, 1, "no column \"return\""),
         ("op,invoke,return,colour\n", None, 1, "colour"),
-        ("op,invoke,return\nget,1\n", None, 2, "2 fields where 3"),
-        ("op,value,invoke,return\nget,1,x,2\n", None, 2, "no time"),
+        ("op,invoke,return\nget,1\n", None, 2, "has 2 fields, but there are 3 columns"),
+        ("op,value,invoke,return\nget,1,x,2\n", None, 2, "not a valid time"),
         ("op,invoke,return\nget,\"1,2\n", None, 2, "not closed"),
-        ("what is this", None, 1, "no history"),
-        ("nothing here", Some(Format::JepsenLog), 1, "no event"),
+        ("what is this", None, 1, "not a history"),
+        ("nothing here", Some(Format::JepsenLog), 1, "no events"),
     ];
     for (text, format, line, reason) in cases {
         match read(text.as_bytes(), format, None) {
@@ -341,7 +341,7 @@ fn final_state_is_checked_from_replica_dumps() {
     assert!(findings("{\"n\":\"n1\",\"k\":\"q\",\"vs\":[]}", last).contains("was lost"));
     let siblings = Conflicts::Siblings;
     assert_eq!(findings("{\"n\":\"n1\",\"k\":\"x\",\"vs\":[\"2\",\"3\"]}", siblings), "");
-    assert!(findings("{\"n\":\"n1\",\"k\":\"x\",\"vs\":[\"2\"]}", siblings).contains("wrote x = 3"));
+    assert!(findings("{\"n\":\"n1\",\"k\":\"x\",\"vs\":[\"2\"]}", siblings).contains("wrote key x = 3"));
     assert!(Dump::read("{\"k\":1}".as_bytes()).is_err());
     // Timed dumps show when the replicas reached their final state. The last write completed at time 7.
     let after = |lines: &str| {

@@ -88,7 +88,10 @@ fn appends_of_one_transaction_are_read_in_order_without_gaps() {
     }
     let (_, report) = check(&[Tx::info(0, 0, "ax1 ax2"), Tx::ok(1, 10, 20, "rx21")]);
     let mut descriptions = report.findings.iter().map(|finding| finding.words.as_str());
-    assert_eq!(descriptions.next_back(), Some("line 2 read 2 in x without 1 before it, but line 1 appended 1 first"));
+    assert_eq!(
+        descriptions.next_back(),
+        Some("line 2 read 2 in key x without 1 before it, but line 1 appended 1 first")
+    );
     let (_, report) = check(&[Tx::ok(0, 0, 5, "ax1 ax2"), Tx::ok(1, 10, 20, "rx12")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
 }
@@ -100,7 +103,7 @@ fn observing_a_failed_transaction_is_an_aborted_read() {
     let (_, report) = check(&[Tx::fail(0, 0, 5, "ax1"), Tx::ok(1, 10, 20, "rx1")]);
     assert_eq!(names(&report), ["G1a"]);
     assert_eq!(strongest(&report), ["strict-read-uncommitted"]);
-    assert!(report.findings[0].words.contains("line 2 read 1 in x, but line 1, which wrote it, failed"));
+    assert!(report.findings[0].words.contains("line 2 read 1 in key x, but line 1, which wrote it, failed"));
 }
 
 /// Uses enough transactions that auxiliary nodes replace the pairwise edges: readers of the initial x, writers of x,
@@ -144,8 +147,8 @@ fn edge_description_has_lines_and_evidence() {
     let edges = &report.findings[0].edges;
     let descriptions: Vec<&str> = edges.iter().map(|edge| edge.words.as_str()).collect();
     assert_eq!(descriptions.len(), 2);
-    assert!(descriptions.contains(&"line 2 read y without 1, which line 1 appended"), "{descriptions:?}");
-    let overwrite = "line 1 appended 1 to x and line 2 appended 2 later, as the read on line 3 shows";
+    assert!(descriptions.contains(&"line 2 read key y without 1, which line 1 appended"), "{descriptions:?}");
+    let overwrite = "line 1 appended 1 to key x and line 2 appended 2 later, as the read on line 3 shows";
     assert!(descriptions.contains(&overwrite), "{descriptions:?}");
 }
 

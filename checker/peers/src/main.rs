@@ -22,27 +22,27 @@ use std::time::{Duration, Instant};
 use quorate_checker::{Options, Recorded, Report, Verdict, check_history, minimize, read, verify_all};
 
 /// Timeout for the peer checker.
-const PEER_TIME_MAX: Duration = Duration::from_secs(15);
+const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Our checker's result and timings for one history.
 struct TimedCheck {
     recorded: Recorded,
     options: Options,
     report: Report,
-    read: Duration,
-    judged: Duration,
+    read_time: Duration,
+    check_time: Duration,
 }
 
-fn ours(path: &Path, certificates: bool) -> Result<TimedCheck, String> {
+fn timed_check(path: &Path, certificates: bool) -> Result<TimedCheck, String> {
     let name = path.display();
-    let begun = Instant::now();
+    let started = Instant::now();
     let file = std::fs::File::open(path).map_err(|error| format!("{name}: {error}"))?;
     let recorded = read(file, None, None).map_err(|error| format!("{name}: {error}"))?;
-    let read = begun.elapsed();
-    let begun = Instant::now();
+    let read_time = started.elapsed();
+    let started = Instant::now();
     let options = Options { certificates, ..recorded.options() };
     let report = check_history(&recorded.history, &options);
-    Ok(TimedCheck { recorded, options, report, read, judged: begun.elapsed() })
+    Ok(TimedCheck { recorded, options, report, read_time, check_time: started.elapsed() })
 }
 
 fn milliseconds(time: Duration) -> f64 {
@@ -51,65 +51,66 @@ fn milliseconds(time: Duration) -> f64 {
 
 /// Checks one file with both checkers. Returns whether the verdicts are compatible.
 fn compare(path: &Path) -> Result<bool, String> {
-    let TimedCheck { recorded, options, report, read, judged } = ours(path, false)?;
+    let TimedCheck { recorded, options, report, read_time, check_time } = timed_check(path, false)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let ours = report.verdict;
     print!("{name:<14} {:>8} operations  {:<9}", recorded.history.len(), ours.name());
-    print!(" read {:>9.3} ms, checked {:>9.3} ms", milliseconds(read), milliseconds(judged));
-    let Some(parts) = model::parts(&recorded.history, &options) else {
+    print!(" read {:>9.3} ms, checked {:>9.3} ms", milliseconds(read_time), milliseconds(check_time));
+    let Some(keys) = model::operations_by_key(&recorded.history, &options) else {
         println!("  peer: unsupported model");
         return Ok(true);
     };
-    let begun = Instant::now();
-    let peer = model::judge(&parts, PEER_TIME_MAX);
-    let took = begun.elapsed();
+    let started = Instant::now();
+    let peer = model::check(&keys, PEER_TIMEOUT);
+    let elapsed = started.elapsed();
     println!(
         "  peer {:<9} {:>9.1} ms, {:.0}x our check time, {:.0}x our read and check time",
         peer.name(),
-        milliseconds(took),
-        took.as_secs_f64() / judged.as_secs_f64(),
-        took.as_secs_f64() / (read + judged).as_secs_f64()
+        milliseconds(elapsed),
+        elapsed.as_secs_f64() / check_time.as_secs_f64(),
+        elapsed.as_secs_f64() / (read_time + check_time).as_secs_f64()
     );
     Ok(ours == peer || ours == Verdict::Unknown || peer == Verdict::Unknown)
 }
 
 fn compare_all(paths: &[PathBuf]) -> Result<(), String> {
-    let mut wrong = 0;
+    let mut mismatches = 0;
     for path in paths {
-        wrong += usize::from(!compare(path)?);
+        mismatches += usize::from(!compare(path)?);
     }
-    if wrong == 0 { Ok(()) } else { Err(format!("the verdicts differ on {wrong} files")) }
+    if mismatches == 0 { Ok(()) } else { Err(format!("the verdicts differ on {mismatches} files")) }
 }
 
 fn verdicts() -> Result<(), String> {
-    let histories = peer_files()?.join("test_data");
-    let (mut all, mut wrong, mut verified) = (0, 0, 0);
-    let (mut ours_took, mut longest) = (Duration::ZERO, Duration::ZERO);
+    let histories = peer_package_dir()?.join("test_data");
+    let (mut checked, mut mismatches, mut verified) = (0, 0, 0);
+    let (mut total, mut longest) = (Duration::ZERO, Duration::ZERO);
     for (file, published) in published::verdicts() {
-        let TimedCheck { recorded, options, mut report, read, judged } = ours(&histories.join(&file), true)?;
-        let took = read + judged;
-        (all, ours_took, longest) = (all + 1, ours_took + took, longest.max(took));
+        let TimedCheck { recorded, options, mut report, read_time, check_time } =
+            timed_check(&histories.join(&file), true)?;
+        let elapsed = read_time + check_time;
+        (checked, total, longest) = (checked + 1, total + elapsed, longest.max(elapsed));
         if report.verdict != published {
-            wrong += 1;
+            mismatches += 1;
             println!("{file}: our verdict is {}, the published verdict is {}", report.verdict.name(), published.name());
         }
         report.keys.iter_mut().for_each(|key| minimize(&recorded.history, key, &options));
         match verify_all(&recorded.history, &report, &options) {
-            Ok(held) => verified += held,
-            Err((key, refusal)) => return Err(format!("{file}: key {}: {refusal}", recorded.history.key_name(key))),
+            Ok(count) => verified += count,
+            Err((key, error)) => return Err(format!("{file}: key {}: {error}", recorded.history.key_name(key))),
         }
     }
     println!(
-        "{all} histories with a published verdict, {wrong} mismatches, {verified} key certificates verified; read \
-         and checked in {:.1} ms, longest {:.2} ms",
-        milliseconds(ours_took),
+        "{checked} histories with a published verdict, {mismatches} mismatches, {verified} key certificates \
+         verified; read and checked in {:.1} ms, longest {:.2} ms",
+        milliseconds(total),
         milliseconds(longest)
     );
-    if wrong == 0 { Ok(()) } else { Err(format!("{wrong} verdicts differ")) }
+    if mismatches == 0 { Ok(()) } else { Err(format!("{mismatches} verdicts differ")) }
 }
 
 /// Returns the directory of the peer's package.
-fn peer_files() -> Result<PathBuf, String> {
+fn peer_package_dir() -> Result<PathBuf, String> {
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     let cargo = std::env::var_os("CARGO").unwrap_or("cargo".into());
     let output = Command::new(cargo)
@@ -129,10 +130,10 @@ fn peer_files() -> Result<PathBuf, String> {
 }
 
 fn main() -> ExitCode {
-    let mut given = std::env::args_os().skip(1);
-    let what = given.next().unwrap_or_default();
-    let paths: Vec<PathBuf> = given.map(PathBuf::from).collect();
-    let done = match what.to_str() {
+    let mut arguments = std::env::args_os().skip(1);
+    let command = arguments.next().unwrap_or_default();
+    let paths: Vec<PathBuf> = arguments.map(PathBuf::from).collect();
+    let result = match command.to_str() {
         Some("verdicts") if paths.is_empty() => verdicts(),
         Some("compare") if !paths.is_empty() => compare_all(&paths),
         _ => {
@@ -140,10 +141,10 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => {
-            eprintln!("peers: {problem}");
+        Err(error) => {
+            eprintln!("peers: {error}");
             ExitCode::FAILURE
         }
     }

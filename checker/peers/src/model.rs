@@ -21,26 +21,29 @@ pub enum Call {
 pub struct Register;
 
 impl Model for Register {
-    type State = Text;
+    type State = State;
     type Op = Call;
     type Metadata = ();
 
-    fn init() -> Text {
-        Text(Value::Absent)
+    fn init() -> State {
+        State(Value::Absent)
     }
 
-    fn step(state: &Text, call: &Call) -> (bool, Text) {
-        let holds = |value: &Value| state.0 == *value;
+    fn step(state: &State, call: &Call) -> (bool, State) {
+        let equals = |value: &Value| state.0 == *value;
         match call {
-            Call::Init(value) | Call::Write(value) => (true, Text(value.clone())),
-            Call::Read(value) => (holds(value), state.clone()),
+            Call::Init(value) | Call::Write(value) => (true, State(value.clone())),
+            Call::Read(value) => (equals(value), state.clone()),
             Call::Append(value) => {
                 let texts = [&state.0, value].map(|value| value.as_bytes().unwrap_or_default());
-                (true, Text(Value::bytes(&texts.concat())))
+                (true, State(Value::bytes(&texts.concat())))
             }
             Call::Swap(from, to, swapped) => {
-                let fits = holds(from);
-                (swapped.is_none_or(|swapped| swapped == fits), if fits { Text(to.clone()) } else { state.clone() })
+                let matches = equals(from);
+                (
+                    swapped.is_none_or(|swapped| swapped == matches),
+                    if matches { State(to.clone()) } else { state.clone() },
+                )
             }
         }
     }
@@ -48,14 +51,14 @@ impl Model for Register {
 
 /// The state of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Text(Value);
+pub struct State(Value);
 
 /// Converts the operations of each key. Returns `None` if any operation is unsupported.
-pub fn parts(history: &History, options: &Options) -> Option<Vec<Vec<Operation<Register>>>> {
+pub fn operations_by_key(history: &History, options: &Options) -> Option<Vec<Vec<Operation<Register>>>> {
     let by_key = history.by_key();
-    let mut parts = Vec::with_capacity(by_key.keys());
+    let mut keys = Vec::with_capacity(by_key.keys());
     for key in 0..by_key.keys() as u32 {
-        let mut part = Vec::new();
+        let mut operations = Vec::new();
         for id in by_key.of(quorate_checker::KeyId(key)) {
             let operation = history.operation(*id);
             let value = operation.value.clone();
@@ -72,23 +75,29 @@ pub fn parts(history: &History, options: &Options) -> Option<Vec<Vec<Operation<R
                 _ => return None,
             };
             let (call_time, return_time) = (operation.invoke, operation.end());
-            part.push(Operation { client_id: None, call_time, return_time, op, metadata: None });
+            operations.push(Operation { client_id: None, call_time, return_time, op, metadata: None });
         }
         if !options.init.is_absent() {
-            let first = part.iter().map(|operation| operation.call_time).min().unwrap_or_default();
+            let first = operations.iter().map(|operation| operation.call_time).min().unwrap_or_default();
             let op = Call::Init(options.init.clone());
-            part.push(Operation { client_id: None, call_time: first - 2, return_time: first - 1, op, metadata: None });
+            operations.push(Operation {
+                client_id: None,
+                call_time: first - 2,
+                return_time: first - 1,
+                op,
+                metadata: None,
+            });
         }
-        parts.push(part);
+        keys.push(operations);
     }
-    Some(parts)
+    Some(keys)
 }
 
 /// Returns the peer's verdict. Keys are small, so they are checked sequentially, stopping at the first violation.
-pub fn judge(parts: &[Vec<Operation<Register>>], time_max: Duration) -> Verdict {
+pub fn check(keys: &[Vec<Operation<Register>>], timeout: Duration) -> Verdict {
     let mut worst = Verdict::Ok;
-    for part in parts {
-        match check_operations_timeout::<Register>(part, time_max) {
+    for operations in keys {
+        match check_operations_timeout::<Register>(operations, timeout) {
             CheckResult::Ok => {}
             CheckResult::Unknown => worst = Verdict::Unknown,
             CheckResult::Illegal => return Verdict::Violation,

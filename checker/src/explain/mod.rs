@@ -20,13 +20,13 @@ pub(crate) fn client_label(history: &History, client: ClientId) -> String {
     if is_number { format!("client {name}") } else { name.to_string() }
 }
 
-/// Describes an operation, for example `c2 read reg/k3 → v4 at 1.902s`.
+/// Describes an operation, for example `c2 read key reg/k3 → v4 at 1.902s`.
 pub fn describe(history: &History, id: OperationId) -> String {
     let operation = history.operation(id);
     let clock = history.clock();
     let (client, key) = (client_label(history, operation.client), history.key_name(operation.key));
-    // In a history of a single object, the key name may be empty.
-    let key_phrase = |word: &str| if key.is_empty() { String::new() } else { format!("{word} {key}") };
+    // The word "key" keeps a numeric key from being mistaken for a value. A single object may have no key name.
+    let key_phrase = |word: &str| if key.is_empty() { String::new() } else { format!("{word} key {key}") };
     let key = key_phrase("");
     let value = &operation.value;
     let action = match operation.kind {

@@ -150,15 +150,11 @@ pub(crate) fn lock_conflict(
     [acquire, release]: [OperationId; 2],
     other: OperationId,
 ) -> String {
-    let token = |id: OperationId| &history.operation(id).value;
     if anomaly == Anomaly::TokenBack {
         return format!(
-            "{} with token {}, and {} with token {}, but the tokens do not increase in the order in which the lock \
-             was held",
+            "{}, and {}, but the tokens do not increase in the order in which the lock was held",
             describe(history, acquire),
-            token(acquire),
-            describe(history, other),
-            token(other)
+            describe(history, other)
         );
     }
     let until = match release {

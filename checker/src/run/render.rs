@@ -97,7 +97,7 @@ impl HistoryView<'_> {
         }
         self.write_search_reasons(&mut text);
         for key in self.report.keys.iter().filter(|key| !key.told.is_empty()).take(SHOWN_MAX) {
-            let _ = writeln!(text, "  {}", key.told.join("; "));
+            let _ = writeln!(text, "  {}{}", key_prefix(self.history, key.key), key.told.join("; "));
         }
         let versions = count_keys(report, |key| key.identity == Identity::Version);
         if versions > 0 {

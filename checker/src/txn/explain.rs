@@ -236,19 +236,19 @@ fn describe_edge(
     let clock = history.clock();
     match evidence {
         Evidence::Appended { key, first, then, read } => format!(
-            "{one} appended {first} to {key} and {other} appended {then} later, as the read on {} shows",
+            "{one} appended {first} to key {key} and {other} appended {then} later, as the read on {} shows",
             transaction_name(history, *read)
         ),
-        Evidence::Saw { key, value } => format!("{one} wrote {value} to {key}, and {other} read it"),
-        Evidence::Missed { key, value } => format!("{one} read {key} without {value}, which {other} appended"),
+        Evidence::Saw { key, value } => format!("{one} wrote {value} to key {key}, and {other} read it"),
+        Evidence::Missed { key, value } => format!("{one} read key {key} without {value}, which {other} appended"),
         Evidence::SawInitial { key, written } => {
-            format!("{one} read the initial value of {key}, and {other} wrote {written} to it")
+            format!("{one} read the initial value of key {key}, and {other} wrote {written} to it")
         }
         Evidence::SawReplaced { key, value, written } => {
-            format!("{one} read {key} = {value}, and {other} read the same value and overwrote it with {written}")
+            format!("{one} read key {key} = {value}, and {other} read the same value and overwrote it with {written}")
         }
         Evidence::Assumed { key, before, after, earlier, later } => format!(
-            "{one} {} {key} = {before}, and {other} wrote the later version {after}: {} observed {before} before {} \
+            "{one} {} key {key} = {before}, and {other} wrote the later version {after}: {} observed {before} before {} \
              observed {after}",
             if dependency == Dependency::Ww { "wrote" } else { "read" },
             transaction_name(history, *earlier),
@@ -273,21 +273,21 @@ pub(crate) fn direct_finding(history: &History, found: &DirectAnomaly) -> Findin
     let value = |number: usize| found.values.get(number).map_or_else(String::new, abbreviate);
     let key = &found.key;
     let description = match found.shape {
-        Shape::NeverWritten => format!("{} read {} in {key}, but that value was never written", at(0), value(0)),
+        Shape::NeverWritten => format!("{} read {} in key {key}, but that value was never written", at(0), value(0)),
         Shape::DuplicateElements => {
-            format!("{} read {} in {key} more than once, but it was appended at most once", at(0), value(0))
+            format!("{} read {} in key {key} more than once, but it was appended at most once", at(0), value(0))
         }
-        Shape::G1a => format!("{} read {} in {key}, but {}, which wrote it, failed", at(0), value(0), at(1)),
+        Shape::G1a => format!("{} read {} in key {key}, but {}, which wrote it, failed", at(0), value(0), at(1)),
         Shape::G1b => {
             format!(
-                "{} read an intermediate state of {key}: {} wrote {} and then wrote the key again",
+                "{} read an intermediate state of key {key}: {} wrote {} and then wrote that key again",
                 at(0),
                 at(1),
                 value(0)
             )
         }
         Shape::DirtyUpdate => format!(
-            "{} appended {} to {key} after {}, which was appended by the failed {}: the read on {} shows both",
+            "{} appended {} to key {key} after {}, which was appended by the failed {}: the read on {} shows both",
             at(2),
             value(1),
             value(0),
@@ -295,15 +295,15 @@ pub(crate) fn direct_finding(history: &History, found: &DirectAnomaly) -> Findin
             at(0)
         ),
         Shape::IncompatibleOrder => format!(
-            "{} read {key} = {}, and {} read {}: neither is a prefix of the other",
+            "{} read key {key} = {}, and {} read {}: neither is a prefix of the other",
             at(0),
             value(0),
             at(1),
             value(1)
         ),
-        Shape::FutureRead => format!("{} read {} in {key} before writing that value itself", at(0), value(0)),
+        Shape::FutureRead => format!("{} read {} in key {key} before writing that value itself", at(0), value(0)),
         Shape::Internal if names.len() > 1 => format!(
-            "{} read {} in {key} without {} before it, but {} appended {} first",
+            "{} read {} in key {key} without {} before it, but {} appended {} first",
             at(0),
             value(1),
             value(0),
@@ -311,13 +311,17 @@ pub(crate) fn direct_finding(history: &History, found: &DirectAnomaly) -> Findin
             value(0)
         ),
         Shape::Internal => {
-            format!("{} read {key} = {}, which contradicts its own earlier read or write of that key", at(0), value(0))
+            format!(
+                "{} read key {key} = {}, which contradicts its own earlier read or write of that key",
+                at(0),
+                value(0)
+            )
         }
         Shape::LostUpdate => {
-            format!("{} and {} both read {key} = {} and then both wrote {key}", at(0), at(1), value(0))
+            format!("{} and {} both read key {key} = {} and then both wrote it", at(0), at(1), value(0))
         }
         Shape::CyclicVersions => {
-            format!("{key} has no valid version order: {} and {} must each precede the other", value(0), value(1))
+            format!("key {key} has no valid version order: {} and {} must each precede the other", value(0), value(1))
         }
         Shape::G0 | Shape::G1c | Shape::GSingle | Shape::GNonadjacent | Shape::G2Item => String::new(),
     };

@@ -91,8 +91,8 @@ impl VersionOrder {
         {
             all.entry((access.entry_version, access.exit_version)).or_insert((access.txn, access.txn));
         }
-        if let Some(circle) = version_cycle(&all, meter)? {
-            anomalies.list.push(cyclic_versions_anomaly(parsed, key, &circle, &all));
+        if let Some(cycle) = version_cycle(&all, meter)? {
+            anomalies.list.push(cyclic_versions_anomaly(parsed, key, &cycle, &all));
             return Ok(());
         }
         let mut readers: Vec<(u32, u32)> = Vec::new();

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use quorate_checker::levels::{Level, Object};
 use quorate_checker::{Kind, Operation, Outcome, Value};
 
-use super::cells::{ModelState, apply, initial, is_program_order, items, text};
+use super::reference_models::{ModelState, apply, initial, is_program_order, items, text};
 
 /// For each call, the indices of the calls it read from.
 type ReadsFrom = Vec<Vec<usize>>;

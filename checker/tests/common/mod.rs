@@ -3,10 +3,10 @@
 #![allow(dead_code)]
 
 pub(crate) mod causality;
-pub(crate) mod cells;
-pub(crate) mod draw_cells;
-pub(crate) mod ends;
+pub(crate) mod final_state;
+pub(crate) mod generators;
 pub(crate) mod objects;
+pub(crate) mod reference_models;
 
 use quorate_checker::{FailedCas, History, Kind, NEVER, Operation, OperationId, Outcome, Value};
 

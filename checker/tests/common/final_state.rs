@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_checker::levels::Object;
 use quorate_checker::{Kind, Operation, Outcome, Value};
 
-use super::cells::{items, number};
+use super::reference_models::{items, number};
 
 /// Returns whether one key's final state is valid, or `None` if the history does not decide it.
 pub(crate) fn is_final_state_valid(object: Object, key: u32, calls: &[Operation]) -> Option<bool> {

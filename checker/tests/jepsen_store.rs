@@ -42,7 +42,7 @@ fn corrupted_byte_is_detected_or_harmless() {
         damaged[at] ^= 1 << (at % 8);
         match recorded(&damaged) {
             Ok(read) => assert_eq!(read.history.operations(), history.operations(), "byte {at}"),
-            Err(error) => detected += usize::from(error.contains("the block at byte ") && error.contains("damaged")),
+            Err(error) => detected += usize::from(error.contains(", block at byte ") && error.contains("damaged")),
         }
     }
     assert!(detected > original.len() / 3, "{detected}");
@@ -56,7 +56,7 @@ fn truncated_file_yields_a_prefix_and_a_note() {
     let mut longest = 0;
     for len in (18..original.len()).rev().step_by(3) {
         let read = recorded(&original[..len]).unwrap_or_else(|error| panic!("{len}: {error}"));
-        assert!(read.notes.iter().any(|note| note.contains("cut off")), "{len}: {:?}", read.notes);
+        assert!(read.notes.iter().any(|note| note.contains("the test was interrupted")), "{len}: {:?}", read.notes);
         for (recovered, original) in read.history.operations().iter().zip(history.operations()) {
             assert_eq!(
                 (recovered.line, &recovered.kind, recovered.invoke),
