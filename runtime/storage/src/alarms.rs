@@ -188,14 +188,14 @@ mod tests {
     fn alarm_is_raised_once_and_cleared_by_kind() {
         let alarms = Alarms::default();
         let table = Path::new("tree/tables/7");
-        assert!(alarms.raise(AlarmKind::Damaged, table, Some(4_096), "its checksum does not fit"));
+        assert!(alarms.raise(AlarmKind::Damaged, table, Some(4_096), "checksum mismatch"));
         assert!(!alarms.raise(AlarmKind::Damaged, table, None, "again"));
         assert!(alarms.raise(AlarmKind::WritingStopped, table, None, "Input/output error"));
         assert!(!alarms.raise(AlarmKind::WritingStopped, Path::new("log"), None, "Input/output error"));
         assert_eq!(alarms.active()[0].kind, AlarmKind::WritingStopped, "the most severe alarm comes first");
         let text = alarms.active()[1].to_string();
         assert!(
-            text.starts_with("tree/tables/7 at byte 4096: its checksum does not fit; requests for the unreadable data"),
+            text.starts_with("tree/tables/7 at byte 4096: checksum mismatch; requests for the unreadable data"),
             "{text}"
         );
         alarms.clear(AlarmKind::Damaged);

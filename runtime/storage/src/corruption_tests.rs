@@ -160,7 +160,7 @@ fn scrub_detects_corruption_and_store_keeps_running() {
         std::thread::sleep(Duration::from_millis(10));
     }
     let alarm_text = rig.alarms.active()[0].to_string();
-    assert!(alarm_text.contains("tree/tables/") && alarm_text.contains("its checksum does not fit"), "{alarm_text}");
+    assert!(alarm_text.contains("tree/tables/") && alarm_text.contains("checksum mismatch"), "{alarm_text}");
     // Flushes and compactions continue despite the corrupt table.
     for round in 61..=90u64 {
         (1_000..1_000 + KEYS).for_each(|name| rig.put(name, round * KEYS + name));

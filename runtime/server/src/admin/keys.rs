@@ -196,7 +196,7 @@ fn rejection_response(message: &str) -> Response {
     match message.split(' ').next() {
         Some("NOAUTH" | "WRONGPASS") => challenge(format!("{message}\n")),
         _ if message.starts_with("ERR max number") => retry_later(format!("{message}\n")),
-        Some("ERR" | "LEVEL" | "SIBLINGS") => (StatusCode::BAD_REQUEST, format!("{message}\n")).into_response(),
+        Some("ERR" | "LEVEL") => (StatusCode::BAD_REQUEST, format!("{message}\n")).into_response(),
         Some(_) | None => retry_later(format!("{message}\n")),
     }
 }
@@ -246,7 +246,7 @@ mod tests {
     fn transient_errors_map_to_503_and_permanent_ones_to_4xx() {
         for (message, code) in [
             ("ERR unknown option", 400),
-            ("LEVEL 4 copies", 400),
+            ("LEVEL 4 replicas", 400),
             ("ERR max number of clients reached", 503),
             ("TRYAGAIN", 503),
             ("CLUSTERDOWN", 503),

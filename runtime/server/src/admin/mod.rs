@@ -20,7 +20,7 @@
 //! 503.
 //!
 //! `/livez`, `/readyz` and `/metrics` need no authentication. The other paths are available only from the local machine
-//! or with the admin token (`gate`).
+//! or with the admin token (`auth`).
 //!
 //! A new connection is always served, however many other connections are open (`connections`).
 //!
@@ -250,8 +250,8 @@ async fn readyz(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
         (true, Some(problem)) if is_ok => format!("degraded: {problem}"),
         (true, Some(problem)) => format!("no quorum: {problem}"),
     };
-    if let Some(reason) = status.metrics.fence_reason() {
-        writeln!(text, "this node is fenced: {reason}").expect(STRING_WRITE_IS_INFALLIBLE);
+    if let Some(condition) = status.metrics.not_serving() {
+        writeln!(text, "this node is {condition}").expect(STRING_WRITE_IS_INFALLIBLE);
     }
     writeln!(text, "{summary}").expect(STRING_WRITE_IS_INFALLIBLE);
     (code, text).into_response()

@@ -11,7 +11,6 @@ use crate::join_request::JoinRequest;
 use crate::observe::health::{Health, ReplicationStatus};
 use crate::observe::load::{LatencySummary, merge_samples};
 use crate::observe::log_tail::log_tail;
-use crate::observe::metrics::NodeState;
 use crate::view::ClusterView;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
@@ -113,8 +112,7 @@ fn node(status: &Status, health: &Health) -> Value {
         health.disk.iter().map(|alarm| format!("{}: {alarm}", alarm.kind.label())).collect();
     problems
         .extend(health.clock.iter().map(|reason| format!("clock: {reason}; new writes in lww keyspaces are rejected")));
-    let fence_reason = metrics.fence_reason().filter(|_| metrics.node_state() == NodeState::Blank);
-    problems.extend(fence_reason.map(|reason| format!("fenced: {reason}")));
+    problems.extend(metrics.not_serving().map(|condition| condition.to_string()));
     if !status.is_alive(Instant::now()) {
         problems.push("stalled: the event loop has made no progress for 5 s".to_owned());
     }

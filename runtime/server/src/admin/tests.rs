@@ -86,6 +86,20 @@ fn fenced_node_reports_the_reason() {
 }
 
 #[test]
+fn joining_node_is_not_called_fenced() {
+    let Fixture { status, metrics, .. } = fixture();
+    status.set_storage_open();
+    metrics.epoch.set(1);
+    metrics.set_node_state(NodeState::Blank);
+    metrics.set_joining_reason("it awaits admission".to_owned());
+    let body = http_get(&status, "/readyz").1;
+    assert_eq!(body, "[-]joined failed\nthis node is not serving yet: it awaits admission\nnot ready\n");
+    assert_eq!(metrics.summary("n1", &metrics.health()).1, "n1 is not serving yet: it awaits admission");
+    metrics.set_node_state(NodeState::Ready);
+    assert_eq!(http_get(&status, "/readyz").1, "ok\n", "the reason no longer applies after admission");
+}
+
+#[test]
 fn unreachable_members_leave_node_ready_but_degraded() {
     let Fixture { status, metrics, .. } = fixture();
     status.set_storage_open();

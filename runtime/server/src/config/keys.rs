@@ -96,7 +96,7 @@ sections! {
         /// Directory for all durable state of this node. A relative path in a configuration file is relative to that
         /// file's directory.
         data_dir: String = "./data".to_owned(), NonEmptyString("set it to a directory");
-        /// Region of a node that joins through cluster.seeds. A node with a [[member]] entry sets its region there.
+        /// Region of a node that joins through cluster.seeds. A node with a `[[member]]` entry sets its region there.
         region: String = String::new();
         /// Zone, within its region, of a node that joins through cluster.seeds.
         zone: String = String::new();
@@ -132,7 +132,7 @@ sections! {
         /// Whether to initialize an empty data directory as a member of a new cluster. Use it only for the first start
         /// of a new cluster: a member that lost its disk must not be bootstrapped again.
         bootstrap: bool = false;
-        /// Comma-separated peer addresses of existing members. A node without [[member]] entries fetches the member
+        /// Comma-separated peer addresses of existing members. A node without `[[member]]` entries fetches the member
         /// list from them until it has joined. One reachable seed is enough.
         seeds: String = String::new();
         /// A member that lost its disk and restarts on an empty one is readmitted automatically once its previous

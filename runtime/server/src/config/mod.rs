@@ -6,8 +6,8 @@
 //!
 //! [`Config::load`] parses individual keys and rejects unknown ones. [`Config::check`] validates the constraints
 //! between keys. Both report all problems at once, one per line, each with the key and the expected value. All keys are
-//! defined in one table (`keys.rs`), from which the printed configuration and the example file are generated. `new.rs`
-//! generates the files for a new cluster.
+//! defined in one table (`keys.rs`), from which the printed configuration, the example file and the reference page are
+//! generated. `new.rs` generates the files for a new cluster.
 
 mod addresses;
 mod check;
@@ -23,5 +23,7 @@ pub use load::{Config, KeyspaceEntry, MemberEntry, Origin, Problems};
 pub use new::{NewCluster, PASSWORD_FILE, SECRET_FILE, TOKEN_FILE};
 pub use value::{Share, Size, Span};
 
+#[cfg(test)]
+mod reference_page;
 #[cfg(test)]
 mod tests;

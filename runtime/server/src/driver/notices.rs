@@ -204,8 +204,8 @@ impl NoticeLogger {
         };
         if standing == IdentityStatus::Joining && self.state != Some(NodeState::Blank) {
             let why = joining_reason(&cluster.view());
-            error!(ev = "node.blank", "this node is fenced: {why}");
-            cluster.metrics.set_fence_reason(why);
+            error!(ev = "node.blank", "this node is not serving yet: {why}");
+            cluster.metrics.set_joining_reason(why);
         }
         self.state(state, cluster);
     }

@@ -142,8 +142,8 @@ fn move_steps_are_aggregated_and_member_changes_logged_immediately() {
         commit(Change::Remove { node: fir });
     });
     let expected = [
-        "epoch.change: fir is to leave  epoch=2",
-        "epoch.change: 12 partitions began to move; 12 partitions finished moving  epoch=26  changes=24",
+        "epoch.change: fir is leaving  epoch=2",
+        "epoch.change: 12 partitions started moving; 12 partitions finished moving  epoch=26  changes=24",
         "move.start: partition moves started  partitions=12",
         "move.done: partition moves completed  partitions=12  pending=0",
         "epoch.change: fir left  epoch=27",

@@ -1,17 +1,17 @@
 //! Peer transport: one TCP connection per pair of nodes, dialed by the member with the lower id.
 //!
 //! One connection serves both directions, so TCP acknowledgements piggyback on replies. The dialing side is fixed, so
-//! two nodes never dial each other simultaneously. Each side first sends a [`quorate_core::wire::Hello`]. A peer that
-//! fails this handshake is logged by name, counted and disconnected.
+//! two nodes never dial each other simultaneously. Each side first sends a [`quorate_core::io::wire::Hello`]. A peer
+//! that fails this handshake is logged by name, counted and disconnected.
 //!
 //! | file         | contents                                                               |
 //! |--------------|------------------------------------------------------------------------|
 //! | `outbox`     | the bounded send queue of one peer; urgent frames go before large ones |
 //! | `link`       | per-peer state: socket, outbox, and which connection is current        |
 //! | `dial`       | outgoing connections: timeouts, backoff with jitter, handshake         |
-//! | `answer`     | incoming connections: listener, limit on unknown peers, handshake      |
-//! | `invitation` | the member list, for a joining node that knows only a seed address     |
-//! | `pulse`      | peer liveness: heartbeats, silence detection, round-trip time          |
+//! | `accept`     | incoming connections: listener, limit on unknown peers, handshake      |
+//! | `discovery`  | the member list, for a joining node that knows only a seed address     |
+//! | `liveness`   | peer liveness: heartbeats, silence detection, round-trip time          |
 //! | `counters`   | traffic statistics                                                     |
 //!
 //! Both sides send a heartbeat every second, so that an idle connection can be told apart from a dead one. A peer is

@@ -28,7 +28,7 @@ struct Host {
     id: NodeId,
     address: String,
     peers: RefCell<Peers>,
-    heard: RefCell<Vec<(NodeId, Message)>>,
+    received: RefCell<Vec<(NodeId, Message)>>,
     connected: RefCell<BTreeSet<NodeId>>,
     /// The peers that reported a wall-clock reading, each with the bound on the reading's age.
     clock_readings: RefCell<Vec<(NodeId, time::Duration)>>,
@@ -39,7 +39,7 @@ impl PeerHost for Host {
         access(&mut self.peers.borrow_mut())
     }
     fn heard(&self, from: NodeId, messages: &mut Vec<Message>) {
-        self.heard.borrow_mut().extend(messages.drain(..).map(|message| (from, message)));
+        self.received.borrow_mut().extend(messages.drain(..).map(|message| (from, message)));
     }
     fn lost(&self, peer: NodeId) {
         self.connected.borrow_mut().remove(&peer);
@@ -66,7 +66,7 @@ async fn start(id: u32) -> Rc<Host> {
     let address = listener.local_addr().unwrap().to_string();
     let peers = RefCell::new(Peers::new(NodeId(id), bootstrap_config(), 1 << 20));
     let (received, connected, clock_readings) = Default::default();
-    let host = Rc::new(Host { id: NodeId(id), address, peers, heard: received, connected, clock_readings });
+    let host = Rc::new(Host { id: NodeId(id), address, peers, received, connected, clock_readings });
     spawn_local(listen(Rc::clone(&host), listener));
     spawn_local(call(Rc::clone(&host), Duration::from_secs(1)));
     host
@@ -125,9 +125,10 @@ fn member_added_after_bootstrap_connects_and_can_be_removed() {
         until("the new member is connected", || one.is_connected(&nine) && nine.is_connected(&one)).await;
         one.send(NodeId(9), 2);
         nine.send(NodeId(1), 3);
-        until("both messages have arrived", || !nine.heard.borrow().is_empty() && !one.heard.borrow().is_empty()).await;
-        assert_eq!(nine.heard.borrow()[..], [(NodeId(1), message(2))]);
-        assert_eq!(one.heard.borrow()[..], [(NodeId(9), message(3))]);
+        until("both messages have arrived", || !nine.received.borrow().is_empty() && !one.received.borrow().is_empty())
+            .await;
+        assert_eq!(nine.received.borrow()[..], [(NodeId(1), message(2))]);
+        assert_eq!(one.received.borrow()[..], [(NodeId(9), message(3))]);
         assert!(one.is_connected(&two), "other connections are unaffected");
         // Removing a member closes its connection. Later messages to it are dropped, and its own are refused.
         one.set_members(&[&one, &two]);
@@ -138,8 +139,8 @@ fn member_added_after_bootstrap_connects_and_can_be_removed() {
         one.set_members(&[&one, &two, &nine]);
         until("the member has reconnected", || one.is_connected(&nine) && nine.is_connected(&one)).await;
         one.send(NodeId(9), 5);
-        until("the member receives messages again", || nine.heard.borrow().contains(&(NodeId(1), message(5)))).await;
-        assert!(!nine.heard.borrow().contains(&(NodeId(1), message(4))));
+        until("the member receives messages again", || nine.received.borrow().contains(&(NodeId(1), message(5)))).await;
+        assert!(!nine.received.borrow().contains(&(NodeId(1), message(4))));
     });
 }
 
@@ -157,9 +158,11 @@ fn peer_is_dialed_at_its_new_address() {
         until("the new address is connected", || moved.is_connected(&one) && one.is_connected(&moved)).await;
         until("the old connection is closed", || !two.is_connected(&one)).await;
         one.send(NodeId(2), 1);
-        until("the message has arrived at the new address", || moved.heard.borrow().contains(&(NodeId(1), message(1))))
-            .await;
-        assert!(two.heard.borrow().is_empty());
+        until("the message has arrived at the new address", || {
+            moved.received.borrow().contains(&(NodeId(1), message(1)))
+        })
+        .await;
+        assert!(two.received.borrow().is_empty());
     });
 }
 

@@ -142,7 +142,7 @@ async fn reject_clients(clients: &TcpListener) -> std::convert::Infallible {
     let answer = |mut client: TcpStream| async move {
         // Closing with an unread request would reset the connection and discard the reply.
         let _request = client.read(&mut [0; 1_024]).await?;
-        client.write_all(b"-LOADING this node waits for one of cluster.seeds to answer; ask another member\r\n").await
+        client.write_all(b"-LOADING this node is not serving yet: it waits for one of cluster.seeds to respond; use another member\r\n").await
     };
     loop {
         match clients.accept().await {

@@ -58,16 +58,16 @@ pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms
 /// Opens the data directory and decides how the node starts: bootstrapping, recovering, or without an identity.
 fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Recovered, ServeError> {
     let seed = entropy()?;
-    let Settings { me, founding, node: config, .. } = settings;
+    let Settings { me, founding: configured, node: config, .. } = settings;
     let bootstrap = settings.sections.cluster.bootstrap && !quarantine::has_earlier_incarnation(settings.data_dir());
-    let bootstrap_node = || Node::bootstrap(*me, founding.clone(), config.clone(), seed);
-    let empty_node = || Node::join(*me, founding.clone(), config.clone(), seed);
+    let bootstrap_node = || Node::bootstrap(*me, configured.clone(), config.clone(), seed);
+    let empty_node = || Node::join(*me, configured.clone(), config.clone(), seed);
     let options = match &settings.engine {
         EngineSettings::Memory => {
             check_no_disk_data(settings.data_dir())?;
             let node = if bootstrap { bootstrap_node() } else { empty_node() };
             let engine = Engine::Memory(MemoryStore::default());
-            return Ok(Recovered { node, engine, replayed: 0, bootstrap: founding.clone() });
+            return Ok(Recovered { node, engine, replayed: 0, bootstrap: configured.clone() });
         }
         EngineSettings::Lsm(options) => options,
     };
@@ -117,10 +117,10 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     };
     marker::write(settings.data_dir())?;
     // If bootstrap has just restarted, the configuration's values apply instead of the stored ones.
-    let founding = stored_config
+    let effective = stored_config
         .filter(|stored_config| may_keep_stored_keyspaces(settings, stored_config))
-        .unwrap_or_else(|| founding.clone());
-    Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, bootstrap: founding })
+        .unwrap_or_else(|| configured.clone());
+    Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, bootstrap: effective })
 }
 
 /// Migrates a data directory of format 1. A directory that the node would reject is left unchanged.

@@ -289,7 +289,7 @@ mod tests {
             ),
             (
                 Outcome::Unavailable(Unavailable::ClockDoubted { ahead_micros: Some(-3_600_000_000) }),
-                "TRYAGAIN this node's clock is 3600.000 s behind most others; nothing was written, use another node",
+                "TRYAGAIN this node's clock is 3600.000 s behind most other members; nothing was written, use another node",
             ),
             (
                 Outcome::Overloaded { retry_after: Duration::from_millis(50) },

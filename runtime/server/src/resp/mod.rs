@@ -16,9 +16,10 @@
 //! | layer       | files                                                                                    |
 //! |-------------|------------------------------------------------------------------------------------------|
 //! | bytes       | `decode`, `reply`, `output`, `token`: request parsing and reply encoding                 |
-//! | one request | `pipeline`, `errors`, `answer`, `options`: the state of a request, and its reply         |
+//! | one request | `pipeline`, `errors`, `render`, `options`: the state of a request, and its reply         |
 //! | connection  | `exchange`, using `client` and `endpoint`: in-flight requests and reply ordering         |
-//! | commands    | `data`, `expiry`, `conditional`, `server`, `cluster`, `connection`: one handler each     |
+//! | helpers     | `conditional`: replies to conditional writes; `contexts`: causal contexts; `glob`        |
+//! | commands    | `commands/`: one file of handlers per kind of command; `transaction`: rejects `MULTI`    |
 //! | dispatch    | `commands`: the table of `command` rows; `unsupported`: errors for all other commands    |
 //! | session     | `session`: the interface for the host                                                    |
 //!

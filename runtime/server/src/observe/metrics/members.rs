@@ -7,6 +7,24 @@ use crate::peer::{PeerLinkStats, PeerState};
 use std::sync::PoisonError;
 use std::time::Instant;
 
+/// The reason why a node is in [`NodeState::Blank`], which covers both fenced and joining nodes.
+#[derive(Clone, Debug)]
+pub(crate) enum NotServing {
+    /// It can never serve with its current data.
+    Fenced(String),
+    /// It serves once it has been admitted.
+    Joining(String),
+}
+
+impl std::fmt::Display for NotServing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Fenced(reason) => write!(f, "fenced: {reason}"),
+            Self::Joining(reason) => write!(f, "not serving yet: {reason}"),
+        }
+    }
+}
+
 impl Metrics {
     /// Sets the number of reachable members, including this node, and of unreachable ones.
     pub fn set_members(&self, up: usize, down: usize) {
@@ -53,9 +71,10 @@ impl Metrics {
                 (Verdict::Fail, format!("bootstrap requires every member to connect once; waiting for {awaited}"))
             }
             NodeState::Starting => (Verdict::Fail, format!("{name} is starting")),
-            NodeState::Blank => {
-                (Verdict::Fail, format!("{name} is fenced: {}", self.fence_reason().unwrap_or_default()))
-            }
+            NodeState::Blank => match self.not_serving() {
+                Some(condition) => (Verdict::Fail, format!("{name} is {condition}")),
+                None => (Verdict::Fail, format!("{name} is not serving")),
+            },
             NodeState::Ready | NodeState::Draining => health.summary(Instant::now()),
         }
     }

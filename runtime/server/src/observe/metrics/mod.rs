@@ -9,7 +9,7 @@
 //! | `requests` | completed client requests |
 //! | `members` | peer state and cluster health |
 //! | `replicas` | requests sent to other replicas on behalf of clients |
-//! | `upkeep` | gossip, hinted handoff, anti-entropy and rebalancing |
+//! | `background` | gossip, hinted handoff, anti-entropy and rebalancing |
 
 mod background;
 mod labels;
@@ -21,6 +21,7 @@ pub use labels::{
     Direction, DropReason, Level, MerkleResult, NodeState, Op, PeerChange, ReplicaOp, ReplicaResult, RequestResult,
     StallCause,
 };
+use members::NotServing;
 pub use replicas::ReplicaStats;
 
 use crate::observe::epoch_history::EpochHistory;
@@ -78,7 +79,7 @@ macro_rules! metrics {
             registry: Registry,
             cells: RequestSeries,
             state_now: AtomicU8,
-            why_blank: Mutex<Option<String>>,
+            not_serving: Mutex<Option<NotServing>>,
             /// The settings that should be equal on all members, for `/v1/status`. They change only with a restart.
             pub(crate) shared_settings: OnceLock<BTreeMap<String, String>>,
             /// The active storage alarms.
@@ -106,7 +107,7 @@ macro_rules! metrics {
                     registry,
                     cells: RequestSeries::default(),
                     state_now: AtomicU8::new(NodeState::Starting as u8),
-                    why_blank: Mutex::new(None),
+                    not_serving: Mutex::new(None),
                     shared_settings: OnceLock::new(),
                     troubles: Alarms::default(),
                     load: Load::default(),
@@ -300,12 +301,24 @@ impl Metrics {
 
     /// Sets the reason why the node is fenced.
     pub fn set_fence_reason(&self, reason: String) {
-        *self.why_blank.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason);
+        *self.not_serving.lock().unwrap_or_else(PoisonError::into_inner) = Some(NotServing::Fenced(reason));
     }
 
-    /// Returns the reason why the node is fenced, if it is.
+    /// Sets the reason why the node awaits admission.
+    pub(crate) fn set_joining_reason(&self, reason: String) {
+        *self.not_serving.lock().unwrap_or_else(PoisonError::into_inner) = Some(NotServing::Joining(reason));
+    }
+
+    /// Returns why the node is fenced or awaits admission, while it is in that state.
+    pub(crate) fn not_serving(&self) -> Option<NotServing> {
+        let last = self.not_serving.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        last.filter(|_| self.node_state() == NodeState::Blank)
+    }
+
+    /// Returns the last recorded reason why the node is fenced or awaits admission.
     pub fn fence_reason(&self) -> Option<String> {
-        self.why_blank.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        let last = self.not_serving.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        last.map(|(NotServing::Fenced(reason) | NotServing::Joining(reason))| reason)
     }
 
     /// Sets the total number of bytes sent for anti-entropy.

@@ -529,16 +529,16 @@ mod tests {
         }
     }
 
-    /// To regenerate the page, run `QUORATE_WRITE_DOCS=1 cargo test -p quorate-runtime --lib commands`.
+    /// To regenerate the page, run `QUORATE_WRITE_DOCS=1 cargo test -p quorate-server --lib page_matches_table`.
     #[test]
     fn commands_page_matches_table() {
         let mut page = String::from(
             "# Commands\n\nThe commands that a node accepts on its client port, using the Redis protocol. `COMMAND \
-             DOCS` returns the same descriptions.\nFor consistency levels, sessions, regions and siblings, see [the \
-             runtime](../README.md).\n",
+             DOCS` returns the same descriptions.\nFor consistency levels, sessions, regions and siblings, see \
+             [Consistency](consistency.md).\n",
         );
         for group in ["string", "generic", "quorate", "connection", "cluster", "server"] {
-            page.push_str(&format!("\n## {group}\n\n| | |\n|---|---|\n"));
+            page.push_str(&format!("\n## {group}\n\n| command | description |\n|---|---|\n"));
             let rows = COMMANDS.iter().filter(|command| command.group == group);
             rows.for_each(|command| {
                 let summary = command.summary.replace('|', "\\|");

@@ -212,8 +212,8 @@ fn basic_key_commands_reply_like_redis() {
         ("exists a b c", ":0"),
         ("mset a 1 b", "-ERR wrong number of arguments for 'mset' command"),
         ("get", "-ERR wrong number of arguments for 'get' command"),
-        ("get \"\"", "-ERR a key has 1 to 4096 bytes, not 0"),
-        ("mget a \"\"", "-ERR a key has 1 to 4096 bytes, not 0"),
+        ("get \"\"", "-ERR a key must be 1 to 4096 bytes long, but this one has 0 bytes"),
+        ("mget a \"\"", "-ERR a key must be 1 to 4096 bytes long, but this one has 0 bytes"),
     ] {
         assert_eq!(test.run(line), expected, "{line}");
     }
