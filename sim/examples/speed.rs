@@ -5,7 +5,7 @@
 //! cargo run --release -p quorate-sim --example speed -- shipped seeds
 //! ```
 //!
-//! Rows: shipped, idle, busy, seeds, digest, snapshot, large, start. `bench_host` measures the core alone. Each result
+//! Rows: shipped, idle, busy, seeds, snapshot, large, start. `bench_host` measures the core alone. Each result
 //! is the best of three rounds, since other load can only slow a round down.
 
 use quorate_core::types::id::NodeId;

@@ -4,6 +4,7 @@
 //! wrapper types. The messages of a new protocol are therefore readable without any change here.
 
 use quorate_core::types::id::NodeId;
+use quorate_core::types::version::Version;
 use quorate_traces::MessageName;
 use std::fmt::Debug;
 
@@ -44,7 +45,7 @@ const OMITTED_FIELDS: [&str; 2] = ["round", "within"];
 /// Default-like values. A field with one of these values is left out of descriptions.
 const OMITTED_VALUES: [&str; 4] = ["false", "[]", "None", "Direct"];
 
-/// Describes the fields of `message` without its variant name, e.g. `key lww/a, record 17.n2.i9.4 "red", stamp Fresh`.
+/// Describes the fields of `message` without its variant name, e.g. `key lww/a, record version 17.n2.i9.4 "red"`.
 /// Returns the variant name if there are no fields to show.
 pub(crate) fn describe_fields(message: &impl Debug) -> String {
     let (variant, rest) = variant_and_fields(message);
@@ -67,7 +68,7 @@ fn variant_and_fields(message: &impl Debug) -> (String, String) {
     let Some((variant, fields)) = split_struct(inner) else { return (inner.to_owned(), String::new()) };
     let shown = split_top_level(fields).into_iter().filter_map(|field| field.split_once(": "));
     let shown = shown.filter(|(name, value)| !OMITTED_FIELDS.contains(name) && !OMITTED_VALUES.contains(value));
-    let shown: Vec<String> = shown.map(|(name, value)| format!("{name} {}", strip_names(value))).collect();
+    let shown: Vec<String> = shown.map(|(name, value)| describe_field(name, value)).collect();
     (variant.to_owned(), shown.join(", "))
 }
 
@@ -88,19 +89,39 @@ pub(crate) fn mentions_key(text: &str, key: &str) -> bool {
     })
 }
 
-/// Strips type and field names from the `Debug` text of a value.
+/// Describes one field of a message, given the `Debug` text of its value.
+fn describe_field(name: &str, value: &str) -> String {
+    let value = strip_names(value);
+    // A field named `version` would otherwise be labelled twice.
+    if name == "version" && value.starts_with("version ") { value } else { format!("{name} {value}") }
+}
+
+/// Labels `value` if it starts with a version. The zero version, which stands for an absent key, becomes `nothing`.
+fn label_version(value: &str) -> String {
+    match value.split(' ').next().and_then(|word| word.parse::<Version>().ok()) {
+        Some(version) if version.is_absent() && !value.contains(' ') => "nothing".to_owned(),
+        Some(_) => format!("version {value}"),
+        None => value.to_owned(),
+    }
+}
+
+/// Strips type and field names from the `Debug` text of a value. Numbers and booleans keep their field names, without
+/// which they would be meaningless.
 fn strip_names(value: &str) -> String {
     if let Some(inner) = unwrap_newtype(value) {
         return strip_names(inner);
     }
     match split_struct(value) {
         Some((_, fields)) => {
-            let values = split_top_level(fields)
-                .into_iter()
-                .map(|field| strip_names(field.split_once(": ").map_or(field, |(_, value)| value)));
+            let values = split_top_level(fields).into_iter().map(|field| {
+                let Some((name, value)) = field.split_once(": ") else { return strip_names(field) };
+                let value = strip_names(value);
+                let needs_name = value.parse::<i128>().is_ok() || value.parse::<bool>().is_ok();
+                if needs_name { format!("{name} {value}") } else { value }
+            });
             values.collect::<Vec<_>>().join(" ")
         }
-        None => value.to_owned(),
+        None => label_version(value),
     }
 }
 
@@ -174,11 +195,19 @@ mod tests {
     }
 
     #[test]
+    fn versions_are_labelled_and_zero_version_is_not_shown() {
+        assert_eq!(describe_field("held", "17.n2.i9.4"), "held version 17.n2.i9.4");
+        assert_eq!(describe_field("version", "Some(17.n2.i9.4)"), "version 17.n2.i9.4");
+        assert_eq!(describe_field("found", &format!("{:?}", Version::ABSENT)), "found nothing");
+        assert_eq!(describe_field("end", "Done { version: 17.n2.i9.4, acks: 3 }"), "end version 17.n2.i9.4 acks 3");
+    }
+
+    #[test]
     fn description_shows_variant_and_content_fields() {
         let text = Text { size: 3, words: "a, {b" };
         let post = Body::Letters(Letter::Post { round: Round { request: text.clone() }, to: Some(4), text });
-        assert_eq!(describe_fields(&post), r#"to 4, text 3 "a, {b""#);
-        assert_eq!(describe_with_variant(&post), r#"Post to 4, text 3 "a, {b""#);
+        assert_eq!(describe_fields(&post), r#"to 4, text size 3 "a, {b""#);
+        assert_eq!(describe_with_variant(&post), r#"Post to 4, text size 3 "a, {b""#);
         assert_eq!(
             [describe_fields, describe_with_variant].map(|describe| describe(&Body::Letters(Letter::Wait))),
             ["Wait", "Wait"]

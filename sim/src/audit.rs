@@ -92,20 +92,23 @@ impl ActiveFaults {
 /// The number of times a coverage point was reached and, for each role, the fault kinds active at the time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct PointCoverage {
-    times: u64,
-    under: [FaultKindMask; 3],
+    #[serde(rename = "times")]
+    hits: u64,
+    #[serde(rename = "under")]
+    faults_by_role: [FaultKindMask; 3],
 }
 
 /// The fault and coverage counts of one or more runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audit {
     counts: Vec<FaultCounts>,
-    marks: BTreeMap<Cow<'static, str>, PointCoverage>,
+    #[serde(rename = "marks")]
+    points: BTreeMap<Cow<'static, str>, PointCoverage>,
 }
 
 impl Default for Audit {
     fn default() -> Self {
-        Self { counts: vec![FaultCounts::default(); FaultKind::ALL.len()], marks: BTreeMap::new() }
+        Self { counts: vec![FaultCounts::default(); FaultKind::ALL.len()], points: BTreeMap::new() }
     }
 }
 
@@ -134,13 +137,13 @@ impl Audit {
     }
 
     pub(crate) fn record_hit(&mut self, point: Cow<'static, str>) {
-        self.marks.entry(point).or_default().times += 1;
+        self.points.entry(point).or_default().hits += 1;
     }
 
     pub(crate) fn record_hit_in_situation(&mut self, point: Cow<'static, str>, role: Role, faults: FaultKindMask) {
-        let coverage = self.marks.entry(point).or_default();
-        coverage.times += 1;
-        coverage.under[role as usize] |= faults;
+        let coverage = self.points.entry(point).or_default();
+        coverage.hits += 1;
+        coverage.faults_by_role[role as usize] |= faults;
     }
 
     /// Adds another run's counts.
@@ -150,10 +153,10 @@ impl Audit {
             own.fired += added.fired;
             own.mattered += added.mattered;
         }
-        for (point, added) in &other.marks {
-            let own = self.marks.entry(point.clone()).or_default();
-            own.times += added.times;
-            own.under.iter_mut().zip(added.under).for_each(|(own, added)| *own |= added);
+        for (point, added) in &other.points {
+            let own = self.points.entry(point.clone()).or_default();
+            own.hits += added.hits;
+            own.faults_by_role.iter_mut().zip(added.faults_by_role).for_each(|(own, added)| *own |= added);
         }
     }
 
@@ -169,15 +172,16 @@ impl Audit {
 
     /// Returns the hit count of each coverage point that was reached, by name.
     pub fn coverage_points(&self) -> BTreeMap<&str, u64> {
-        self.marks.iter().map(|(point, coverage)| (&**point, coverage.times)).collect()
+        self.points.iter().map(|(point, coverage)| (&**point, coverage.hits)).collect()
     }
 
     /// Returns the number of situations in which each coverage point was reached. A situation is a pair of an active
     /// fault kind and the node's role (leader, other member, or not serving). The simulator's own coverage points have
     /// none.
     pub fn situations(&self) -> BTreeMap<&str, u64> {
-        let count = |coverage: &PointCoverage| coverage.under.iter().map(|kinds| u64::from(kinds.count_ones())).sum();
-        self.marks.iter().map(|(point, coverage)| (&**point, count(coverage))).collect()
+        let count =
+            |coverage: &PointCoverage| coverage.faults_by_role.iter().map(|kinds| u64::from(kinds.count_ones())).sum();
+        self.points.iter().map(|(point, coverage)| (&**point, count(coverage))).collect()
     }
 
     /// Returns all coverage points in table order.
@@ -187,7 +191,7 @@ impl Audit {
 
     /// Returns the coverage points that were never reached.
     pub fn never_reached(&self) -> Vec<&'static str> {
-        Self::all_coverage_points().filter(|point| !self.marks.contains_key(*point)).collect()
+        Self::all_coverage_points().filter(|point| !self.points.contains_key(*point)).collect()
     }
 
     /// Returns the coverage gaps of a sweep with these options: fault kinds that were planned but never fired. With the
@@ -231,7 +235,7 @@ mod tests {
         assert_eq!(audit.uncovered(&GenerateOptions::of(Scenario::Network)), Vec::<&str>::new());
         let mut audit = fully_covered();
         let point = COVERAGE_POINTS[7];
-        audit.marks.remove(point);
+        audit.points.remove(point);
         assert_eq!(audit.uncovered(&options), [point]);
         assert_eq!(audit.uncovered(&GenerateOptions { nodes: Some(3), ..options }), Vec::<&str>::new());
     }

@@ -1,23 +1,34 @@
 //! Deterministic simulator: runs a whole cluster in one thread, with one seed, a virtual clock and fault injection.
 //!
-//! [`generate`] generates a [`Plan`] from a seed, and [`run`] executes a plan and returns a [`Report`]. A plan is plain
-//! data. It can be saved, shrunk record by record, and replayed by a build with a different generator.
+//! The nodes run the same `quorate-core` code as in production. The simulator replaces their host: the network, the
+//! disks, the clocks and the clients. A run has three steps:
 //!
-//! Start reading at [`run`], then the event loop in `world/mod.rs`, which everything else supports.
+//! 1. [`generate()`] turns a seed into a [`Plan`]: a cluster, a workload and a fault schedule. A plan is plain data, so
+//!    it can be saved, shrunk record by record, and replayed by a build with a different generator.
+//! 2. [`run()`] executes the plan. After every event, oracles check each [`Property`] against the state that the event
+//!    touched. The first [`Violation`] ends the run.
+//! 3. The [`Report`] holds the verdict, the client history, the coverage [`Audit`] and a digest of all events. The same
+//!    plan and the same build always give the same digest.
+//!
+//! [`runner`] runs many seeds in parallel, [`shrink`] minimizes a failing plan, [`failure`] formats its report, and
+//! [`Session`] and [`TimeTravel`] step through it. Start reading at `run.rs`, then the event loop in `world/mod.rs`.
 //!
 //! | directory or file | contents |
 //! |---|---|
-//! | generate/ | plan generation: scenarios, and the swarm of features that each seed enables |
-//! | run.rs, report.rs, keys.rs, history.rs | one run from plan to report, its keys, and the client history |
-//! | node_settings.rs | timeouts that differ between nodes |
-//! | world/ | the event loop and its parts: machines, network, clients, faults, the two phases |
-//! | oracle/ | the checkers, one file per property |
-//! | debug/ | the time-travel debugger (snapshots, stepping both ways, breakpoints, branches) and descriptions of actions |
-//! | explain/ | shrinking and explaining failures |
-//! | sweep/ | runs of many seeds, and their summary |
-//! | exhaustive/ | breadth-first search of all schedules of a few operations or elections |
-//! | rng.rs, digest.rs, audit.rs | random streams, determinism digests, and fault and branch coverage |
-//! | table.rs, as_json.rs | copy-on-write tables for cloned worlds; JSON encoding of plans in snapshots |
+//! | `generate/` | plan generation: scenarios, and the swarm of features that each seed enables |
+//! | `run.rs`, `report.rs`, `history.rs` | one run from plan to report, and its client history |
+//! | `keys.rs`, `node_settings.rs` | the keys of a run, and the timeouts that differ between nodes |
+//! | `world/` | the event loop, faults, clients, the configuration service and the phases of a run |
+//! | `world/machine/`, `world/network/` | simulated hosts with their disks and clocks, and the links between them |
+//! | `world/probes/` | inspections of the nodes' disks, reported to the oracles |
+//! | `oracle/` | the properties, and the oracles that check them |
+//! | `sweep/` | runs of many seeds, and reports that can be merged across shards |
+//! | `explain/` | failure reports, shrinking, causal analysis and bisection |
+//! | `debug/`, `action.rs` | the time-travel debugger (snapshots, breakpoints, branches) and its event descriptions |
+//! | `exhaustive/` | bounded model checking of one key and of Raft elections |
+//! | `rng.rs`, `digest.rs`, `audit.rs` | random streams, determinism digests, and counts of faults and coverage points |
+//! | `table.rs`, `as_json.rs` | copy-on-write tables for cloned worlds, and the JSON encoding of plans in snapshots |
+//! | `compat.rs` | aliases for the names of release 0.1.0 |
 #![forbid(unsafe_code)]
 
 mod action;

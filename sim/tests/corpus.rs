@@ -1,9 +1,9 @@
-//! Checks that every committed trace gives its expected result, and that the corpus index is up to date.
+//! Checks that every committed trace gives its expected result and has a description.
 
 use quorate_sim::failure::{FailureContext, format_failure, trace};
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, generate, run};
-use quorate_traces::corpus::{CORPUS_BYTES_MAX, TRACE_BYTES_MAX, index, load_all};
+use quorate_traces::corpus::{CORPUS_BYTES_MAX, TRACE_BYTES_MAX, load_all};
 use quorate_traces::{FaultKind, Origin, PlanTrace, VerdictWord};
 use std::path::Path;
 
@@ -42,8 +42,11 @@ fn failure_report_explains_the_cause() {
         .find(|committed| committed.trace.name == "unsafe-quorum")
         .expect("the corpus includes the unsafe-quorum trace");
     let text = format_failure(&failing.trace.plan, &run(&failing.trace.plan), &FailureContext::default());
-    let fact = "when n2 answered op 37, n1 and n3 held what op 33 wrote; it was lost on its way to n2 (partition)";
-    assert!(text.contains(fact), "{text}");
+    let cause = "when n2 answered op 37, n1 and n3 held the write of op 33; it was lost in transit to n2 (partition)";
+    assert!(text.contains(cause), "{text}");
+    let line_of = |op: &str| text.lines().find(|line| line.trim_start().starts_with(op)).expect("the op is listed");
+    assert!(line_of("op 33 ").contains(", version "), "the version of the write is labelled: {text}");
+    assert!(line_of("op 37 ").ends_with("ok, coordinator n2"), "the read found no version: {text}");
 }
 
 #[test]
@@ -56,17 +59,11 @@ fn corpus_stays_within_size_limits() {
 }
 
 #[test]
-fn corpus_index_is_up_to_date() {
-    let page = index(&load_all(corpus_dir()).expect("the corpus is readable"));
-    let file = corpus_dir().join("README.md");
-    if std::env::var_os("QUORATE_WRITE_INDEX").is_some() {
-        std::fs::write(&file, &page).expect("the index is writable");
+fn every_committed_trace_has_a_description() {
+    for committed in load_all(corpus_dir()).expect("the corpus is readable") {
+        let trace = &committed.trace;
+        assert!(!trace.origin.story.trim().is_empty(), "{}: describe the trace in `origin.story`", trace.name);
     }
-    assert_eq!(
-        std::fs::read_to_string(&file).unwrap_or_default(),
-        page,
-        "the index is out of date; rerun this test with QUORATE_WRITE_INDEX=1"
-    );
 }
 
 #[test]

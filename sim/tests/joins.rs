@@ -26,7 +26,7 @@ fn joining_node_starts_on_time_and_is_not_a_member() {
     assert!(debugger.session().node(NodeId(3)).is_some() && debugger.session().node(NodeId(4)).is_none());
     debugger.go_to_time(plan.shape.cluster.joins[0]);
     let node = debugger.session().node(NodeId(4)).expect("the node is running");
-    assert!(!node.contains("standing: Member"), "{node}");
+    assert!(!node.contains("status: Member,"), "{node}");
     assert!(debugger.session().node(NodeId(5)).is_none());
     debugger.go_to_time(plan.shape.cluster.joins[1]);
     assert!(debugger.session().node(NodeId(5)).is_some());

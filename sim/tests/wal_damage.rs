@@ -159,7 +159,7 @@ fn older_format_is_rejected_and_left_unmodified() {
         Log::open(&mut intact.disk, small_options(6), intact.applied, &mut |_| panic!("no record must be replayed"));
     let error = opened.expect_err("an older format is rejected");
     assert_eq!(error, OpenError::Format { theirs: 1 });
-    assert!(error.to_string().starts_with("it is written in format 1 and this version reads format 2"), "{error}");
+    assert!(error.to_string().starts_with("the log has format 1, but this version reads format 2"), "{error}");
     assert_eq!(intact.disk.written().collect::<Vec<_>>(), before.written().collect::<Vec<_>>());
 }
 

@@ -4,14 +4,14 @@
 mod branch;
 mod cluster_view;
 mod edit;
-mod moment;
+mod event_info;
 mod session;
 mod snapshot;
 mod step_report;
 mod time_travel;
 
 pub use branch::{Change, ChangeOutcome};
-pub use moment::{Condition, EventInfo};
+pub use event_info::{Condition, EventInfo};
 pub(crate) use session::Propagation;
 pub use session::Session;
 pub use snapshot::{Rerun, SnapshotError};

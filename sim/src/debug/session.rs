@@ -7,7 +7,7 @@
 //! A branch is a session that has been edited, either with a new random seed or with one specific change.
 
 use super::edit::{Edit, EditAt};
-use super::moment::EventInfo;
+use super::event_info::EventInfo;
 use crate::action::{Action, describe_fields, mentions_key};
 use crate::keys::KeyInfo;
 use crate::oracle::{Observation, Violation};

@@ -1,6 +1,6 @@
 //! Step reports: each event of a run, with the actions that it caused.
 
-use super::moment::EventInfo;
+use super::event_info::EventInfo;
 use super::session::Session;
 use crate::action::{Action, mentions_key};
 use quorate_core::types::id::NodeId;

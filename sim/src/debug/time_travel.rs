@@ -5,7 +5,7 @@
 //! every second one is dropped and their interval doubles. Going back therefore costs at most one interval, and memory
 //! stays bounded however long the run is.
 
-use super::moment::{Condition, EventInfo};
+use super::event_info::{Condition, EventInfo};
 use super::session::Session;
 
 /// The maximum number of checkpoints.

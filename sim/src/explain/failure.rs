@@ -1,13 +1,14 @@
 //! The report of a failing run: the violation, the seed, the cause, and how to reproduce it.
 
-use super::fact::explain_stale_read;
+use super::stale_read::explain_stale_read;
 #[doc(hidden)]
 pub use crate::compat::failure_aliases::*;
+use crate::history::{Ending, OpRecord};
 use crate::oracle::Violation;
 use crate::report::Report;
 use quorate_traces::names::Blob;
 use quorate_traces::words::counted;
-use quorate_traces::{Expect, Origin, Plan, PlanTrace, VerdictWord};
+use quorate_traces::{Expect, OpKind, Origin, Plan, PlanTrace, VerdictWord};
 use serde::Serialize;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -78,23 +79,30 @@ pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) ->
 /// Formats the operations involved in a violation, one per line.
 fn describe_involved_ops(report: &Report, violation: &Violation) -> Vec<String> {
     let involved = report.history.iter().filter(|record| violation.ops.contains(&record.op));
-    let show = |record: &crate::OpRecord| {
-        let key = report.keys.get(record.key as usize).map_or("?", String::as_str);
-        let value = record.value.as_ref().map(|value| Blob(value.clone()).to_string());
-        let value = value.unwrap_or_else(|| "nothing".to_owned());
-        let (what, arrow) = (record.what.name(), if record.what == quorate_traces::OpKind::Get { "→" } else { "=" });
-        let ret = record.ret.map_or("never".to_owned(), |ret| format!("{}s", seconds(ret)));
-        let version = record.version.map(|version| format!(" {version}")).unwrap_or_default();
-        format!(
-            "op {} c{} {what} {key} {arrow} {value}  {}s–{ret}  {:?} via {}{version}",
-            record.op,
-            record.client,
-            seconds(record.invoke),
-            record.ending,
-            record.via
-        )
+    let key_of = |record: &OpRecord| report.keys.get(record.key as usize).map_or("?", String::as_str);
+    involved.map(|record| describe_op(record, key_of(record))).collect()
+}
+
+/// Formats an operation, e.g. `op 34 c0 put lww/a = red  2.104614s–2.104836s  ok, coordinator n2, version 17.n2.i9.4`.
+fn describe_op(record: &OpRecord, key: &str) -> String {
+    let OpRecord { op, client, via, .. } = record;
+    let value = match (&record.value, record.what == OpKind::Get) {
+        (Some(value), true) => format!(" → {}", Blob(value.clone())),
+        (Some(value), false) => format!(" = {}", Blob(value.clone())),
+        (None, true) if record.ending == Ending::Ok => " → nothing".to_owned(),
+        (None, _) => String::new(),
     };
-    involved.map(show).collect()
+    let (kind, start) = (record.what.name(), seconds(record.invoke));
+    let end = record.ret.map_or("never".to_owned(), |ret| format!("{}s", seconds(ret)));
+    let outcome = match record.ending {
+        Ending::Ok => "ok",
+        Ending::Failed => "failed",
+        Ending::Unknown => "outcome unknown",
+    };
+    // A key that was never written has the zero version, which tells the reader nothing.
+    let version = record.version.filter(|version| !version.is_absent());
+    let version = version.map(|version| format!(", version {version}")).unwrap_or_default();
+    format!("op {op} c{client} {kind} {key}{value}  {start}s–{end}  {outcome}, coordinator {via}{version}")
 }
 
 fn seconds(micros: u64) -> String {

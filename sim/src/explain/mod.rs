@@ -3,8 +3,8 @@
 pub mod bisect;
 pub mod causality;
 mod difference;
-mod fact;
 pub mod failure;
 pub mod shrink;
+mod stale_read;
 
 pub use difference::{Difference, differences};

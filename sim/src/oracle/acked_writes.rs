@@ -255,8 +255,8 @@ fn describe_record(record: &Record) -> String {
     let context = record.summary();
     match values.as_slice() {
         [] => format!("no value, with context {context}"),
-        [one] => format!("the value of {one}, with context {context}"),
-        many => format!("the values of {}, with context {context}", many.join(" and ")),
+        [one] => format!("the value of version {one}, with context {context}"),
+        many => format!("the values of versions {}, with context {context}", many.join(" and ")),
     }
 }
 

@@ -139,7 +139,7 @@ impl ClockOracle {
             .nodes
             .iter()
             .flat_map(|state| &state.past_offsets)
-            .map(|stand| stand.from_real_time.saturating_mul(step));
+            .map(|offset| offset.from_real_time.saturating_mul(step));
         let (min, max) = offsets.fold((i64::MAX, 0), |(min, max), offset| (min.min(offset), max.max(offset + step)));
         let wall_clock =
             |offset: i64| Hlc::of_wall_clock(WallTime::from_micros(now.saturating_add(offset).max(0) as u64));

@@ -41,7 +41,7 @@ impl DotOracle {
             Some((_, last)) => {
                 self.reused.insert(dot);
                 let message = format!(
-                    "{} was assigned although its actor had already used dot {last}",
+                    "{} was assigned although its actor had already used sequence number {last}",
                     describe_versions(version)
                 );
                 return fail_check(Property::UniqueDots, message);

@@ -2,8 +2,10 @@
 //!
 //! Oracles observe a run from outside and trust no node. They learn what is durable from the simulated disks, what is
 //! required from the plan, and what was answered from the clients. Cheap checks run after every event, on the state
-//! that it touched; the others run at the end. The first violation ends the run. All input arrives as a [`Observation`]:
-//! routing.rs dispatches it to the oracles, and operations.rs does so for the steps of a client operation.
+//! that it touched; the others run at the end. The first violation ends the run.
+//!
+//! All input arrives as an [`Observation`] (observation.rs). routing.rs dispatches it to the oracles, and operations.rs
+//! does so for the steps of a client operation. property.rs lists the properties.
 //!
 //! | file | property |
 //! |---|---|
@@ -14,22 +16,22 @@
 //! | durable.rs | an acknowledged write is durable on as many replicas as required; restarts lose no value and lower no version |
 //! | monotonic.rs | quorum reads never go back and see earlier acknowledged writes; future timestamps hide no acknowledged write |
 //! | regions.rs | a region's local quorum sees what a local quorum of that region, or an `each_quorum`, acknowledged or returned |
-//! | available.rs | a request succeeds on any side of a network partition that has the replicas it needs |
-//! | answers.rs | each operation takes effect at most once, and each call is answered exactly once |
+//! | availability.rs | a request succeeds on any side of a network partition that has the replicas it needs |
+//! | replies.rs | each operation takes effect at most once, and each call is answered exactly once |
 //! | epochs.rs | no client sees a stale epoch |
 //! | chains.rs | every chain member holds the committed updates; only members serve local reads |
 //! | load.rs | the bytes of writes in flight at a node are bounded |
 //! | hints.rs | hint storage is bounded |
-//! | pace.rs | missed writes are sent no faster than the receiver allows |
+//! | repair_rate.rs | missed writes are sent no faster than the receiver allows |
 //! | traffic.rs | no message storm after healing, and little traffic from idle nodes |
 //! | detection.rs | crashed nodes are detected in time, and live nodes are not declared dead |
-//! | copies.rs | a new replica is in sync only once it holds what its sources held |
-//! | leftovers.rs | a node accepts and keeps no data that belongs elsewhere or has expired |
+//! | rebuild.rs | a new replica is in sync only once it holds what its sources held |
+//! | garbage.rs | a node accepts and keeps no data that belongs elsewhere or has expired |
 //! | votes.rs | a voter grants no vote while a leader relies on its lease promise |
 //! | election.rs | a connected majority of voters elects a leader soon |
-//! | order.rs | cluster changes are totally ordered, and each term has at most one leader |
+//! | raft_safety.rs | cluster changes are totally ordered, and each term has at most one leader |
 //! | values.rs | every value read was written, failed writes are never visible, and a replica's version never decreases |
-//! | linear.rs | histories of linearizable keys are linearizable |
+//! | linearizable.rs | histories of linearizable keys are linearizable |
 //! | wal_loss.rs | the WAL reports no loss that did not happen, and no node is fenced without reason |
 //! | siblings.rs | a sibling disappears only when a write that saw it replaces it |
 //! | acked_writes.rs | acknowledged writes survive and reach every replica, and replicas converge |
@@ -68,7 +70,7 @@ mod wal_loss;
 pub(crate) use epochs::is_epoch_mismatch;
 pub(crate) use garbage::Leftover;
 pub(crate) use hints::HintBytes;
-pub(crate) use linearizable::check_keys as judge_linearizable;
+pub(crate) use linearizable::check_keys as check_linearizable;
 pub(crate) use observation::{KeyWrite, Observation};
 pub(crate) use property::{PendingViolation, node_id_at};
 pub use property::{Property, UNDETECTED_DISK_LOSS, Violation};

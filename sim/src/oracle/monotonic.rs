@@ -52,8 +52,8 @@ impl MonotonicReadOracle {
             return Ok(());
         }
         let message = format!(
-            "the write of {version} was acknowledged, but is hidden by {newest_confirmed}, which was confirmed before the \
-                 write began"
+            "the write of version {version} was acknowledged, but is hidden by version {newest_confirmed}, which was \
+             confirmed before the write began"
         );
         fail_check(Property::HiddenAck, message)
     }

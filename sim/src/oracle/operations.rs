@@ -336,7 +336,7 @@ impl Oracles {
         violations.record(key, op, self.clocks.check_timestamp_order(node, version.hlc));
         let Some(op) = op else {
             let name = node_id_at(node);
-            let message = format!("{name} assigned {version} to request {counter}, which no client made");
+            let message = format!("{name} assigned version {version} to request {counter}, which no client made");
             return violations.record(key, None, fail_check(Property::OneEffect, message));
         };
         self.available.on_version_assigned(key, version.hlc);
@@ -366,7 +366,7 @@ impl Oracles {
                 self.ttl.mark_unknown(self.siblings.puts(key as u32));
             }
         } else if op_state.what == Some(OpKind::Expire) {
-            let message = format!("{version} was assigned to a TTL change, which must not create a version");
+            let message = format!("version {version} was assigned to a TTL change, which must not create a version");
             violations.record(key, op, fail_check(Property::OneEffect, message));
         }
     }

@@ -102,7 +102,7 @@ impl QuorumIntersectionOracle {
             None => Ok(()),
             Some((_, summary)) => {
                 let message = format!(
-                    "a query was answered by {:?}, none of which acknowledged the store phase of {summary}",
+                    "a query was answered by {:?}, none of which acknowledged the store phase of version {summary}",
                     nodes()
                 );
                 fail_check(Property::QuorumsMeet, message)

@@ -197,7 +197,7 @@ impl ResponseOracle {
             return Ok(());
         }
         let message =
-            format!("a write was answered with version {}, which was never assigned to it", describe_versions(version));
+            format!("a write was answered with {}, which was never assigned to it", describe_versions(version));
         // The ID of a forwarded write contains the boot number, which a rolled-back disk can repeat.
         fail_check(Property::OneEffect, message)
             .map_err(|violation| PendingViolation { relies_on_disks: true, ..violation })

@@ -10,7 +10,7 @@ use crate::action::Action;
 use crate::audit::{ActiveFaults, Audit, Role};
 use crate::history::OpRecord;
 use crate::keys::Keys;
-use crate::oracle::{Observation, Oracles, PendingViolation, UNDETECTED_DISK_LOSS, Violation, judge_linearizable};
+use crate::oracle::{Observation, Oracles, PendingViolation, UNDETECTED_DISK_LOSS, Violation, check_linearizable};
 use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::id::{Epoch, Incarnation, NodeId};
@@ -153,7 +153,7 @@ impl Context {
 
     /// Checks the full history of `key`, because the online checker could not verify its last response.
     pub(crate) fn check_key_history(&mut self, history: &[OpRecord], key: u32) {
-        match judge_linearizable(history, &self.keys, |candidate| candidate == key) {
+        match check_linearizable(history, &self.keys, |candidate| candidate == key) {
             Ok(Some(violation)) => self.violations.push(Violation { at: self.now, ..violation }),
             Ok(None) => {}
             Err(()) => self.hit_coverage_point(CHECKER_GAVE_UP),
@@ -162,7 +162,7 @@ impl Context {
 
     /// Checks the full history once more at the end of a run, in builds with assertions.
     pub(crate) fn recheck_history(&self, history: &[OpRecord]) {
-        let result = judge_linearizable(history, &self.keys, |key| self.oracles.must_be_linearizable(&self.keys, key));
+        let result = check_linearizable(history, &self.keys, |key| self.oracles.must_be_linearizable(&self.keys, key));
         assert!(
             matches!(result, Ok(None) | Err(())),
             "the online checks found nothing, but the final check returned {result:?}"

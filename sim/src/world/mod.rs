@@ -15,6 +15,8 @@
 //!
 //! | file | contents |
 //! |---|---|
+//! | bootstrap.rs | the cluster and node configuration that a plan describes |
+//! | rollback_detection.rs | which peers would notice that a node's disk was restored from an older copy |
 //! | event.rs, queue.rs | the event types and the event queue |
 //! | network/ | the latency, loss and duplication of each message |
 //! | machine/ | the machines: clocks, disks, the tree below each WAL, and the processes |

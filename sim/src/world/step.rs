@@ -200,12 +200,14 @@ impl Hosts {
                 (StoreOp::Apply { .. }, _) if writes.is_empty() => "writes its metadata".to_owned(),
                 (StoreOp::Apply { .. }, _) => {
                     let description = |(key, written): &(u32, KeyWrite)| match written {
-                        KeyWrite::Merged(summary) => format!("merges {} {}", name(*key as usize), summary.newest()),
+                        KeyWrite::Merged(summary) => {
+                            format!("merges version {} into {}", summary.newest(), name(*key as usize))
+                        }
                         KeyWrite::DotAssigned(version) => {
-                            format!("assigns a dot for {} {version}", name(*key as usize))
+                            format!("assigns version {version} to a write of {}", name(*key as usize))
                         }
                         KeyWrite::HintStored(summary) => {
-                            format!("stores a hint for {} {}", name(*key as usize), summary.newest())
+                            format!("stores a hint for {} with version {}", name(*key as usize), summary.newest())
                         }
                         KeyWrite::HintDeleted => format!("deletes its hint for {}", name(*key as usize)),
                         KeyWrite::ReplicaDropped => format!("drops its replica of {}", name(*key as usize)),
@@ -282,7 +284,7 @@ impl Hosts {
                 } else {
                     "finds a different value at the position"
                 };
-                cx.record_action(|_| Action::by_node(node, format!("{description} of {version}, {key:?}")));
+                cx.record_action(|_| Action::by_node(node, format!("{description} of version {version}, key {key:?}")));
             }
             Notice::Chain(ChainNotice::Committed { of, up_to }) => self.check_chain_commit(cx, node, of, up_to),
             Notice::Chain(ChainNotice::AnsweredAlone { of }) => {

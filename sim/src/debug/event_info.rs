@@ -160,15 +160,15 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Returns whether `event` satisfies every term except [`Self::mark`], which the caller must check.
-    pub fn fits(&self, moment: &EventInfo) -> bool {
-        let kind = moment.message.as_ref().map(|message| message.kind.as_str());
-        self.event.is_none_or(|event| event == moment.event)
-            && (self.node.is_none() || self.node == moment.node)
-            && (self.message.is_none() || self.message == moment.message)
+    /// Returns whether the event satisfies every term except [`Self::mark()`], which the caller must check.
+    pub fn fits(&self, info: &EventInfo) -> bool {
+        let kind = info.message.as_ref().map(|message| message.kind.as_str());
+        self.event.is_none_or(|event| event == info.event)
+            && (self.node.is_none() || self.node == info.node)
+            && (self.message.is_none() || self.message == info.message)
             && (self.kind.is_none() || self.kind == kind)
-            && (self.op.is_none() || self.op == moment.op)
-            && (self.fault.is_none() || self.fault == moment.fault)
+            && (self.op.is_none() || self.op == info.op)
+            && (self.fault.is_none() || self.fault == info.fault)
     }
 
     /// Returns the text that the name of a coverage point reached by the event must contain.
