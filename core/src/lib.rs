@@ -12,20 +12,23 @@
 //! 5. **Acknowledged means durable**: storage completions are inputs, so a crash can fall between issuing a write and
 //!    its becoming durable.
 //!
-//! Layers; a module imports only from the rows above its own:
+//! The crate is layered. A module imports only from its own layer and the rows above it:
 //!
-//! ```text
-//! types/      ids, time, configuration, keyspaces, versions, rows, coverage points
-//! cluster/    cluster metadata, replica placement, quorum rules
-//! io/         inputs, effects, timers, messages, wire format, storage operations
-//! storage/    wal/: the write-ahead log over `trait Disk`; store/: log plus tree. Used by hosts.
-//! state/      state shared by the protocols: clocks, reachability, read leases, Merkle hashes
-//! protocol/   identity, raft/, swim/, replica, coordinator/, hints/, anti_entropy/, rebuild,
-//!             data_loss, cleanup, ttl, chain/, region_relay, config_apply
-//! top level   router and node, the only modules that import protocols; coverage_points
-//! ```
+//! | layer | contents |
+//! |---|---|
+//! | [`types`] | ids, time, configuration, keyspaces, versions, rows |
+//! | [`cluster`] | cluster metadata, replica placement, quorum rules |
+//! | [`io`] | inputs, effects, timers, storage operations, peer messages and their wire format |
+//! | [`storage`] | the write-ahead log and the store built on it; used by hosts |
+//! | `state` | state that the protocols share: clocks, reachability, read leases, Merkle hashes |
+//! | `protocol` | Raft, SWIM, quorum reads and writes, chain replication, hinted handoff, anti-entropy, rebuild |
+//! | `router`, [`node`] | dispatch of each input to its protocol, and the public [`Node`] |
 //!
-//! Start with [`node`], then read the router and the coordinator.
+//! [`coverage_points`] lists the rare branches that a simulator sweep should reach. The module paths and names of
+//! release 0.1.0 remain available as hidden aliases.
+//!
+//! To write a host, start with [`Node`], [`Input`] and [`Effect`]. To follow a request, read `node.rs`, `router.rs` and
+//! `protocol/coordinator/mod.rs`, in that order.
 #![no_std]
 extern crate alloc;
 

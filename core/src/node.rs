@@ -175,8 +175,8 @@ impl Node {
         if !is_new {
             shared.timers.set(ExpiryTimer::Look, Instant::ZERO);
         }
-        let losses = DataLoss::recover(&mut shared, &durable.lost);
-        if losses.has_losses() {
+        let data_loss = DataLoss::recover(&mut shared, &durable.lost);
+        if data_loss.has_losses() {
             shared.timers.set(LossTimer::Look, Instant::ZERO);
         }
         let rebuild = Rebuild::recover(&shared);
@@ -201,11 +201,11 @@ impl Node {
             replica: Replica::default(),
             hints: Hints::recover(durable, shared.sender.boot),
             repair: Repair::default(),
-            refill: rebuild,
-            vacate: cleanup,
+            rebuild,
+            cleanup,
             expiry,
             chain,
-            losses,
+            data_loss,
         };
         Self {
             now: Instant::ZERO,
@@ -364,7 +364,7 @@ impl Node {
     /// Returns the bytes used by hints, and the start time of the oldest backlog.
     pub fn hint_usage(&self) -> (usize, Option<Hlc>) {
         match &self.role {
-            Role::Initialized(node) => node.protocols.hints.quota(),
+            Role::Initialized(node) => node.protocols.hints.usage(),
             Role::Fenced { .. } => (0, None),
         }
     }
@@ -372,7 +372,7 @@ impl Node {
     /// Returns the number of partitions whose local replica is out of sync and being rebuilt.
     pub fn rebuilding_partitions(&self) -> usize {
         match &self.role {
-            Role::Initialized(node) => node.protocols.refill.len() + node.protocols.chain.excluded(),
+            Role::Initialized(node) => node.protocols.rebuild.len() + node.protocols.chain.out_of_sync_partitions(),
             Role::Fenced { .. } => 0,
         }
     }
@@ -494,9 +494,9 @@ impl InitializedNode {
         protocols.coordinator.check_invariants(shared);
         protocols.replica.check_invariants(shared);
         protocols.hints.check_invariants(shared);
-        protocols.refill.check_invariants(shared);
-        protocols.vacate.check_invariants(shared);
-        protocols.losses.check_invariants(shared);
+        protocols.rebuild.check_invariants(shared);
+        protocols.cleanup.check_invariants(shared);
+        protocols.data_loss.check_invariants(shared);
         protocols.chain.check_invariants(shared);
         shared.timestamps.check_invariants();
     }

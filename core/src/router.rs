@@ -36,11 +36,11 @@ pub(crate) struct Protocols {
     pub(crate) replica: Replica,
     pub(crate) hints: Hints,
     pub(crate) repair: Repair,
-    pub(crate) refill: Rebuild,
-    pub(crate) vacate: Cleanup,
+    pub(crate) rebuild: Rebuild,
+    pub(crate) cleanup: Cleanup,
     pub(crate) expiry: Expiry,
     pub(crate) chain: Chain,
-    pub(crate) losses: DataLoss,
+    pub(crate) data_loss: DataLoss,
 }
 
 impl Protocols {
@@ -162,7 +162,7 @@ impl Protocols {
                 hints::HintEvent::None => {}
                 hints::HintEvent::NewerConfig(config) => self.configuration.learn(cx, from, config),
                 hints::HintEvent::RebuildSourceDone(partition_ref, generation) => {
-                    self.refill.on_source_done(cx, from, partition_ref, generation)
+                    self.rebuild.on_source_done(cx, from, partition_ref, generation)
                 }
             },
         }
@@ -204,8 +204,8 @@ impl Protocols {
                 let Reconfigured { partitions, members } = self.configuration.on_stored(cx, token, outcome);
                 self.identity.on_members_changed(cx, &members);
                 self.hints.on_reconfigured(cx, &partitions);
-                self.refill.on_reconfigured(cx, &partitions);
-                self.vacate.on_reconfigured(cx, &partitions);
+                self.rebuild.on_reconfigured(cx, &partitions);
+                self.cleanup.on_reconfigured(cx, &partitions);
                 self.coordinator.on_reconfigured(cx, &partitions);
                 self.chain.on_reconfigured(cx, &partitions);
                 self.config_log.on_applied(cx);
@@ -220,9 +220,9 @@ impl Protocols {
             Owner::Hints => self.hints.on_stored(cx, token, outcome),
             Owner::Repair => self.repair.on_stored(cx, token, outcome),
             Owner::Expiry => self.expiry.on_stored(cx, token, outcome),
-            Owner::Vacate => self.vacate.on_stored(cx, token, outcome),
+            Owner::Vacate => self.cleanup.on_stored(cx, token, outcome),
             Owner::Chain => self.chain.on_stored(cx, token, outcome),
-            Owner::Losses => self.losses.on_stored(cx, token, &outcome),
+            Owner::Losses => self.data_loss.on_stored(cx, token, &outcome),
             Owner::Host => unreachable!("the host must not deliver completions of its own storage operations"),
             Owner::Stamps => {
                 let is_leased = cx.on_lease_stored(&outcome);
@@ -250,7 +250,7 @@ impl Protocols {
             Timer::Repair(timer) => self.repair.on_timeout(cx, timer, is_serving),
             Timer::Expiry(timer) => self.expiry.on_timeout(cx, timer),
             Timer::Refill(timer) => {
-                if let Some(change) = self.refill.on_timeout(cx, timer, is_serving) {
+                if let Some(change) = self.rebuild.on_timeout(cx, timer, is_serving) {
                     self.config_log.propose(cx, change);
                 }
             }
@@ -263,7 +263,7 @@ impl Protocols {
                 }
             }
             Timer::Vacate(timer) => {
-                self.vacate.on_timeout(cx, timer, |partition_ref| self.hints.has_hints_for(partition_ref));
+                self.cleanup.on_timeout(cx, timer, |partition_ref| self.hints.has_hints_for(partition_ref));
                 if let Some(change) =
                     Cleanup::removal_change(cx, self.hints.holds_fallback_records()).filter(|_| is_serving)
                 {
@@ -271,12 +271,12 @@ impl Protocols {
                 }
             }
             Timer::Losses(timer) => {
-                if let Some(change) = self.losses.on_timeout(cx, timer, is_serving) {
+                if let Some(change) = self.data_loss.on_timeout(cx, timer, is_serving) {
                     self.config_log.propose(cx, change);
                 }
-                if let Some(written_off) = self.losses.next_write_off(cx).filter(|_| is_serving) {
+                if let Some(written_off) = self.data_loss.next_write_off(cx).filter(|_| is_serving) {
                     let hint_steps = self.hints.overflow_partitions(&written_off.partitions);
-                    self.losses.write_off(cx, written_off, hint_steps);
+                    self.data_loss.write_off(cx, written_off, hint_steps);
                 }
             }
             Timer::Membership(timer) => self.membership.on_timeout(cx, timer, is_serving),

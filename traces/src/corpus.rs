@@ -1,8 +1,8 @@
-//! The regression corpus: committed traces of small runs that once failed or are expected to fail, and their index
-//! page.
+//! The regression corpus: committed traces of small runs that once failed or are expected to fail, and an index
+//! page generated from them.
 //!
 //! A corpus is a directory of `NAME.trace.jsonl` files. Its size is limited on purpose: a large trace has not been
-//! shrunk and is unreadable. The index is generated from the traces, so it cannot contradict them.
+//! shrunk and is unreadable. [`index`] describes its traces in Markdown.
 
 use crate::{PlanTrace, TraceError, VerdictWord};
 use std::fmt::Write;
@@ -57,8 +57,7 @@ pub fn index(traces: &[Committed]) -> String {
     let mut page = String::from(
         "# Regression traces\n\nEach file is a run of a whole cluster that once failed or is expected to fail. Read \
          one with\n`quorate trace show FILE`, run it with `quorate replay FILE`, and run all with `quorate trace \
-         check-all`.\nThis page is generated: `QUORATE_WRITE_INDEX=1 cargo test -p quorate-sim --test corpus` \
-         rewrites it.\n",
+         check-all`.\n",
     );
     for Committed { trace, .. } in traces {
         let PlanTrace { name, plan, expect, origin, .. } = trace;

@@ -5,23 +5,18 @@
 //! (`NAME.node.jsonl`, [`NodeTrace`]) reproduces one node. It contains a snapshot followed by inputs and their effects,
 //! so that a replay can find the first step at which a new build behaves differently.
 //!
-//! | file | contents |
-//! |---|---|
-//! | plan.rs | plans: cluster, timeouts, network, disks, clocks, scheduler |
-//! | op.rs | client operations |
-//! | directive.rs | message names, and directives for individual messages |
-//! | fault.rs | faults |
-//! | kind.rs | fault kinds, as named and counted by sweeps |
-//! | names.rs | text forms of nodes, clients, seeds, keys and values (`n4`, `c1`, `0x1b2c`) |
-//! | trace.rs | the plan trace format, with its reader and writer |
-//! | words.rs | one-line descriptions of faults |
-//! | corpus.rs | the committed regression traces and their index page |
-//! | lines.rs | size-limited JSON Lines input, with file and line in errors |
-//! | node.rs | node traces: recording, reading and replay |
-//! | node_log.rs | the steps of a node trace from any build, as untyped JSON |
+//! | layer | files | contents |
+//! |---|---|---|
+//! | text | `names`, `lines` | text forms of nodes, clients, seeds, keys and values; size-limited JSON Lines input |
+//! | plans | `plan`, `op`, `directive` | the cluster and its environment, client operations, directives for messages |
+//! | faults | `fault`, `kind`, `words` | faults, the kinds that sweeps count, and one-line descriptions |
+//! | plan traces | `trace`, `corpus` | the file format; loading and indexing a directory of regression traces |
+//! | node traces | `node`, `node_log` | recording and replay; the steps of a trace from any build, as untyped JSON |
 //!
 //! This crate neither runs clusters nor generates plans. A generated plan is plain data and stays valid when the
 //! generator changes.
+//!
+//! The names of release 0.1.0 remain available as hidden aliases.
 #![forbid(unsafe_code)]
 
 mod compat;

@@ -17,7 +17,7 @@ impl fmt::Display for Fault {
         let Ok(Value::Object(mut fields)) = serde_json::to_value(self) else { return Err(fmt::Error) };
         f.write_str(self.kind().name())?;
         fields.remove("fault");
-        take_affected_nodes(&mut fields).map_or(Ok(()), |take_affected_nodes| write!(f, " {take_affected_nodes}"))?;
+        take_affected_nodes(&mut fields).map_or(Ok(()), |nodes| write!(f, " {nodes}"))?;
         if let Self::HomesCut { key, .. } = self {
             fields.insert("key".to_owned(), key.to_string().into());
         }

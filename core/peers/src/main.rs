@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
-    let done = match arguments.next().as_deref() {
+    let result = match arguments.next().as_deref() {
         Some("raft") => raft::compare(arguments),
         Some("swim") => {
             swim::compare(arguments);
@@ -20,7 +20,7 @@ fn main() -> ExitCode {
         }
         _ => Err("expected a protocol to compare: raft or swim".into()),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");

@@ -22,7 +22,7 @@ pub enum Change {
     /// A no-op entry.
     Nothing,
     /// Admits a node, for the first time or with a new incarnation. It is assigned no new partitions. Any replicas that
-    /// it had are considered lost, and stay out of sync until a [`Step::Count`].
+    /// it had are considered lost, and remain out of sync until a [`Step::Count`].
     Admit {
         /// The member's id and failure domains.
         member: Member,

@@ -55,11 +55,11 @@ pub struct ClusterState {
 /// Values derived from the bootstrap configuration alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StaticMetadata {
-    founding: BootstrapConfig,
+    bootstrap: BootstrapConfig,
     /// The placement groups by id. Ids are assigned in descending order of replica count.
     groups: Vec<Group>,
     /// The group of each keyspace, in the order of the bootstrap configuration. Cached because every message needs it.
-    groups_of: Vec<GroupId>,
+    keyspace_groups: Vec<GroupId>,
     /// Whether the members span more than one region.
     has_regions: bool,
     voters: Voters,
@@ -81,7 +81,8 @@ struct Group {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRows {
     /// The last applied change. Epoch 0 stands for the bootstrap state, which is epoch 1.
-    read: EntryId,
+    #[serde(rename = "read")]
+    last_applied: EntryId,
     /// The Raft voters; `None` while they are still the bootstrap voters.
     voters: Option<Voters>,
     members: BTreeMap<NodeId, MemberRow>,
@@ -236,8 +237,8 @@ impl ClusterRows {
     pub fn learn(&mut self, row: ClusterRow) {
         match row {
             ClusterRow::Read(applied) => {
-                if self.read.epoch < applied.epoch {
-                    self.read = applied;
+                if self.last_applied.epoch < applied.epoch {
+                    self.last_applied = applied;
                 }
             }
             ClusterRow::Voters(voters) => {
@@ -278,7 +279,7 @@ impl ClusterRows {
         let partitions = self.partitions.values().cloned().map(ClusterRow::Partition);
         let voters = self.voters.iter().cloned().map(ClusterRow::Voters);
         let replaced = self.replaced.iter().map(|&(node, incarnation)| ClusterRow::Replaced(node, incarnation));
-        members.chain(replaced).chain(partitions).chain(voters).chain([ClusterRow::Read(self.read)])
+        members.chain(replaced).chain(partitions).chain(voters).chain([ClusterRow::Read(self.last_applied)])
     }
 
     /// Returns the newest known configuration of a partition, if it has changed since bootstrap.
@@ -318,16 +319,7 @@ impl ClusterState {
         let groups = group_keys.iter().map(group).collect();
         let has_regions = members.windows(2).any(|pair| pair[0].region != pair[1].region);
         let voters = Voters::bootstrapped(members);
-        Self {
-            base: Shared::new(StaticMetadata {
-                founding: bootstrap,
-                groups,
-                groups_of: keyspace_groups,
-                has_regions,
-                voters,
-            }),
-            rows,
-        }
+        Self { base: Shared::new(StaticMetadata { bootstrap, groups, keyspace_groups, has_regions, voters }), rows }
     }
 
     /// Starts epochs and terms at an offset; see `Config::epochs_from`.
@@ -340,17 +332,17 @@ impl ClusterState {
 
     /// Returns the bootstrap configuration, which never changes and which peers compare.
     pub fn bootstrap(&self) -> &BootstrapConfig {
-        &self.base.founding
+        &self.base.bootstrap
     }
 
     /// Returns the epoch of the last applied change.
     pub fn epoch(&self) -> Epoch {
-        self.rows.read.epoch.max(Self::BOOTSTRAP_EPOCH)
+        self.rows.last_applied.epoch.max(Self::BOOTSTRAP_EPOCH)
     }
 
     /// Returns the id of the last applied change.
     pub fn last_applied(&self) -> EntryId {
-        EntryId { epoch: self.epoch(), ..self.rows.read }
+        EntryId { epoch: self.epoch(), ..self.rows.last_applied }
     }
 
     /// Returns a copy without the rows learned from peers. It is equal on all nodes at the same epoch.
@@ -376,13 +368,13 @@ impl ClusterState {
     pub fn is_member(&self, node: NodeId) -> bool {
         match self.rows.members.get(&node) {
             Some(row) => row.is_member(),
-            None => self.base.founding.has_member(node),
+            None => self.base.bootstrap.has_member(node),
         }
     }
 
     /// Returns all members, sorted by id.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
-        let bootstrap_members = self.base.founding.members().iter();
+        let bootstrap_members = self.base.bootstrap.members().iter();
         let bootstrap_members = bootstrap_members.filter(|member| !self.rows.members.contains_key(&member.id));
         let changed_members = self.rows.members.values().filter(|row| row.is_member()).map(|row| &row.member);
         merge_sorted(bootstrap_members, changed_members)
@@ -392,7 +384,7 @@ impl ClusterState {
     pub fn members_len(&self) -> usize {
         // Called after every input, so it visits only the rows. A bootstrap member that has a row is counted by that
         // row.
-        let bootstrap = &self.base.founding;
+        let bootstrap = &self.base.bootstrap;
         let count = |count: usize, (node, row): (&NodeId, &MemberRow)| {
             count + usize::from(row.is_member()) - usize::from(bootstrap.has_member(*node))
         };
@@ -440,17 +432,17 @@ impl ClusterState {
 
     /// Returns the keyspaces, longest prefix first.
     pub fn keyspaces(&self) -> &[Keyspace] {
-        self.base.founding.keyspaces()
+        self.base.bootstrap.keyspaces()
     }
 
     /// Returns the keyspace of a key, or `None` if no prefix matches.
     pub fn keyspace(&self, key: &Key) -> Option<&Keyspace> {
-        self.base.founding.keyspace(key.bytes())
+        self.base.bootstrap.keyspace(key.bytes())
     }
 
     /// Returns Q, the number of partitions that the slot space is divided into.
     pub fn partitions(&self) -> u16 {
-        self.base.founding.partitions()
+        self.base.bootstrap.partitions()
     }
 
     /// Returns the placement groups in id order, each with its replica count.
@@ -475,7 +467,7 @@ impl ClusterState {
 
     /// Returns the keyspaces of a group.
     pub fn keyspaces_of(&self, group: GroupId) -> impl Iterator<Item = &Keyspace> {
-        let of_group = self.keyspaces().iter().zip(&self.base.groups_of).filter(move |(_, of)| **of == group);
+        let of_group = self.keyspaces().iter().zip(&self.base.keyspace_groups).filter(move |(_, of)| **of == group);
         of_group.map(|(keyspace, _)| keyspace)
     }
 
@@ -497,8 +489,8 @@ impl ClusterState {
 
     /// Returns a key's keyspace and partition, or `None` if it is in no keyspace.
     pub fn locate(&self, key: &Key) -> Option<KeyLocation<'_>> {
-        let at = self.base.founding.keyspace_number(key.bytes())?;
-        let (keyspace, group) = (&self.keyspaces()[at], self.base.groups_of[at]);
+        let at = self.base.bootstrap.keyspace_number(key.bytes())?;
+        let (keyspace, group) = (&self.keyspaces()[at], self.base.keyspace_groups[at]);
         Some(KeyLocation { keyspace, group, partition: self.partition_of(key) })
     }
 

@@ -83,7 +83,7 @@ pub struct Placement {
     /// N: replicas per partition.
     n: u8,
     /// The concatenated preference lists, `n` entries per partition.
-    homes: Vec<NodeId>,
+    replicas: Vec<NodeId>,
 }
 
 impl Placement {
@@ -126,14 +126,14 @@ impl Placement {
             load[chosen[0]].first_replicas += 1;
             replicas.extend(chosen.iter().map(|&index| members[index].id));
         }
-        Self { n, homes: replicas }
+        Self { n, replicas }
     }
 
     /// Returns the replicas of a partition in order of preference.
     pub fn replicas(&self, partition: PartitionId) -> &[NodeId] {
         let n = usize::from(self.n);
         let start = usize::from(partition.0) * n;
-        &self.homes[start..start + n]
+        &self.replicas[start..start + n]
     }
 }
 

@@ -47,7 +47,7 @@ pub struct Tally {
     acks: u32,
     nacks: u32,
     /// Number of fallbacks. They come last in `targets`, after the replicas.
-    stand_ins: u8,
+    fallback_count: u8,
 }
 
 /// The verdict given the responses so far.
@@ -70,7 +70,7 @@ impl Tally {
     /// targets is unreachable.
     pub fn new(targets: Vec<Target>, first: Requirement, more: Vec<Requirement>) -> Self {
         assert!(!targets.is_empty() && targets.len() <= Self::TARGETS_MAX);
-        let tally = Self { targets, first, more, acks: 0, nacks: 0, stand_ins: 0 };
+        let tally = Self { targets, first, more, acks: 0, nacks: 0, fallback_count: 0 };
         for requirement in tally.requirements() {
             assert!(requirement.needed >= 1, "a requirement must need at least one ack");
             assert!(requirement.set & !tally.all_targets() == 0, "a requirement may only contain targets");
@@ -93,13 +93,13 @@ impl Tally {
             return false;
         }
         self.targets.push(Target { node, stands_for: replica });
-        self.stand_ins += 1;
+        self.fallback_count += 1;
         true
     }
 
     /// Returns the bit of each fallback, paired with the bit of its replica.
     fn fallback_bits(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
-        let replicas = self.targets.len() - usize::from(self.stand_ins);
+        let replicas = self.targets.len() - usize::from(self.fallback_count);
         self.targets[replicas..].iter().enumerate().map(move |(at, target)| {
             let replica = self.bit(target.stands_for).expect("a fallback's replica is a target");
             (1 << (replicas + at), replica)
@@ -151,7 +151,7 @@ impl Tally {
     pub fn verdict(&self) -> Verdict {
         let mut verdict = Verdict::Reached;
         // Fast path: there are almost never any fallbacks.
-        let (filled, closed) = if self.stand_ins == 0 {
+        let (filled, closed) = if self.fallback_count == 0 {
             (self.acks, self.nacks)
         } else {
             (self.filled_slots(self.acks), self.failed_slots())

@@ -21,7 +21,7 @@ impl ClusterState {
         let member = match self.rows.members.get(&node) {
             Some(row) => Some(&row.member),
             None => {
-                let bootstrap_members = self.base.founding.members();
+                let bootstrap_members = self.base.bootstrap.members();
                 bootstrap_members.binary_search_by_key(&node, |member| member.id).ok().map(|at| &bootstrap_members[at])
             }
         };

@@ -39,7 +39,7 @@ pub enum Input {
     /// A proposed configuration change. It may be committed later or never: the proposer must check the cluster state
     /// and retry.
     Propose {
-        /// The item concerned.
+        /// The proposed change.
         change: Change,
     },
     /// The client no longer waits for the reply to this call.
@@ -49,7 +49,7 @@ pub enum Input {
     },
     /// A storage operation has completed.
     Stored {
-        /// The item concerned.
+        /// The operation's token.
         token: StoreToken,
         /// The operation's outcome.
         outcome: StoreOutcome,

@@ -72,7 +72,7 @@ pub enum Step {
     },
     /// Deletes a row if it exists.
     Delete {
-        /// The item concerned.
+        /// The row to delete.
         row: Row,
     },
     /// Deletes one chunk of a range, in key order. Rows written afterwards are unaffected, whatever their key. To
@@ -271,7 +271,7 @@ pub enum Fact {
     Entry {
         /// The entry's log index.
         epoch: Epoch,
-        /// The item concerned.
+        /// The log entry.
         entry: Entry,
     },
     /// The time since which this node has continuously held hints for a replica.

@@ -230,7 +230,7 @@ impl Timer {
 /// The set of pending timers.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct Timers {
-    soonest: BTreeSet<(Instant, Timer)>,
+    by_deadline: BTreeSet<(Instant, Timer)>,
     /// Timers with a single instance. Kept apart from the per-request timers because invariant checks query them after
     /// every input.
     singles: [[Option<Instant>; KINDS_MAX]; PROTOCOLS],
@@ -246,16 +246,16 @@ impl Timers {
             Slot::Request(request) => self.requests.insert(request, at),
         };
         if let Some(before) = before {
-            self.soonest.remove(&(before, timer));
+            self.by_deadline.remove(&(before, timer));
         }
-        self.soonest.insert((at, timer));
+        self.by_deadline.insert((at, timer));
     }
 
     /// Cancels a timer. Does nothing if it is not set.
     pub fn cancel(&mut self, timer: impl Into<Timer>) {
         let timer = timer.into();
         if let Some(at) = self.take_deadline(timer) {
-            self.soonest.remove(&(at, timer));
+            self.by_deadline.remove(&(at, timer));
         }
     }
 
@@ -276,16 +276,16 @@ impl Timers {
 
     /// Returns the earliest deadline.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.soonest.first().map(|&(at, _)| at)
+        self.by_deadline.first().map(|&(at, _)| at)
     }
 
     /// Removes and returns the earliest timer that is due.
     pub fn pop_due(&mut self, now: Instant) -> Option<Timer> {
-        let &(at, timer) = self.soonest.first()?;
+        let &(at, timer) = self.by_deadline.first()?;
         if at > now {
             return None;
         }
-        self.soonest.pop_first();
+        self.by_deadline.pop_first();
         self.take_deadline(timer);
         Some(timer)
     }

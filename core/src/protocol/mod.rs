@@ -1,4 +1,21 @@
 //! The protocols. Each is a state machine that the router feeds with inputs and that emits effects.
+//!
+//! | module | protocol |
+//! |---|---|
+//! | `identity` | bootstrap, joining, and fencing of a node whose disk has lost data |
+//! | `raft` | the Raft log of configuration changes |
+//! | `config_apply` | applying committed configuration changes |
+//! | `swim` | SWIM failure detection |
+//! | `coordinator` | quorum reads and writes, on the node that received the request |
+//! | `replica` | the replica's side of quorum reads and writes |
+//! | `region_relay` | relaying of a write within a remote region |
+//! | `chain` | chain replication |
+//! | `hints` | hinted handoff |
+//! | `anti_entropy` | Merkle-tree repair |
+//! | `rebuild` | rebuilding a replica from the other replicas |
+//! | `data_loss` | recovery from the loss of local rows |
+//! | `cleanup` | dropping partitions that have moved away |
+//! | `ttl` | expiry of values |
 
 pub(crate) mod anti_entropy;
 pub(crate) mod chain;

@@ -27,7 +27,7 @@ use crate::types::keyspace::Versions;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::Instant;
-use crate::types::version::{Record, Summary, judge_stamp};
+use crate::types::version::{Record, Summary, check_drift};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -233,7 +233,7 @@ fn admit(
         return Err(ReplicaRefusal::NotAHome);
     }
     if let ReplicaRequest::Store { record, stamp: TimestampRule::Fresh, .. } = request
-        && let Err(ahead) = judge_stamp(cx.now.wall, record.summary().newest().hlc, cx.shared.config.clock_drift_max)
+        && let Err(ahead) = check_drift(cx.now.wall, record.summary().newest().hlc, cx.shared.config.clock_drift_max)
         // An untrusted wall clock is no basis for rejecting a timestamp.
         && cx.wall_clock_trust() == Trust::Trusted
     {

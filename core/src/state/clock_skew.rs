@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 const READING_WIDTH_MAX: Duration = Duration::from_secs(1);
 /// How long a reading stays valid. The transport delivers about one per second.
 const READING_TTL: Duration = Duration::from_secs(10);
-/// Bound on clock offsets, about 70,000 years, so that sums of offsets cannot overflow.
+/// Bound on clock offsets, about 70,000 years, so that adding offsets cannot overflow.
 const OFFSET_MAX: i64 = i64::MAX / 4;
 
 /// Peers' wall-clock readings, and the resulting trust in the local wall clock.
@@ -254,10 +254,10 @@ mod tests {
     #[test]
     fn imprecise_readings_are_ignored() {
         let (config, cluster, mut skew) = (Config::default(), cluster(3), ClockSkew::default());
-        let mut observe = |millis, wall| {
+        let mut observe = |millis, reading| {
             // The request was sent at time 0.
             let within = Duration::from_millis(millis);
-            skew.on_reading(at(millis, 0), NodeId(2), within, wall, &cluster, &config)?;
+            skew.on_reading(at(millis, 0), NodeId(2), within, reading, &cluster, &config)?;
             Some(skew.readings[&NodeId(2)].width())
         };
         assert_eq!(observe(3_000, wall_clock(0, HOUR)), None);

@@ -18,8 +18,8 @@ use crate::types::version::Hlc;
 impl Context<'_> {
     /// Returns whether this node's wall clock may timestamp new writes, and emits a notice when that changes.
     pub(crate) fn wall_clock_trust(&mut self) -> Trust {
-        let NodeState { clock_skew: walls, cluster, config, .. } = &mut *self.shared;
-        let wall_clock_trust = walls.trust(self.now, cluster, config);
+        let NodeState { clock_skew, cluster, config, .. } = &mut *self.shared;
+        let wall_clock_trust = clock_skew.trust(self.now, cluster, config);
         let (is_trusted, ahead_micros) = match wall_clock_trust {
             Trust::Trusted => (true, None),
             Trust::AwaitingPeers { .. } => return wall_clock_trust,
@@ -39,8 +39,8 @@ impl Context<'_> {
     /// are waiting for a trusted wall clock may proceed.
     pub(crate) fn on_peer_wall_clock(&mut self, peer: NodeId, within: Duration, wall_clock: WallTime) -> bool {
         assert!(peer != self.shared.me, "a node cannot check its wall clock against itself");
-        let NodeState { clock_skew: walls, cluster, config, .. } = &mut *self.shared;
-        let Some(ahead_micros) = walls.on_reading(self.now, peer, within, wall_clock, cluster, config) else {
+        let NodeState { clock_skew, cluster, config, .. } = &mut *self.shared;
+        let Some(ahead_micros) = clock_skew.on_reading(self.now, peer, within, wall_clock, cluster, config) else {
             sometimes!(self, "clocks: a peer's wall-clock reading is unusable");
             return false;
         };
@@ -96,7 +96,7 @@ impl Context<'_> {
     pub(crate) fn on_lease_stored(&mut self, outcome: &StoreOutcome) -> bool {
         let durable = is_durable(outcome);
         if durable {
-            self.shared.timestamps.leased();
+            self.shared.timestamps.on_lease_durable();
         } else {
             self.shared.timestamps.on_lease_failed();
         }

@@ -41,7 +41,7 @@ impl Reachability {
     }
 
     /// Records that a member did not respond in time.
-    pub(crate) fn slow(&mut self, member: NodeId) {
+    pub(crate) fn mark_slow(&mut self, member: NodeId) {
         self.slow.insert(member);
     }
 

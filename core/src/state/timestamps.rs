@@ -170,7 +170,7 @@ impl TimestampAllocator {
     }
 
     /// Installs the pending lease, which is now durable, and sets the HLC back if the lease was for that.
-    pub(crate) fn leased(&mut self) {
+    pub(crate) fn on_lease_durable(&mut self) {
         let PendingLease { leases, back_to } = self.pending.take().expect("a completed lease write was pending");
         self.leased = leases;
         match back_to {
@@ -213,7 +213,7 @@ mod tests {
     }
     fn renew(timestamps: &mut TimestampAllocator, wall_clock: WallTime, config: &Config) -> Leases {
         let leases = timestamps.begin_renewal(wall_clock, config).expect("a renewal is due");
-        timestamps.leased();
+        timestamps.on_lease_durable();
         leases
     }
 
@@ -225,7 +225,7 @@ mod tests {
         assert!(timestamps.begin_renewal(wall_clock(1), &config).is_some());
         assert_eq!(timestamps.next_version(Actor::default(), wall_clock(1), Hlc::ZERO), None);
         assert_eq!(timestamps.begin_renewal(wall_clock(1), &config), None, "one renewal at a time");
-        timestamps.leased();
+        timestamps.on_lease_durable();
         assert!(timestamps.next_version(Actor::default(), wall_clock(1), Hlc::ZERO).is_some());
         timestamps.check_invariants();
     }
@@ -233,9 +233,9 @@ mod tests {
     #[test]
     fn restart_hold_waits_for_wall_clock_up_to_drift_bound() {
         let config = Config::default();
-        let restarted = |leases, micros, wall| {
+        let restarted = |leases, micros, wall_time| {
             let mut timestamps = TimestampAllocator::recover(leases);
-            timestamps.init_hold(Now { monotonic: Instant::from_micros(micros), wall }, &config);
+            timestamps.init_hold(Now { monotonic: Instant::from_micros(micros), wall: wall_time }, &config);
             timestamps
         };
         let mut timestamps = restarted(Leases::default(), 5, wall_clock(1_000));
@@ -278,7 +278,7 @@ mod tests {
                 }
                 if timestamps.begin_renewal(wall_clock, &config).is_some() {
                     durable = timestamps.pending.unwrap().leases;
-                    timestamps.leased();
+                    timestamps.on_lease_durable();
                 }
                 timestamps.check_invariants();
             }

@@ -42,22 +42,25 @@ impl Verdict {
 /// The recent results of one client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Results {
-    last: BTreeMap<u64, Verdict>,
+    #[serde(rename = "last")]
+    recent: BTreeMap<u64, Verdict>,
     /// The highest request sequence number that has been evicted.
-    forgotten: u64,
+    #[serde(rename = "forgotten")]
+    evicted_up_to: u64,
     /// The chain sequence number of the client's latest update.
-    used: u64,
+    #[serde(rename = "used")]
+    last_used: u64,
 }
 
 impl Results {
     fn add(&mut self, sequence: u64, verdict: Verdict) {
-        self.used = verdict.version.hlc.as_ticks();
-        if sequence > self.forgotten {
-            self.last.insert(sequence, verdict);
+        self.last_used = verdict.version.hlc.as_ticks();
+        if sequence > self.evicted_up_to {
+            self.recent.insert(sequence, verdict);
         }
-        while self.last.len() > RESULTS_MAX {
-            let (oldest, _) = self.last.pop_first().expect("the map is over its limit, so it is not empty");
-            self.forgotten = oldest;
+        while self.recent.len() > RESULTS_MAX {
+            let (oldest, _) = self.recent.pop_first().expect("the map is over its limit, so it is not empty");
+            self.evicted_up_to = oldest;
         }
     }
 
@@ -89,9 +92,9 @@ impl Clients {
     /// Looks up a request id. `forgotten` identifies the clients that have been evicted entirely.
     pub fn recall(&self, named: &NamedRequest, forgotten: &Forgotten) -> Remembered {
         match self.0.get(&named.client) {
-            Some(results) => match results.last.get(&named.sequence) {
+            Some(results) => match results.recent.get(&named.sequence) {
                 Some(verdict) => Remembered::Done(*verdict),
-                None if named.sequence <= results.forgotten => Remembered::Forgotten,
+                None if named.sequence <= results.evicted_up_to => Remembered::Forgotten,
                 None => Remembered::New,
             },
             None if is_evicted(forgotten, &named.client) => Remembered::Forgotten,
@@ -127,7 +130,7 @@ impl Clients {
         let unchanged = self.0.iter().filter(|(client, _)| !changes.contains_key(client));
         let changed = changes.iter().filter_map(|(client, results)| Some((client, results.as_ref()?)));
         let all: Vec<(u64, ClientId)> =
-            unchanged.chain(changed).map(|(client, results)| (results.used, *client)).collect();
+            unchanged.chain(changed).map(|(client, results)| (results.last_used, *client)).collect();
         if all.len() <= CLIENTS_MAX {
             return;
         }

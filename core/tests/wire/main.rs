@@ -3,7 +3,7 @@
 mod chain;
 mod control;
 mod cost;
-mod draw;
+mod generate;
 mod hello;
 mod raw;
 mod refused;
@@ -215,7 +215,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn every_message_round_trips(message in draw::message(), stream: u32) {
+    fn every_message_round_trips(message in generate::message(), stream: u32) {
         let encoded = wire::encode(CLUSTER, stream, &message);
         let bytes = encoded.clone().into_bytes();
         prop_assert_eq!(encoded.len(), bytes.len());
@@ -237,7 +237,7 @@ proptest! {
 
     #[test]
     fn interleaved_streams_are_reassembled(
-        messages in proptest::collection::vec(draw::message(), 1..8),
+        messages in proptest::collection::vec(generate::message(), 1..8),
         choices in proptest::collection::vec(any::<prop::sample::Index>(), 200),
     ) {
         let mut queues: Vec<_> = messages.iter().enumerate()
@@ -261,7 +261,7 @@ proptest! {
 
     #[test]
     fn decoding_is_independent_of_read_boundaries(
-        messages in proptest::collection::vec(draw::message(), 1..5),
+        messages in proptest::collection::vec(generate::message(), 1..5),
         chunk_sizes in proptest::collection::vec(1usize..100_000, 1..20),
     ) {
         let mut bytes = Bytes::from(messages.iter().flat_map(encode_to_bytes).collect::<Vec<_>>());

@@ -25,21 +25,21 @@ use theirs::TikvVoter;
 const SCHEDULES: u64 = 1_000;
 
 /// One voter with its disk. A write issued in one tick completes in the next, and is lost if the voter crashes first.
-trait FocaPeer: Sized {
+trait RaftVoter: Sized {
     type Message: Clone;
 
     /// Creates all voters of a new cluster.
-    fn found(voters: u32) -> Vec<Self>;
+    fn bootstrap_cluster(voters: u32) -> Vec<Self>;
     /// Advances time by 10 ms.
     fn tick(&mut self);
-    fn hear(&mut self, from: u32, word: Self::Word);
+    fn receive(&mut self, from: u32, message: Self::Message);
     fn propose(&mut self, value: u64);
     fn crash(&mut self);
     fn start(&mut self);
     /// Returns the messages sent since the last call, with their destinations.
-    fn said(&mut self) -> Vec<(u32, Self::Word)>;
+    fn take_messages(&mut self) -> Vec<(u32, Self::Message)>;
     /// Returns the entries that it has learned are committed since the last call.
-    fn decided(&mut self) -> Vec<CommittedEntry>;
+    fn take_committed(&mut self) -> Vec<CommittedEntry>;
     /// Returns the latest known term and its leader.
     fn leader(&self) -> (u64, Option<u32>);
 }
@@ -59,55 +59,55 @@ pub(crate) fn compare(mut arguments: impl Iterator<Item = String>) -> Result<(),
         arguments.next().map_or(Ok(SCHEDULES), |text| text.parse().map_err(|_| format!("{text} is not a number")));
     votes::compare()?;
     // Indexed by whether the schedule has crashes, then by implementation.
-    let mut sums: [[Stats; 2]; 2] = Default::default();
-    let mut wrong = 0;
+    let mut stats: [[Stats; 2]; 2] = Default::default();
+    let mut disagreements = 0;
     for seed in 0..schedules? {
-        let schedule = Schedule::draw(seed);
+        let schedule = Schedule::generate(seed);
         match (run::<QuorateVoter>(&schedule), run::<TikvVoter>(&schedule)) {
             (Ok(a), Ok(b)) if a.values == b.values => {
-                let [ours, theirs] = &mut sums[usize::from(schedule.has_crashes())];
+                let [ours, theirs] = &mut stats[usize::from(schedule.has_crashes())];
                 ours.add(&a);
                 theirs.add(&b);
             }
             (a, b) => {
-                wrong += 1;
+                disagreements += 1;
                 println!("schedule {seed}: ours {a:?}, theirs {b:?}");
             }
         }
     }
-    for (sums, crashes) in sums.into_iter().zip(["no crashes", "crashes"]) {
-        sums.into_iter().zip(["ours", "theirs"]).for_each(|(sums, name)| sums.print(&format!("{crashes}, {name}")));
+    for (stats, crashes) in stats.into_iter().zip(["no crashes", "crashes"]) {
+        stats.into_iter().zip(["ours", "theirs"]).for_each(|(stats, name)| stats.print(&format!("{crashes}, {name}")));
     }
-    if wrong == 0 { Ok(()) } else { Err(format!("the implementations disagree on {wrong} schedules")) }
+    if disagreements == 0 { Ok(()) } else { Err(format!("the implementations disagree on {disagreements} schedules")) }
 }
 
 /// Statistics over many schedules.
 #[derive(Default)]
 struct Stats {
-    leader_after: Vec<u64>,
+    election_ticks: Vec<u64>,
     terms: u64,
-    decided: u64,
+    committed: u64,
 }
 
 impl Stats {
-    fn add(&mut self, quiet: &RunResult) {
-        self.leader_after.push(quiet.leader_after);
-        self.terms += quiet.terms;
-        self.decided += quiet.decided;
+    fn add(&mut self, result: &RunResult) {
+        self.election_ticks.push(result.election_ticks);
+        self.terms += result.terms;
+        self.committed += result.committed;
     }
 
     fn print(mut self, name: &str) {
-        self.leader_after.sort_unstable();
-        let at = |part: usize| self.leader_after.get(self.leader_after.len() * part / 100).unwrap_or(&0) * 10;
+        self.election_ticks.sort_unstable();
+        let at = |part: usize| self.election_ticks.get(self.election_ticks.len() * part / 100).unwrap_or(&0) * 10;
         println!(
             "{name:<18} {} schedules agree; leader known to all after faults end in {} ms (median), {} ms (p99), {} \
              ms (max); {} terms, {} values committed during faults",
-            self.leader_after.len(),
+            self.election_ticks.len(),
             at(50),
             at(99),
-            self.leader_after.last().unwrap_or(&0) * 10,
+            self.election_ticks.last().unwrap_or(&0) * 10,
             self.terms,
-            self.decided
+            self.committed
         );
     }
 }

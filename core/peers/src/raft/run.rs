@@ -1,7 +1,7 @@
 //! Runs one cluster under one schedule.
 
-use super::schedule::{FAULT_TICKS, Schedule, draw};
-use super::{CommittedEntry, FocaPeer};
+use super::schedule::{FAULT_TICKS, Schedule, hash};
+use super::{CommittedEntry, RaftVoter};
 use std::collections::BTreeMap;
 
 /// Fault-free ticks within which all final values must be committed.
@@ -20,11 +20,11 @@ pub(super) struct RunResult {
     /// The values committed after the faults ended, in order.
     pub(super) values: Vec<u64>,
     /// Ticks from the end of the faults until all voters agreed on a leader.
-    pub(super) leader_after: u64,
+    pub(super) election_ticks: u64,
     /// The latest term.
     pub(super) terms: u64,
     /// The number of values committed during the faults.
-    pub(super) decided: u64,
+    pub(super) committed: u64,
 }
 
 /// A global observer of the cluster, which checks Raft's safety properties.
@@ -33,18 +33,18 @@ struct Observer {
     log: BTreeMap<u64, CommittedEntry>,
     leaders: BTreeMap<u64, u32>,
     /// The highest index applied by each voter.
-    read: BTreeMap<u32, u64>,
+    applied: BTreeMap<u32, u64>,
 }
 
 impl Observer {
-    fn look<P: FocaPeer>(&mut self, id: u32, peer: &mut P) -> Result<(), String> {
-        for decided in peer.decided() {
-            let known = *self.log.entry(decided.index).or_insert(decided);
-            if known != decided {
-                return Err(format!("n{id} applied {decided:?}, but another voter applied {known:?}"));
+    fn observe<P: RaftVoter>(&mut self, id: u32, peer: &mut P) -> Result<(), String> {
+        for committed in peer.take_committed() {
+            let known = *self.log.entry(committed.index).or_insert(committed);
+            if known != committed {
+                return Err(format!("n{id} applied {committed:?}, but another voter applied {known:?}"));
             }
-            let read = self.read.entry(id).or_default();
-            *read = decided.index.max(*read);
+            let applied = self.applied.entry(id).or_default();
+            *applied = committed.index.max(*applied);
         }
         if let (term, Some(leader)) = peer.leader() {
             let known = *self.leaders.entry(term).or_insert(leader);
@@ -56,16 +56,16 @@ impl Observer {
     }
 
     fn has(&self, value: u64) -> bool {
-        self.log.values().any(|decided| decided.value == Some(value))
+        self.log.values().any(|committed| committed.value == Some(value))
     }
 }
 
-pub(super) fn run<P: FocaPeer>(schedule: &Schedule) -> Result<RunResult, String> {
-    let mut peers = P::found(schedule.voters);
+pub(super) fn run<P: RaftVoter>(schedule: &Schedule) -> Result<RunResult, String> {
+    let mut peers = P::bootstrap_cluster(schedule.voters);
     let mut up = vec![true; peers.len()];
     // Messages in flight, by arrival tick.
-    let mut flying: BTreeMap<u64, Vec<(u32, u32, P::Word)>> = BTreeMap::new();
-    let (mut seen, mut value, mut proposed, mut leader_after) = (Observer::default(), 1, 0, None);
+    let mut in_flight: BTreeMap<u64, Vec<(u32, u32, P::Message)>> = BTreeMap::new();
+    let (mut observer, mut value, mut next_proposal_at, mut election_ticks) = (Observer::default(), 1, 0, None);
     for tick in 0..FAULT_TICKS + QUIET_TICKS {
         for (id, peer) in (1..).zip(&mut peers) {
             let (was_up, is_up) = (&mut up[id as usize - 1], schedule.is_up(tick, id));
@@ -79,64 +79,71 @@ pub(super) fn run<P: FocaPeer>(schedule: &Schedule) -> Result<RunResult, String>
                 peer.tick();
             }
         }
-        for (from, to, word) in flying.remove(&tick).unwrap_or_default() {
+        for (from, to, message) in in_flight.remove(&tick).unwrap_or_default() {
             if up[to as usize - 1] {
-                peers[to as usize - 1].hear(from, word);
+                peers[to as usize - 1].receive(from, message);
             }
         }
-        let said: Vec<_> = (1..).zip(&mut peers).map(|(id, peer)| (id, peer.said())).collect();
-        for (from, said) in said {
-            for (number, (to, word)) in (0..).zip(said) {
+        let outbox: Vec<_> = (1..).zip(&mut peers).map(|(id, peer)| (id, peer.take_messages())).collect();
+        for (from, outbox) in outbox {
+            for (number, (to, message)) in (0..).zip(outbox) {
                 if let Some(at) = schedule.arrival(tick, from, to, number) {
-                    flying.entry(at).or_default().push((from, to, word));
+                    in_flight.entry(at).or_default().push((from, to, message));
                 }
             }
         }
         for (id, peer) in (1..).zip(&mut peers).filter(|(id, _)| up[*id as usize - 1]) {
-            seen.look(id, peer)?;
+            observer.observe(id, peer)?;
         }
-        let is_led = peers.iter().all(|peer| peer.leader() == peers[0].leader() && peer.leader().1.is_some());
-        if tick >= FAULT_TICKS && leader_after.is_none() && is_led {
-            leader_after = Some(tick - FAULT_TICKS);
+        let has_leader = peers.iter().all(|peer| peer.leader() == peers[0].leader() && peer.leader().1.is_some());
+        if tick >= FAULT_TICKS && election_ticks.is_none() && has_leader {
+            election_ticks = Some(tick - FAULT_TICKS);
         }
         // Propose values one at a time, retrying on random voters until each is committed.
-        if seen.has(value) {
-            (value, proposed) = (value + 1, tick + PAUSE_TICKS);
+        if observer.has(value) {
+            (value, next_proposal_at) = (value + 1, tick + PAUSE_TICKS);
         }
-        if leader_after.is_some() && value < FINAL_VALUES.start {
-            (value, proposed) = (FINAL_VALUES.start, 0);
+        if election_ticks.is_some() && value < FINAL_VALUES.start {
+            (value, next_proposal_at) = (FINAL_VALUES.start, 0);
         }
-        let on = (draw(&[schedule.seed, tick, 7]) % peers.len() as u64) as usize;
-        if value < FINAL_VALUES.end && up[on] && tick >= proposed {
+        let on = (hash(&[schedule.seed, tick, 7]) % peers.len() as u64) as usize;
+        if value < FINAL_VALUES.end && up[on] && tick >= next_proposal_at {
             peers[on].propose(value);
-            proposed = tick + RETRY_TICKS;
+            next_proposal_at = tick + RETRY_TICKS;
         }
-        let last = seen.log.keys().next_back().copied();
+        let last = observer.log.keys().next_back().copied();
         if value == FINAL_VALUES.end
-            && peers.iter().zip(1..).all(|(_, id)| seen.read.get(&id).copied() == last)
-            && is_led
+            && peers.iter().zip(1..).all(|(_, id)| observer.applied.get(&id).copied() == last)
+            && has_leader
         {
             break;
         }
     }
-    conclude(&seen, &peers, leader_after)
+    final_result(&observer, &peers, election_ticks)
 }
 
-fn conclude<P: FocaPeer>(seen: &Observer, peers: &[P], leader_after: Option<u64>) -> Result<RunResult, String> {
-    let leader_after = leader_after.ok_or("no leader was elected after the faults ended")?;
-    let last = seen.log.keys().next_back().copied();
-    if (1..=peers.len() as u32).any(|id| seen.read.get(&id).copied() != last) {
-        return Err(format!("not all voters applied the whole log: applied {:?}, last index {last:?}", seen.read));
+fn final_result<P: RaftVoter>(
+    observer: &Observer,
+    peers: &[P],
+    election_ticks: Option<u64>,
+) -> Result<RunResult, String> {
+    let election_ticks = election_ticks.ok_or("no leader was elected after the faults ended")?;
+    let last = observer.log.keys().next_back().copied();
+    if (1..=peers.len() as u32).any(|id| observer.applied.get(&id).copied() != last) {
+        return Err(format!(
+            "not all voters applied the whole log: applied {:?}, last index {last:?}",
+            observer.applied
+        ));
     }
-    let mut values: Vec<u64> = seen.log.values().filter_map(|decided| decided.value).collect();
+    let mut values: Vec<u64> = observer.log.values().filter_map(|committed| committed.value).collect();
     // A retried proposal may be committed twice.
     let mut known = std::collections::BTreeSet::new();
     values.retain(|value| known.insert(*value));
-    let decided = values.iter().filter(|value| **value < FINAL_VALUES.start).count() as u64;
+    let committed = values.iter().filter(|value| **value < FINAL_VALUES.start).count() as u64;
     values.retain(|value| FINAL_VALUES.contains(value));
     if !values.iter().copied().eq(FINAL_VALUES) {
         return Err(format!("unexpected values committed after the faults ended: {values:?}"));
     }
     let terms = peers.iter().map(|peer| peer.leader().0).max().unwrap_or(0);
-    Ok(RunResult { values, leader_after, terms, decided })
+    Ok(RunResult { values, election_ticks, terms, committed })
 }

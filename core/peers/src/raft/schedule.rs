@@ -8,10 +8,10 @@ pub(super) struct Schedule {
     pub(super) seed: u64,
     pub(super) voters: u32,
     /// Messages lost per thousand.
-    losses: u64,
+    loss_per_mille: u64,
     /// Maximum extra delay of a message in ticks, beyond the minimum of one.
     delay_max: u64,
-    pub(super) troubles: Vec<Fault>,
+    pub(super) faults: Vec<Fault>,
 }
 
 /// A fault that is active for a range of ticks.
@@ -26,8 +26,8 @@ pub(super) struct Fault {
 pub(super) enum FaultKind {
     /// A network partition. The voters in the `isolated` bitmask receive nothing from the others. Unless it is
     /// one-sided, the others receive nothing from them either.
-    Cut {
-        apart: u64,
+    Partition {
+        isolated: u64,
         is_one_sided: bool,
     },
     Crash {
@@ -36,47 +36,44 @@ pub(super) enum FaultKind {
 }
 
 /// Hashes the inputs to a deterministic pseudo-random number.
-pub(super) fn draw(words: &[u64]) -> u64 {
-    let mix = |sum: u64, word: &u64| {
-        let mut z = (sum ^ word).wrapping_add(0x9e37_79b9_7f4a_7c15);
+pub(super) fn hash(inputs: &[u64]) -> u64 {
+    let mix = |state: u64, input: &u64| {
+        let mut z = (state ^ input).wrapping_add(0x9e37_79b9_7f4a_7c15);
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
     };
-    words.iter().fold(0, mix)
+    inputs.iter().fold(0, mix)
 }
 
 impl Schedule {
-    pub(super) fn draw(seed: u64) -> Self {
-        let mut drawn = 0;
+    pub(super) fn generate(seed: u64) -> Self {
+        let mut counter = 0;
         let mut below = |limit: u64| {
-            drawn += 1;
-            draw(&[seed, drawn]) % limit
+            counter += 1;
+            hash(&[seed, counter]) % limit
         };
         let voters = if below(2) == 0 { 3 } else { 5 };
-        let losses = [0, 20, 100, 300][below(4) as usize];
+        let loss_per_mille = [0, 20, 100, 300][below(4) as usize];
         let delay_max = [0, 2, 10, 30][below(4) as usize];
         let count = below(12);
-        let troubles = (0..count).map(|_| {
+        let faults = (0..count).map(|_| {
             let from = below(FAULT_TICKS);
             let kind = match below(2) {
-                0 => FaultKind::Cut { apart: below((1 << voters) - 2) + 1, is_one_sided: below(4) == 0 },
+                0 => FaultKind::Partition { isolated: below((1 << voters) - 2) + 1, is_one_sided: below(4) == 0 },
                 _ => FaultKind::Crash { voter: below(u64::from(voters)) as u32 + 1 },
             };
             Fault { from, until: (from + 1 + below(250)).min(FAULT_TICKS), kind }
         });
-        Self { seed, voters, losses, delay_max, troubles: troubles.collect() }
+        Self { seed, voters, loss_per_mille, delay_max, faults: faults.collect() }
     }
 
     pub(super) fn has_crashes(&self) -> bool {
-        self.troubles.iter().any(|trouble| matches!(trouble.kind, FaultKind::Crash { .. }))
+        self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Crash { .. }))
     }
 
     fn at(&self, tick: u64) -> impl Iterator<Item = &FaultKind> {
-        self.troubles
-            .iter()
-            .filter(move |trouble| (trouble.from..trouble.until).contains(&tick))
-            .map(|trouble| &trouble.kind)
+        self.faults.iter().filter(move |fault| (fault.from..fault.until).contains(&tick)).map(|fault| &fault.kind)
     }
 
     pub(super) fn is_up(&self, tick: u64, voter: u32) -> bool {
@@ -89,15 +86,15 @@ impl Schedule {
         if tick >= FAULT_TICKS {
             return Some(tick + 1);
         }
-        let is_cut = |kind: &FaultKind| match kind {
-            FaultKind::Cut { apart, is_one_sided } => {
-                let is_apart = |voter: u32| apart >> (voter - 1) & 1 == 1;
-                is_apart(from) != is_apart(to) && (is_apart(to) || !is_one_sided)
+        let is_partitioned = |kind: &FaultKind| match kind {
+            FaultKind::Partition { isolated, is_one_sided } => {
+                let is_isolated = |voter: u32| isolated >> (voter - 1) & 1 == 1;
+                is_isolated(from) != is_isolated(to) && (is_isolated(to) || !is_one_sided)
             }
             FaultKind::Crash { .. } => false,
         };
-        let drawn = draw(&[self.seed, tick, u64::from(from), u64::from(to), number]);
-        let is_lost = drawn % 1_000 < self.losses || self.at(tick).any(is_cut);
-        (!is_lost).then(|| tick + 1 + (drawn >> 32) % (self.delay_max + 1))
+        let random = hash(&[self.seed, tick, u64::from(from), u64::from(to), number]);
+        let is_lost = random % 1_000 < self.loss_per_mille || self.at(tick).any(is_partitioned);
+        (!is_lost).then(|| tick + 1 + (random >> 32) % (self.delay_max + 1))
     }
 }

@@ -1,7 +1,7 @@
 //! A voter running TiKV's Raft.
 
-use super::schedule::draw;
-use super::{CommittedEntry, FocaPeer};
+use super::schedule::hash;
+use super::{CommittedEntry, RaftVoter};
 use raft::eraftpb::{ConfState, Message};
 use raft::storage::MemStorage;
 use raft::{Config, RawNode, StateRole};
@@ -14,10 +14,10 @@ pub(super) struct TikvVoter {
     /// `None` while the voter is down.
     node: Option<RawNode<MemStorage>>,
     disk: MemStorage,
-    said: Vec<Message>,
-    decided: Vec<CommittedEntry>,
+    outbox: Vec<Message>,
+    committed: Vec<CommittedEntry>,
     /// The number of elections it has started.
-    stood: u64,
+    campaigns: u64,
 }
 
 /// Starts a node whose election timeout never fires, because the `raft` crate randomizes it from system entropy. `tick`
@@ -47,7 +47,7 @@ impl TikvVoter {
     fn write(&mut self) {
         let Some(node) = self.node.as_mut().filter(|node| node.has_ready()) else { return };
         let mut ready = node.ready();
-        self.said.extend(ready.take_messages());
+        self.outbox.extend(ready.take_messages());
         if !ready.snapshot().is_empty() {
             self.disk.wl().apply_snapshot(ready.snapshot().clone()).expect("the snapshot is valid");
         }
@@ -55,30 +55,30 @@ impl TikvVoter {
         if let Some(state) = ready.hs() {
             self.disk.wl().set_hardstate(state.clone());
         }
-        self.said.extend(ready.take_persisted_messages());
-        let mut decided = ready.take_committed_entries();
+        self.outbox.extend(ready.take_persisted_messages());
+        let mut committed = ready.take_committed_entries();
         let mut light = node.advance(ready);
         if let Some(commit) = light.commit_index() {
             self.disk.wl().mut_hard_state().set_commit(commit);
         }
-        self.said.extend(light.take_messages());
-        decided.extend(light.take_committed_entries());
+        self.outbox.extend(light.take_messages());
+        committed.extend(light.take_committed_entries());
         node.advance_apply();
-        self.decided.extend(decided.iter().map(|entry| {
+        self.committed.extend(committed.iter().map(|entry| {
             let value = entry.data.first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
             CommittedEntry { index: entry.index, term: entry.term, value }
         }));
     }
 }
 
-impl FocaPeer for TikvVoter {
-    type Word = Message;
+impl RaftVoter for TikvVoter {
+    type Message = Message;
 
-    fn found(voters: u32) -> Vec<Self> {
+    fn bootstrap_cluster(voters: u32) -> Vec<Self> {
         let voter = |id| {
             let disk = disk(voters);
             let node = Some(start(id, disk.clone()));
-            Self { id, node, disk, said: Vec::new(), decided: Vec::new(), stood: 0 }
+            Self { id, node, disk, outbox: Vec::new(), committed: Vec::new(), campaigns: 0 }
         };
         (1..=u64::from(voters)).map(voter).collect()
     }
@@ -87,18 +87,18 @@ impl FocaPeer for TikvVoter {
         self.write();
         let Some(node) = &mut self.node else { return };
         node.tick();
-        let patience = ELECTION_TICKS + draw(&[self.id, self.stood]) % ELECTION_TICKS;
-        if node.raft.state != StateRole::Leader && node.raft.election_elapsed as u64 >= patience {
+        let timeout = ELECTION_TICKS + hash(&[self.id, self.campaigns]) % ELECTION_TICKS;
+        if node.raft.state != StateRole::Leader && node.raft.election_elapsed as u64 >= timeout {
             node.raft.election_elapsed = 0;
-            self.stood += 1;
+            self.campaigns += 1;
             node.campaign().expect("a voter can campaign");
         }
     }
 
-    fn hear(&mut self, _: u32, word: Message) {
+    fn receive(&mut self, _: u32, message: Message) {
         if let Some(node) = &mut self.node {
             // The `raft` crate reports a stale response as an error. It is safe to ignore.
-            let _ = node.step(word);
+            let _ = node.step(message);
         }
     }
 
@@ -111,19 +111,19 @@ impl FocaPeer for TikvVoter {
 
     fn crash(&mut self) {
         self.node = None;
-        self.said.clear();
+        self.outbox.clear();
     }
 
     fn start(&mut self) {
         self.node = Some(start(self.id, self.disk.clone()));
     }
 
-    fn said(&mut self) -> Vec<(u32, Message)> {
-        std::mem::take(&mut self.said).into_iter().map(|word| (word.to as u32, word)).collect()
+    fn take_messages(&mut self) -> Vec<(u32, Message)> {
+        std::mem::take(&mut self.outbox).into_iter().map(|message| (message.to as u32, message)).collect()
     }
 
-    fn decided(&mut self) -> Vec<CommittedEntry> {
-        std::mem::take(&mut self.decided)
+    fn take_committed(&mut self) -> Vec<CommittedEntry> {
+        std::mem::take(&mut self.committed)
     }
 
     fn leader(&self) -> (u64, Option<u32>) {

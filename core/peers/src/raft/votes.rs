@@ -4,8 +4,8 @@
 //! with its own term and log. Both implementations must give the same answer and persist the same state.
 
 use super::ours::QuorateVoter;
-use super::{FocaPeer, theirs};
-use quorate_core::Standing;
+use super::{RaftVoter, theirs};
+use quorate_core::IdentityStatus;
 use quorate_core::cluster::{Change, Entry};
 use quorate_core::io::message::{Body, ConfigLogMessage, Message};
 use quorate_core::io::storage_op::{Fact, Step, StoreOp, Vote};
@@ -58,7 +58,7 @@ fn voters() -> impl Iterator<Item = Voter> {
         .flat_map(move |term| logs(term).flat_map(move |last| votes.map(|given_to| Voter { term, given_to, last })))
 }
 
-fn questions() -> impl Iterator<Item = VoteRequest> {
+fn requests() -> impl Iterator<Item = VoteRequest> {
     (1..=TERMS + 1).flat_map(|term| {
         // A candidate has no entries of the term it is campaigning in.
         logs(term - 1).flat_map(move |last| [false, true].map(|is_trial| VoteRequest { term, last, is_trial }))
@@ -67,29 +67,29 @@ fn questions() -> impl Iterator<Item = VoteRequest> {
 
 /// Returns an error if the implementations answer any request differently.
 pub(super) fn compare() -> Result<(), String> {
-    let founded = QuorateVoter::found(3);
-    let (mut situations, mut given, mut different) = (0, 0, 0);
+    let bootstrapped = QuorateVoter::bootstrap_cluster(3);
+    let (mut cases, mut granted, mut different) = (0, 0, 0);
     for voter in voters() {
-        let ours = ours(&founded, voter);
-        for question in questions() {
-            let (a, b) = (ask_ours(&ours, question), ask_theirs(voter, question));
-            situations += 1;
-            given += u64::from(a.is_given && b.is_given);
+        let ours = ours(&bootstrapped, voter);
+        for request in requests() {
+            let (a, b) = (ask_ours(&ours, request), ask_theirs(voter, request));
+            cases += 1;
+            granted += u64::from(a.is_given && b.is_given);
             if a != b {
                 different += 1;
-                println!("{voter:?} {question:?}: ours {a:?}, theirs {b:?}");
+                println!("{voter:?} {request:?}: ours {a:?}, theirs {b:?}");
             }
         }
     }
-    println!("votes  {situations} cases, {given} votes granted by both, {different} answered differently");
+    println!("votes  {cases} cases, {granted} votes granted by both, {different} answered differently");
     if different == 0 { Ok(()) } else { Err(format!("the implementations disagree on {different} vote requests")) }
 }
 
 /// Returns a cluster whose first voter has restarted with the given persistent state.
-fn ours(founded: &[QuorateVoter], Voter { term, given_to, last }: Voter) -> Vec<QuorateVoter> {
-    let mut all = founded.to_vec();
+fn ours(bootstrapped: &[QuorateVoter], Voter { term, given_to, last }: Voter) -> Vec<QuorateVoter> {
+    let mut all = bootstrapped.to_vec();
     let mut write = |fact| {
-        all[0].disk.carry_out(StoreOp::step(Step::Fact(Box::new(fact))));
+        all[0].disk.execute(StoreOp::step(Step::Fact(Box::new(fact))));
     };
     write(Fact::Vote(Vote { term: Term(term), given_to: given_to.map(NodeId) }));
     for at in 1..=last.1 {
@@ -99,9 +99,9 @@ fn ours(founded: &[QuorateVoter], Voter { term, given_to, last }: Voter) -> Vec<
     all[0].crash();
     all[0].start();
     QuorateVoter::settle(&mut all);
-    assert_eq!(all[0].standing(), Some(Standing::Member));
+    assert_eq!(all[0].status(), Some(IdentityStatus::Member));
     // Wait out the period after a restart in which the voter assumes that a leader may still be active.
-    all[0].let_pass(Duration::from_secs(1));
+    all[0].advance_time(Duration::from_secs(1));
     all
 }
 
@@ -115,11 +115,11 @@ fn ask_ours(all: &[QuorateVoter], VoteRequest { term, last, is_trial }: VoteRequ
     let candidate =
         all[CANDIDATE as usize - 1].node.as_ref().and_then(|node| node.sender()).expect("the candidate is running");
     let last = EntryId { term: Term(last.0), epoch: epoch(last.1) };
-    let question = ConfigLogMessage::RequestVote { term: Term(term), last, is_trial, is_called: false };
-    let message = Message { sender: candidate, clock: Hlc::ZERO, epoch: Epoch(1), body: Body::ConfigLog(question) };
-    voter.hear(CANDIDATE, message);
-    voter.write();
-    let is_given = voter.said().iter().any(|(to, message)| {
+    let request = ConfigLogMessage::RequestVote { term: Term(term), last, is_trial, is_called: false };
+    let message = Message { sender: candidate, clock: Hlc::ZERO, epoch: Epoch(1), body: Body::ConfigLog(request) };
+    voter.receive(CANDIDATE, message);
+    voter.complete_writes();
+    let is_given = voter.take_messages().iter().any(|(to, message)| {
         let is_vote = matches!(message.body, Body::ConfigLog(ConfigLogMessage::Vote { is_given: true, .. }));
         *to == CANDIDATE && is_vote
     });
@@ -127,23 +127,23 @@ fn ask_ours(all: &[QuorateVoter], VoteRequest { term, last, is_trial }: VoteRequ
     VoteOutcome { is_given, term: term.0, given_to: given_to.map(|node| node.0) }
 }
 
-fn ask_theirs(Voter { term, given_to, last }: Voter, question: VoteRequest) -> VoteOutcome {
+fn ask_theirs(Voter { term, given_to, last }: Voter, request: VoteRequest) -> VoteOutcome {
     let disk = theirs::disk(3);
     let entry = |index| eraftpb::Entry { term: last.0, index, ..Default::default() };
     disk.wl().append(&(1..=last.1).map(entry).collect::<Vec<_>>()).expect("the entries continue the log");
     disk.wl().set_hardstate(HardState { term, vote: given_to.unwrap_or(0).into(), ..Default::default() });
     let mut voter = theirs::start(1, disk);
-    let mut message = eraftpb::Message { from: CANDIDATE.into(), to: 1, term: question.term, ..Default::default() };
-    message.set_msg_type(match question.is_trial {
+    let mut message = eraftpb::Message { from: CANDIDATE.into(), to: 1, term: request.term, ..Default::default() };
+    message.set_msg_type(match request.is_trial {
         true => MessageType::MsgRequestPreVote,
         false => MessageType::MsgRequestVote,
     });
-    (message.log_term, message.index) = question.last;
+    (message.log_term, message.index) = request.last;
     voter.step(message).expect("a vote request is accepted for processing");
     let mut ready = voter.ready();
-    let said = ready.take_messages().into_iter().chain(ready.take_persisted_messages());
+    let sent = ready.take_messages().into_iter().chain(ready.take_persisted_messages());
     let is_vote = |kind| matches!(kind, MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse);
-    let is_given = said.into_iter().any(|message| is_vote(message.get_msg_type()) && !message.reject);
+    let is_given = sent.into_iter().any(|message| is_vote(message.get_msg_type()) && !message.reject);
     let given_to = Some(voter.raft.vote as u32).filter(|vote| *vote != 0);
     VoteOutcome { is_given, term: voter.raft.term, given_to }
 }

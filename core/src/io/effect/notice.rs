@@ -50,14 +50,14 @@ pub enum IdentityNotice {
     Blank(FenceReason),
     /// A node that is not a member requests admission. It is admitted by committing a configuration change.
     AsksIn {
-        /// The id of the node or change concerned.
+        /// The node.
         node: NodeId,
         /// The incarnation that requests admission.
         incarnation: Incarnation,
     },
     /// A peer was rejected.
     PeerRefused {
-        /// The id of the node or change concerned.
+        /// The peer.
         peer: NodeId,
         /// The reason.
         reason: IdentityRefusal,
@@ -104,7 +104,7 @@ pub enum ChainNotice {
 pub enum ClockNotice {
     /// A reading of a peer's wall clock arrived.
     Offset {
-        /// The id of the node or change concerned.
+        /// The peer.
         peer: NodeId,
         /// How far the peer's wall clock is ahead of the local one, in microseconds.
         ahead_micros: i64,
@@ -145,7 +145,7 @@ pub enum ConfigurationNotice {
     /// A member joined, rejoined with a new incarnation, or left. The host keeps connections to the members that are
     /// present.
     Member {
-        /// The id of the node or change concerned.
+        /// The node.
         node: NodeId,
         /// The member's peer address, in the host's format. Empty if the host's configuration supplies it.
         address: String,
@@ -159,7 +159,7 @@ pub enum ConfigurationNotice {
     },
     /// A committed change is invalid in the current state. It counts as applied and changed nothing.
     Unfit {
-        /// The id of the node or change concerned.
+        /// The change's epoch.
         epoch: Epoch,
         /// The reason.
         error: ChangeError,
@@ -280,17 +280,17 @@ pub enum RepairNotice {
 pub enum MembershipNotice {
     /// A node failed to respond, and may still refute the suspicion.
     Suspected {
-        /// The id of the node or change concerned.
+        /// The node.
         node: NodeId,
     },
     /// A suspected node did not refute in time.
     Down {
-        /// The id of the node or change concerned.
+        /// The node.
         node: NodeId,
     },
     /// A node is alive again.
     Alive {
-        /// The id of the node or change concerned.
+        /// The node.
         node: NodeId,
     },
 }

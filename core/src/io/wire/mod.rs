@@ -27,10 +27,10 @@
 //! any allocation.
 //!
 //! ```
-//! use quorate_core::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition};
-//! use quorate_core::message::{Body, IdentityMessage, Message, Sender};
-//! use quorate_core::version::Hlc;
-//! use quorate_core::wire;
+//! use quorate_core::io::message::{Body, IdentityMessage, Message, Sender};
+//! use quorate_core::io::wire;
+//! use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition};
+//! use quorate_core::types::version::Hlc;
 //!
 //! let cluster = ClusterId(7);
 //! let sender = Sender { incarnation: Incarnation(9), boot: Boot(1), position: LogPosition(0) };

@@ -76,7 +76,7 @@ impl Chain {
         self.unresponsive_heads.clear();
         self.unreachable_since.values_mut().for_each(|since| *since = now);
         for link in self.links.values_mut() {
-            (link.successor_heard_at, link.successor_lag) = (now, None);
+            (link.successor_seen_at, link.successor_lag) = (now, None);
         }
     }
 
@@ -150,7 +150,7 @@ impl Chain {
         }
         // The successor does not respond, although it may be connected.
         let next = link.members.successor(me).filter(|_| link.stored > link.committed);
-        if let Some(next) = next.filter(|_| now >= link.successor_heard_at + timeout || is_slow(link, now, timeout)) {
+        if let Some(next) = next.filter(|_| now >= link.successor_seen_at + timeout || is_slow(link, now, timeout)) {
             return Some(exclude(next));
         }
         let rejoin_request =
@@ -170,7 +170,7 @@ impl Chain {
 /// and is readmitted as soon as it returns.
 fn is_slow(link: &Link, now: Instant, timeout: Duration) -> bool {
     let is_lagging = link.successor_lag.is_some_and(|(_, since)| now >= since + times(timeout, SLOW_TIMEOUTS));
-    is_lagging && now < link.successor_heard_at + timeout
+    is_lagging && now < link.successor_seen_at + timeout
 }
 
 fn times(duration: Duration, count: u64) -> Duration {

@@ -62,7 +62,7 @@ impl Chain {
         match (self.links.get_mut(&partition), replica.filter(|_| is_member)) {
             (Some(link), Some(replica)) if link.generation == replica.life => {
                 link.clear_buffered();
-                (link.chain, link.members, link.successor_heard_at) = (chain, members, now);
+                (link.chain, link.members, link.successor_seen_at) = (chain, members, now);
                 (link.sent_up_to, link.successor_received, link.successor_stored, link.successor_lag) = (0, 0, 0, None);
                 let serves = link.members.serving.contains(&shared.me);
                 match &link.stage {
@@ -258,7 +258,7 @@ impl Chain {
         if link.members.predecessor(from) != Some(me) {
             return;
         }
-        link.successor_heard_at = cx.instant();
+        link.successor_seen_at = cx.instant();
         link.pending_fetch = Some((from, above, after));
         if link.checkpoint.settled < link.committed {
             // Committed updates must be applied to the data rows before the scan.
@@ -469,7 +469,7 @@ impl Chain {
                 let from = committed.max(link.successor_received);
                 self.forward(cx, partition, from);
             }
-        } else if link.stored > committed && now >= link.successor_heard_at + half(cx.shared.config.election_timeout) {
+        } else if link.stored > committed && now >= link.successor_seen_at + half(cx.shared.config.election_timeout) {
             // Probe the silent successor by resending one update.
             let next = link.members.successor(cx.shared.me).zip(link.updates.get(&(committed + 1)));
             if let Some((next, entry)) = next {

@@ -58,7 +58,7 @@ pub(super) struct Link {
     pub(super) awaiting_read: BTreeMap<Key, VecDeque<WriteRequest>>,
     pub(super) pending_reads: PendingReads,
     /// When the successor last responded, or was last sent an update while none was outstanding.
-    pub(super) successor_heard_at: Instant,
+    pub(super) successor_seen_at: Instant,
     /// The last update sent to the successor. The next field is the last one that it reported receiving.
     pub(super) sent_up_to: u64,
     pub(super) successor_received: u64,
@@ -185,7 +185,7 @@ impl Link {
             out_of_order_bytes: 0,
             awaiting_read: BTreeMap::new(),
             pending_reads: PendingReads::default(),
-            successor_heard_at: now,
+            successor_seen_at: now,
             sent_up_to: 0,
             successor_received: 0,
             successor_stored: 0,

@@ -13,10 +13,11 @@
 //! |---|---|
 //! | link | one member's replica: unapplied updates and the results of recent requests |
 //! | head | sequencing and evaluation of requests |
-//! | reading | reads at any serving member |
+//! | read | reads at any serving member |
+//! | read_queue | reads that wait for a commit or a confirmation |
 //! | requests | requests from this node's clients |
-//! | leaving | removal and readmission of members |
-//! | joining | catch-up of a returning member |
+//! | eviction | removal and readmission of members |
+//! | join | catch-up of a returning member |
 //! | mod | propagation of updates, and shared state |
 //!
 //! The cluster metadata defines the members, and they accept only messages of their current epoch. A successor's
@@ -180,7 +181,7 @@ impl Chain {
     }
 
     /// Returns the number of partitions that this node should serve but does not yet.
-    pub(crate) fn excluded(&self) -> usize {
+    pub(crate) fn out_of_sync_partitions(&self) -> usize {
         self.excluded.len() + self.links.values().filter(|link| matches!(link.stage, LinkState::Joining(_))).count()
     }
 
@@ -300,7 +301,7 @@ impl Chain {
         self.unapplied_bytes += update.bytes();
         let at = update.sequence();
         if link.committed == link.last_sequence() {
-            (link.successor_heard_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
+            (link.successor_seen_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
         }
         link.append(update, requester);
         self.write(cx, partition, at);
@@ -409,7 +410,7 @@ impl Chain {
     fn on_committed(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, up_to: u64) {
         let Some(link) = self.links.get_mut(&partition) else { return };
         if Some(from) == link.members.successor(cx.shared.me) {
-            link.successor_heard_at = cx.instant();
+            link.successor_seen_at = cx.instant();
         }
         // Never commit beyond the local log, which may have lost updates undetected.
         let up_to = up_to.min(link.stored);
@@ -422,7 +423,7 @@ impl Chain {
     fn commit(&mut self, cx: &mut Context<'_>, partition: PartitionRef, up_to: u64) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let from = core::mem::replace(&mut link.committed, up_to);
-        (link.successor_heard_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
+        (link.successor_seen_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
         for (_, entry) in link.updates.range_mut(from + 1..=up_to) {
             Self::reply_committed(cx, entry);
         }
@@ -433,7 +434,7 @@ impl Chain {
     fn on_ready(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, (up_to, stored): (u64, u64)) {
         let Some(link) = self.links.get_mut(&partition) else { return };
         if link.members.successor(cx.shared.me) == Some(from) && link.stage == LinkState::Open {
-            link.successor_heard_at = cx.instant();
+            link.successor_seen_at = cx.instant();
             (link.successor_received, link.successor_stored) = (up_to, stored);
             // Missing updates are in flight or will be resent on a timer. Resending on every report would create
             // duplicates, each of which triggers another report.

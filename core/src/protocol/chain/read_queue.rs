@@ -1,4 +1,4 @@
-//! The pending reads of one chain partition. The protocol is described in the `reading` module.
+//! The pending reads of one chain partition. The protocol is described in the `read` module.
 
 use crate::io::message::ChainAnswer;
 use crate::types::id::{Key, NodeId, RequestId};

@@ -12,7 +12,7 @@ use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{GroupId, Key, OperationId, PartitionId};
 use crate::types::keyspace::{Consistency, Need, NoSuchLevel, Rules, Versions};
 use crate::types::time::Duration;
-use crate::types::version::{CausalContext, Content, Hlc, Summary, Version, judge_stamp};
+use crate::types::version::{CausalContext, Content, Hlc, Summary, Version, check_drift};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -168,7 +168,7 @@ fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result
         Versions::Head => unreachable!("chain requests have their own coordinator"),
         Versions::Quorum | Versions::Home => {
             for version in [Some(floor), presented].into_iter().flatten() {
-                if let Err(ahead) = judge_stamp(cx.now.wall, version.hlc, drift_max + VERSION_SKEW_MAX) {
+                if let Err(ahead) = check_drift(cx.now.wall, version.hlc, drift_max + VERSION_SKEW_MAX) {
                     cx.notice(Notice::ClockRefused { peer: cx.shared.me, by_micros: ahead.by_micros });
                     return refuse(RequestRefusal::VersionAhead { by_micros: ahead.by_micros });
                 }

@@ -472,7 +472,7 @@ impl Coordinator {
             return;
         }
         let pending = self.pending(request).expect("checked above");
-        pending.unanswered().for_each(|node| cx.shared.reachability.slow(node));
+        pending.unanswered().for_each(|node| cx.shared.reachability.mark_slow(node));
         match &pending.phase {
             Phase::Query(_) => sometimes!(cx, "coordinator: a query is resent to silent replicas"),
             Phase::Store { write_back: true, .. } => sometimes!(cx, "coordinator: a write-back is resent"),

@@ -173,7 +173,7 @@ impl Hints {
         }
         let uses_anti_entropy = !is_obsolete && self.defer_to_anti_entropy(cx, target, backlog);
         let handoff = self.handoffs.get_mut(&replica).expect("the handoff and its transfer were looked up above");
-        handoff.transfer = Some(PartitionTransfer::target(target, backlog, is_obsolete, uses_anti_entropy));
+        handoff.transfer = Some(PartitionTransfer::new(target, backlog, is_obsolete, uses_anti_entropy));
         // A scan sees only durable rows, and the latest hints may not be durable yet. Storage is ordered, so rewriting
         // the backlog row acts as a barrier for all earlier hints.
         let barrier = Step::Fact(Box::new(Fact::Hints { of: target, kept: backlog }));

@@ -500,7 +500,7 @@ impl Hints {
     }
 
     /// Returns the bytes used by hints, and the start time of the oldest backlog.
-    pub(crate) fn quota(&self) -> (usize, Option<Hlc>) {
+    pub(crate) fn usage(&self) -> (usize, Option<Hlc>) {
         (self.quota.bytes(), self.quota.oldest())
     }
 

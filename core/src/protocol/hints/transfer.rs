@@ -63,7 +63,7 @@ pub(super) struct PartitionTransfer {
 }
 
 impl PartitionTransfer {
-    pub(super) fn target(target: HintTarget, backlog: HintBacklog, is_obsolete: bool, uses_anti_entropy: bool) -> Self {
+    pub(super) fn new(target: HintTarget, backlog: HintBacklog, is_obsolete: bool, uses_anti_entropy: bool) -> Self {
         // A former fallback replica may have become a regular one, so its regular data is sent as well.
         let is_full_transfer = backlog.everything && !is_obsolete && !uses_anti_entropy;
         let phase = if is_full_transfer {

@@ -417,7 +417,7 @@ impl Identity {
                 cx.shared.accepted_peers.remove(&member);
                 self.accepted_by.remove(&member);
             }
-            self.logs.retain(|&(peer, life), _| peer != member || is_current(&cx.shared.cluster, peer, life));
+            self.logs.retain(|&(peer, logged), _| peer != member || is_current(&cx.shared.cluster, peer, logged));
             self.introduce_later(cx);
         }
     }

@@ -15,7 +15,7 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | rumours | the rumour about each member, rumour precedence, and retransmit counts |
+//! | gossip | the rumour about each member, rumour precedence, and retransmit counts |
 //! | mod | probes and suspicion timeouts |
 //!
 //! A slow node would suspect every other. When a node gets no replies at all, or has to refute a suspicion about

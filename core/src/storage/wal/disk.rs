@@ -30,7 +30,8 @@ impl fmt::Display for SegmentId {
 /// The failure of a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskError {
-    /// The disk is full. Returned only by [`Disk::create`]; nothing was changed.
+    /// The disk is full. After [`Disk::create`], nothing was changed. [`Disk::write`] can also return it, on a file
+    /// system that needs free space even to overwrite.
     Full,
     /// The segment does not exist.
     Missing,

@@ -18,7 +18,7 @@ mod siblings;
 mod summary;
 
 pub use expiry::Expiry;
-pub(crate) use hlc::check_drift as judge_stamp;
+pub(crate) use hlc::check_drift;
 pub use hlc::{ClockAhead, Hlc, HybridClock};
 pub use record::{Content, Record, Values, VersionedValue};
 pub use siblings::{Put, PutResult, Sibling, Siblings};
@@ -64,7 +64,7 @@ pub struct Dot {
 /// The position of a write in its key's order. Also the *tag* of the linearizable register.
 ///
 /// ```
-/// use quorate_core::version::Version;
+/// use quorate_core::types::version::Version;
 /// let version: Version = "17.n2.i9.4".parse().unwrap();
 /// assert_eq!(version.to_string(), "17.n2.i9.4");
 /// assert!(version > Version::ABSENT);

@@ -227,7 +227,7 @@ impl Siblings {
         }
     }
 
-    /// Decodes the output of [`Self::put`], with expiry times if `has_expiry` is set. Values are slices of `bytes`.
+    /// Decodes the output of [`Self::encode_into`], with expiry times if `has_expiry` is set. Values are slices of `bytes`.
     /// Returns `None` for malformed input.
     pub(super) fn decode(mut bytes: Bytes, has_expiry: bool) -> Option<Self> {
         let newest = take_version(&mut bytes)?;
