@@ -27,7 +27,7 @@ pub(crate) struct MessageId {
 
 impl MessageId {
     /// Converts the identifier to the form used in traces.
-    pub(crate) fn to_trace_name(&self) -> quorate_traces::MessageName {
+    pub(crate) fn to_trace_name(self) -> quorate_traces::MessageName {
         quorate_traces::MessageName {
             from: quorate_core::types::id::NodeId(self.from + 1),
             to: quorate_core::types::id::NodeId(self.to + 1),
