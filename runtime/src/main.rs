@@ -1,7 +1,16 @@
 //! The `quorate` binary.
 //!
-//! It has two independent groups of commands. `sim`, `replay`, `trace` and `check` work offline; `serve`, `get`, `put`,
-//! `del`, `bench` and `demo` run or use the real store. Only this binary depends on both groups.
+//! It has two independent groups of commands. `sim`, `replay`, `trace` and `check` work offline; the others, such as
+//! `serve`, `cluster` and `get`, run or use the real store and need the `store` feature. Only this binary depends on both
+//! groups.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `cli` | flags, output and exit codes, with one module per command |
+//! | `bench` | `quorate bench`: the load generator |
+//! | `demo` | `quorate demo`: a local cluster with fault injection |
+//! | `html` | self-contained HTML reports |
+//! | `build_info` | the commit of this build |
 
 #[cfg(feature = "store")]
 mod bench;

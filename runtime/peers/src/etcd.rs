@@ -34,17 +34,17 @@ impl Client for Node {
         Ok(Self(etcd_client::Client::connect([client(node)], None).await?))
     }
 
-    async fn ask(&mut self, kind: Kind, key: &str, turn: u64) -> Result<()> {
-        let value = |turn: u64| format!("{turn:0VALUE_BYTES$}");
+    async fn send_request(&mut self, kind: Kind, key: &str, sequence: u64) -> Result<()> {
+        let value = |sequence: u64| format!("{sequence:0VALUE_BYTES$}");
         match kind {
-            Kind::Put => drop(self.0.put(key, value(turn), None).await?),
+            Kind::Put => drop(self.0.put(key, value(sequence), None).await?),
             Kind::Get => drop(self.0.get(key, None).await?),
-            Kind::Swap if turn < 64 => drop(self.0.put(key, value(turn), None).await?),
+            Kind::Swap if sequence < 64 => drop(self.0.put(key, value(sequence), None).await?),
             Kind::Swap => {
-                let held = Compare::value(key, CompareOp::Equal, value(turn - 64));
-                let put = TxnOp::put(key, value(turn), None);
-                let answer = self.0.txn(Txn::new().when([held]).and_then([put])).await?;
-                ensure!(answer.succeeded(), "compare-and-set failed: the key had an unexpected value");
+                let condition = Compare::value(key, CompareOp::Equal, value(sequence - 64));
+                let put = TxnOp::put(key, value(sequence), None);
+                let response = self.0.txn(Txn::new().when([condition]).and_then([put])).await?;
+                ensure!(response.succeeded(), "compare-and-set failed: the key had an unexpected value");
             }
         }
         Ok(())

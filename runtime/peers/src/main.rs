@@ -43,7 +43,7 @@ pub enum Kind {
 pub trait Client: Sized + 'static {
     fn connect(node: usize) -> impl Future<Output = Result<Self>>;
     /// Sends one request. `sequence` counts this client's requests.
-    fn ask(&mut self, kind: Kind, key: &str, turn: u64) -> impl Future<Output = Result<()>>;
+    fn send_request(&mut self, kind: Kind, key: &str, sequence: u64) -> impl Future<Output = Result<()>>;
 }
 
 /// Child processes that are killed on drop.
@@ -93,16 +93,17 @@ async fn run<C: Client>(
         connections.push(C::connect(number % nodes).await?);
     }
     let begin = Instant::now();
-    let asking = connections.into_iter().enumerate().map(|(number, mut client)| {
+    let tasks = connections.into_iter().enumerate().map(|(number, mut client)| {
         spawn_local(async move {
             let mut histogram = Histogram::<u64>::new(3)?;
-            let every = rate.map(|rate| Duration::from_secs_f64(clients as f64 / rate));
+            let interval = rate.map(|rate| Duration::from_secs_f64(clients as f64 / rate));
             let mut random = 0x2545_f491_4f6c_dd1d_u64 ^ (number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-            for turn in 0.. {
+            for sequence in 0.. {
                 random ^= random << 13;
                 random ^= random >> 7;
                 random ^= random << 17;
-                let due = every.map(|every| begin + every.mul_f64(turn as f64 + number as f64 / clients as f64));
+                let due =
+                    interval.map(|interval| begin + interval.mul_f64(sequence as f64 + number as f64 / clients as f64));
                 if let Some(due) = due {
                     tokio::time::sleep_until(due.into()).await;
                 }
@@ -112,9 +113,9 @@ async fn run<C: Client>(
                 }
                 let key = match kind {
                     Kind::Put | Kind::Get => format!("key:{:012}", random % KEYS),
-                    Kind::Swap => format!("own:{number:06}:{:05}", turn % 64),
+                    Kind::Swap => format!("own:{number:06}:{:05}", sequence % 64),
                 };
-                client.ask(kind, &key, turn).await?;
+                client.send_request(kind, &key, sequence).await?;
                 if since >= begin + WARM_UP {
                     histogram.record(since.elapsed().as_micros() as u64)?;
                 }
@@ -123,8 +124,8 @@ async fn run<C: Client>(
         })
     });
     let mut times = Histogram::<u64>::new(3)?;
-    for asking in asking.collect::<Vec<_>>() {
-        times.add(asking.await??)?;
+    for task in tasks.collect::<Vec<_>>() {
+        times.add(task.await??)?;
     }
     Ok(Measurement { rate: times.len() as f64 / time.as_secs_f64(), times })
 }
@@ -150,9 +151,9 @@ async fn compare(kind: Kind, clients: usize, rate: Option<f64>, (rounds, time): 
         theirs.push(run::<etcd::Node>(kind, [clients, 3], rate, time).await.context("etcd")?);
     }
     let ([ours, p50, p99], [theirs, their_p50, their_p99]) = (median(&ours), median(&theirs));
-    let how = if rate.is_some() { "open loop" } else { "" };
+    let mode = if rate.is_some() { "open loop" } else { "" };
     println!(
-        "{:<5}{clients:>4} {how:<10}{ours:>9.0}/s {p50:>7.2} {p99:>8.2} ms{theirs:>11.0}/s {their_p50:>7.2} {their_p99:>8.2} ms{:>8.1}",
+        "{:<5}{clients:>4} {mode:<10}{ours:>9.0}/s {p50:>7.2} {p99:>8.2} ms{theirs:>11.0}/s {their_p50:>7.2} {their_p99:>8.2} ms{:>8.1}",
         format!("{kind:?}").to_lowercase(),
         ours / theirs
     );
@@ -160,7 +161,7 @@ async fn compare(kind: Kind, clients: usize, rate: Option<f64>, (rounds, time): 
 }
 
 /// Measures reads spread over `members` members, with 16 clients each.
-async fn spread(cluster: &Cluster, members: usize, (rounds, time): (usize, Duration)) -> Result<()> {
+async fn measure_read_scaling(cluster: &Cluster, members: usize, (rounds, time): (usize, Duration)) -> Result<()> {
     let mut all = Vec::new();
     for _ in 0..rounds {
         let before = cluster.cpu_seconds()?;
@@ -178,7 +179,7 @@ async fn spread(cluster: &Cluster, members: usize, (rounds, time): (usize, Durat
     Ok(())
 }
 
-async fn main_here() -> Result<()> {
+async fn run_benchmark() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
     let (quorate, etcd) =
         arguments.next().zip(arguments.next()).context("usage: peers QUORATE ETCD [ROUNDS] [SECONDS]")?;
@@ -201,7 +202,7 @@ async fn main_here() -> Result<()> {
         }
     }
     for members in 1..=3 {
-        spread(&clusters.0, members, (rounds, time)).await?;
+        measure_read_scaling(&clusters.0, members, (rounds, time)).await?;
     }
     drop(clusters);
     std::fs::remove_dir_all(folder)?;
@@ -211,5 +212,5 @@ async fn main_here() -> Result<()> {
 fn main() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let local = Rc::new(LocalSet::new());
-    local.block_on(&runtime, main_here())
+    local.block_on(&runtime, run_benchmark())
 }

@@ -13,8 +13,8 @@ pub struct Node(BufReader<TcpStream>);
 pub fn start(quorate: &str, folder: &Path) -> Result<Cluster> {
     let files = folder.join("quorate");
     let members = ["config", "new", "--members", "127.0.0.1,127.0.0.1,127.0.0.1", "--out"];
-    let made = Command::new(quorate).args(members).arg(&files).stdout(Stdio::null()).status()?;
-    anyhow::ensure!(made.success(), "`quorate config new` failed");
+    let status = Command::new(quorate).args(members).arg(&files).stdout(Stdio::null()).status()?;
+    anyhow::ensure!(status.success(), "`quorate config new` failed");
     let start = |number: usize| {
         let file = files.join(format!("n{number}.toml"));
         let mut command = Command::new(quorate);
@@ -31,18 +31,18 @@ impl Client for Node {
         Ok(Self(BufReader::new(stream)))
     }
 
-    async fn ask(&mut self, kind: Kind, key: &str, turn: u64) -> Result<()> {
+    async fn send_request(&mut self, kind: Kind, key: &str, sequence: u64) -> Result<()> {
         let key = format!("cas:{key}");
-        let value = |turn: u64| format!("{turn:0VALUE_BYTES$}");
-        let words = match kind {
-            Kind::Put => vec!["SET".to_owned(), key, value(turn)],
+        let value = |sequence: u64| format!("{sequence:0VALUE_BYTES$}");
+        let arguments = match kind {
+            Kind::Put => vec!["SET".to_owned(), key, value(sequence)],
             Kind::Get => vec!["GET".to_owned(), key],
             // Use plain writes first, to overwrite any value left by an earlier round.
-            Kind::Swap if turn < 64 => vec!["SET".to_owned(), key, value(turn)],
-            Kind::Swap => vec!["Q.CAS".to_owned(), key, value(turn - 64), value(turn)],
+            Kind::Swap if sequence < 64 => vec!["SET".to_owned(), key, value(sequence)],
+            Kind::Swap => vec!["Q.CAS".to_owned(), key, value(sequence - 64), value(sequence)],
         };
-        let mut request = format!("*{}\r\n", words.len());
-        words.iter().for_each(|word| request += &format!("${}\r\n{word}\r\n", word.len()));
+        let mut request = format!("*{}\r\n", arguments.len());
+        arguments.iter().for_each(|argument| request += &format!("${}\r\n{argument}\r\n", argument.len()));
         self.0.get_mut().write_all(request.as_bytes()).await?;
         let mut line = String::new();
         self.0.read_line(&mut line).await?;

@@ -6,7 +6,7 @@
 //! Open loop (`--rate N`): requests are scheduled at fixed times, and latency is measured from the *scheduled* time. A
 //! stalled server therefore cannot hide its delay by holding up its clients (coordinated omission).
 //!
-//! All keys that may be read are written first (`fill`).
+//! All keys that may be read are written first (see `preload`).
 
 mod preload;
 mod report;

@@ -306,7 +306,7 @@ impl Client {
         let value = match (&sent.request.value, &found) {
             (Some(written), _) => name_of(written, self.size).map(str::as_bytes),
             (None, Ok(ReadResult::Name(name))) => Some(name.as_bytes()),
-            (None, Ok(ReadResult::Wrong)) => Some(b"(a value that nobody wrote)".as_slice()),
+            (None, Ok(ReadResult::Wrong)) => Some(b"(a value that no client wrote)".as_slice()),
             (None, Ok(ReadResult::Nothing) | Err(_)) => None,
         };
         Self::record(&mut shared.recorder, &mut self.lanes[sent.lane], self.level.as_deref(), sent, value, ending);

@@ -64,9 +64,9 @@ impl Html {
                 )
             }
             Some(_) => {
-                let circumstances =
+                let failure_context =
                     FailureContext { commit: version::commit_state(), trace_file, ..FailureContext::default() };
-                format_failure(&plan, &report, &circumstances)
+                format_failure(&plan, &report, &failure_context)
             }
         };
         if let Some(why) = &why {
@@ -78,7 +78,7 @@ impl Html {
             seek_to(&mut time_travel, position);
             Ok(time_travel.session().events())
         });
-        let picture = RunPage {
+        let run_page = RunPage {
             plan: &plan,
             report: &report,
             report_text: summary,
@@ -87,7 +87,7 @@ impl Html {
             subject: &subject,
             bytes_max: self.budget,
         };
-        let html = picture.html().map_err(Failure::usage)?;
+        let html = run_page.html().map_err(Failure::usage)?;
         let mut out = create(&self.output)?;
         ignore_broken_pipe(out.write_all(html.as_bytes()).and_then(|()| out.flush()))?;
         let (file, bytes) = (self.output.display(), html.len() as u64);

@@ -225,9 +225,11 @@ fn text(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], replicas:
 fn document(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], replicas: &[ReplicaReport]) -> Value {
     let replica = |replica: &ReplicaReport| {
         let version = local_version(replica).map(|version| version.to_string());
+        // Programs compare this value, so it keeps the spelling of `quorate.key/1`.
+        let state = if replica.is_up { state(replica, newest(replicas)) } else { "away".to_owned() };
         json!({
             "name": replica.name, "region": replica.region, "address": replica.address, "up": replica.is_up, "version": version,
-            "role": replica.role, "state": state(replica, newest(replicas)), "missed_kept_by": replica.hint_holders,
+            "role": replica.role, "state": state, "missed_kept_by": replica.hint_holders,
         })
     };
     json!({
@@ -279,5 +281,6 @@ mod tests {
                 "n5  eu  n5:1  unreachable  hints held by: n1, n2",
             ]
         );
+        assert_eq!(document("k", "lin:", [1, 2, 3], &replicas)["homes"][4]["state"], "away");
     }
 }

@@ -94,7 +94,7 @@ impl Replay {
                     (Subject::File(file), Some(_)) => file.display().to_string(),
                     (Subject::File(_) | Subject::Seed(_), _) => String::new(),
                 };
-                let circumstances =
+                let failure_context =
                     FailureContext { commit: version::commit_state(), trace_file, ..FailureContext::default() };
                 let stop = match &halt {
                     Some(moment) => format!("stop {moment}\n"),
@@ -103,7 +103,7 @@ impl Replay {
                 let text = text(
                     &report,
                     divergence.as_deref(),
-                    &format_failure(&plan, &report, &circumstances),
+                    &format_failure(&plan, &report, &failure_context),
                     trace.as_ref(),
                     stopped_early,
                 );

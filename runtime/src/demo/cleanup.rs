@@ -27,7 +27,12 @@ impl CleanupProcess {
     pub(super) fn start(folder: &Path) -> anyhow::Result<Self> {
         let executable = current_exe::path().context("cannot find the path of this executable")?;
         let mut command = Command::new(executable);
-        command.args(["demo", "--broom"]).arg(folder).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+            .args(["demo", "--cleanup-dir"])
+            .arg(folder)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         // Use a separate process group, so that signals from the demo's terminal do not reach it.
         Ok(Self(command.process_group(0).spawn().context("cannot start the cleanup process")?))
     }

@@ -1,7 +1,7 @@
 //! `quorate demo`: runs a local cluster for experiments and fault injection.
 //!
 //! The nodes are real processes with real disks: `quorate serve` children of this executable. Their connections pass
-//! through relays ([`relay`]), so that the network can be partitioned. Every client operation is recorded, and at the
+//! through relays ([`proxy`]), so that the network can be partitioned. Every client operation is recorded, and at the
 //! end the history is checked by the same checker that checks simulated runs. With `--chaos`, a seed determines when
 //! each node is killed, paused or partitioned.
 
@@ -102,7 +102,7 @@ pub(crate) struct Demo {
     record: Option<PathBuf>,
     /// Remove DIR when the parent process exits
     #[arg(long, hide = true, value_name = "DIR")]
-    broom: Option<PathBuf>,
+    cleanup_dir: Option<PathBuf>,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -129,7 +129,7 @@ struct Outcome {
 
 impl Demo {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
-        if let Some(folder) = &self.broom {
+        if let Some(folder) = &self.cleanup_dir {
             return cleanup::run_cleanup(folder);
         }
         let seed = self.seed.unwrap_or_else(rand_seed);

@@ -13,14 +13,14 @@ use quorate_sim::{Difference, EVENTS_MAX, Plan, Session, StepReport, differences
 /// One event, and the node fields that it changed.
 pub(super) struct RecordedEvent {
     pub(super) report: StepReport,
-    pub(super) changes: Changes,
+    pub(super) changes: StateChanges,
 }
 
 /// A value with the event number and the time, in microseconds, from which it holds.
-pub(super) type Since<T> = (u64, u64, T);
+pub(super) type Timestamped<T> = (u64, u64, T);
 
 /// The changed fields of each node.
-type Changes = Vec<(NodeId, Vec<Difference>)>;
+type StateChanges = Vec<(NodeId, Vec<Difference>)>;
 
 pub(super) struct RunRecording {
     pub(super) entries: Vec<RecordedEvent>,
@@ -31,11 +31,11 @@ pub(super) struct RunRecording {
     /// The indices of the events whose state changes were recorded. `base` has the complete node states before the
     /// first of them.
     pub(super) states: Range<usize>,
-    pub(super) base: Changes,
+    pub(super) base: StateChanges,
     /// The status changes of each node.
-    pub(super) conditions: Vec<Vec<Since<&'static str>>>,
+    pub(super) conditions: Vec<Vec<Timestamped<&'static str>>>,
     /// The changes to the set of blocked links, as (from, to) pairs.
-    pub(super) blocked_links: Vec<Since<Vec<(NodeId, NodeId)>>>,
+    pub(super) blocked_links: Vec<Timestamped<Vec<(NodeId, NodeId)>>>,
     /// The number of events in the whole run.
     pub(super) events: u64,
 }
@@ -94,7 +94,7 @@ fn affected_nodes(report: &StepReport) -> BTreeSet<NodeId> {
 
 /// Diffs each node against its last known state. A node that is down keeps its last state, which is compared with its
 /// state after the restart.
-fn changes(session: &Session, nodes: impl IntoIterator<Item = NodeId>, last_states: &mut [String]) -> Changes {
+fn changes(session: &Session, nodes: impl IntoIterator<Item = NodeId>, last_states: &mut [String]) -> StateChanges {
     let mut changes = Vec::new();
     for node in nodes {
         let (Some(state), last_states) = (session.node(node), &mut last_states[node.0 as usize - 1]) else { continue };

@@ -204,14 +204,14 @@ fn event_columns(entries: &[RecordedEvent], strings: &mut StringTable, messages:
         heads.push(head);
         details.push(tail);
     }
-    let encode_action = |encode_action: &Action, strings: &mut StringTable, messages: &mut StringTable| {
-        let [head, tail] = intern_halves(&encode_action.words, encode_action.message.as_ref(), strings);
-        let message = messages.intern(&name(encode_action.message.as_ref()));
+    let encode_action = |action: &Action, strings: &mut StringTable, messages: &mut StringTable| {
+        let [head, tail] = intern_halves(&action.words, action.message.as_ref(), strings);
+        let message = messages.intern(&name(action.message.as_ref()));
         [
-            i64::from(number(encode_action.node)),
+            i64::from(number(action.node)),
             message as i64,
-            i64::from(encode_action.is_lost),
-            op_number(encode_action.op),
+            i64::from(action.is_lost),
+            op_number(action.op),
             head as i64,
             tail as i64,
         ]

@@ -2,16 +2,17 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `ask` | queries every node's admin endpoint |
+//! | `query` | queries every node's admin endpoint |
 //! | `report` | merges the nodes' reports and renders the status screen |
+//! | `settings` | finds the settings that differ between members |
 //! | `status` | `quorate cluster status` |
-//! | `copies` | extracts the hint and anti-entropy state from the reports |
-//! | `shown` | `quorate cluster hints` and `merkle`: shows which replicas are behind |
+//! | `replica_status` | extracts the hint and anti-entropy state from the reports |
+//! | `replication` | `quorate cluster hints` and `merkle`: shows which replicas are behind |
 //! | `repair` | `quorate cluster repair`: runs anti-entropy until all replicas are equal |
 //! | `replace` | `quorate cluster replace` and `add`: admits a node that asks to join |
 //! | `recover` | `quorate cluster recover`: disaster recovery after losing a majority |
 //! | `remove` | `quorate cluster remove`: moves a member's data away and removes it |
-//! | `listed` | `quorate cluster members`, `ring` and `events` |
+//! | `lists` | `quorate cluster members`, `ring` and `events` |
 
 mod lists;
 mod query;

@@ -8,7 +8,7 @@ use quorate_console::format::{format_duration, format_elapsed, grouped, size};
 use serde_json::json;
 
 use super::query::{ControlArgs, POLL_INTERVAL};
-use super::replica_status::{abbreviate_list, equal_but_for, pairs, repair_totals, unresponsive_members};
+use super::replica_status::{abbreviate_list, equal_except_unresponsive, pairs, repair_totals, unresponsive_members};
 use super::report::Report;
 use crate::cli::console::{Console, Format};
 use crate::cli::exit::{CommandResult, Exit, Failure};
@@ -79,7 +79,7 @@ impl Repair {
                             format_elapsed(self.within)
                         )
                     }
-                    ([_, ..], _) => equal_but_for(&unresponsive),
+                    ([_, ..], _) => equal_except_unresponsive(&unresponsive),
                     ([], []) => "EQUAL  all replicas are identical".to_owned(),
                 };
                 format!("{}\n{took}\n", console.color_verdict(&headline))

@@ -36,7 +36,7 @@ impl HintBacklog<'_> {
 }
 
 /// Returns the headline for the case that some members did not respond and all others are equal.
-pub(super) fn equal_but_for(unresponsive: &[String]) -> String {
+pub(super) fn equal_except_unresponsive(unresponsive: &[String]) -> String {
     format!(
         "EQUAL BUT FOR {}  which did not respond; all other members have identical data",
         abbreviate_list(unresponsive)

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::query::AdminArgs;
 use super::replica_status::{
-    HintBacklog, abbreviate_list, comparison_summary, equal_but_for, hint_backlogs, pairs, repair_totals,
+    HintBacklog, abbreviate_list, comparison_summary, equal_except_unresponsive, hint_backlogs, pairs, repair_totals,
     unresponsive_members,
 };
 use crate::cli::console::{Console, Format, ResultFile};
@@ -69,7 +69,7 @@ impl Merkle {
                     (_, [_, ..], _) => {
                         format!("NOT YET  replicas on {} were not found equal", abbreviate_list(&differ))
                     }
-                    (_, [], [_, ..]) => equal_but_for(&unresponsive),
+                    (_, [], [_, ..]) => equal_except_unresponsive(&unresponsive),
                     _ if !behind.is_empty() => format!("NOT YET  {}", behind.join("; ")),
                     (None, [], []) => "ALONE  there is no other member to compare with".to_owned(),
                     (Some(oldest), [], []) => {

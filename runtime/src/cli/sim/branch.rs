@@ -25,6 +25,10 @@ use crate::cli::{panics, units};
 const DEFAULT_SEEDS: Range<u64> = 0..16;
 /// Default duration of a crash, pause, partition or delay, in microseconds.
 const DEFAULT_DURATION_MICROS: u64 = 100_000;
+/// Describes the continuation to which no change or seed is applied.
+const UNCHANGED: &str = "unchanged";
+/// Follows the description of a change to a message that has been sent but not yet delivered.
+const IN_FLIGHT: &str = " (in flight)";
 
 /// Continue a run from a given point with other seeds, or with a change applied
 #[derive(Args, Debug)]
@@ -177,7 +181,7 @@ impl Branch {
         for change in changes {
             let timing = match (changed.change(change), change) {
                 (ChangeOutcome::Now, _) => "",
-                (ChangeOutcome::OnItsWay, _) => " (in flight)",
+                (ChangeOutcome::OnItsWay, _) => IN_FLIGHT,
                 (ChangeOutcome::Ahead, Change::Drop(message) | Change::Delay(message, _))
                     if branch_point.has_sent(message) =>
                 {
@@ -192,7 +196,7 @@ impl Branch {
         }
         let description = description.join(", ");
         let mut continuations =
-            vec![Continuation { description: "unchanged".to_string(), report: run_to_end(branch_point.clone()) }];
+            vec![Continuation { description: UNCHANGED.to_string(), report: run_to_end(branch_point.clone()) }];
         let seeds = self.seeds.clone().unwrap_or(if description.is_empty() { DEFAULT_SEEDS } else { 0..0 });
         if self.seeds.is_none() && !description.is_empty() {
             continuations.push(Continuation { description: description.clone(), report: run_to_end(changed.clone()) });
@@ -276,10 +280,18 @@ fn text(branch_point: &Session, continuations: &[Continuation], console: &Consol
     text
 }
 
+/// Returns a description as `quorate.branch/1` spells it. Programs compare these values.
+fn json_description(description: &str) -> String {
+    match description {
+        UNCHANGED => "as it was".to_owned(),
+        _ => description.replace(IN_FLIGHT, " (on its way)"),
+    }
+}
+
 fn object(branch_point: &Session, continuations: &[Continuation]) -> Value {
     let continuation = |Continuation { description, report }: &Continuation| {
         json!({
-            "change": description, "verdict": report.verdict, "events": report.events,
+            "change": json_description(description), "verdict": report.verdict, "events": report.events,
             "property": report.first().map(|violation| violation.property.name()),
             "digest": format!("q:{:016x}", report.digest),
         })
@@ -293,6 +305,12 @@ fn object(branch_point: &Session, continuations: &[Continuation]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn json_keeps_the_released_descriptions() {
+        assert_eq!(json_description(UNCHANGED), "as it was");
+        assert_eq!(json_description(&format!("drop n4>n3/Store#7{IN_FLIGHT}")), "drop n4>n3/Store#7 (on its way)");
+    }
 
     #[test]
     fn changes_and_branch_points_parse() {

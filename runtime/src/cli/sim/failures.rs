@@ -111,19 +111,19 @@ impl<'a> Failures<'a> {
         let shrunk = shrink(plan, &WallClockStopwatch::start(), budget);
         let (plan, shrunk_report) = shrunk.as_ref().map_or((plan, report), |shrunk| (&shrunk.plan, &shrunk.report));
         let file = self.write_trace(plan, shrunk_report, Some(report.events));
-        let circumstances = FailureContext {
+        let failure_context = FailureContext {
             commit: version::commit_state(),
             trace_file: file.as_ref().map(|file| file.display().to_string()).unwrap_or_default(),
             seed_command: format!("quorate sim{} --seed {:#x}", self.run.selection.flags(), report.seed),
             shrunk_from_events: Some(report.events),
         };
-        let mut text = format_failure(plan, shrunk_report, &circumstances);
+        let mut text = format_failure(plan, shrunk_report, &failure_context);
         if let Some(panic_location) = panic_location {
             text += &format!("  panicked at {panic_location}\n");
         }
         self.write_page(plan, shrunk_report, file.as_deref(), text.clone());
         self.lines.push(self.list_line(report, file.as_deref()));
-        let trace_path = (!circumstances.trace_file.is_empty()).then_some(circumstances.trace_file.as_str());
+        let trace_path = (!failure_context.trace_file.is_empty()).then_some(failure_context.trace_file.as_str());
         progress.print_above(|| self.report_failure(&text, trace_path));
         file
     }

@@ -199,7 +199,7 @@ pub(crate) fn load(file: &Path) -> Result<PlanTrace, Failure> {
 pub(crate) fn trace_error_exit(error: &TraceError) -> Exit {
     match error {
         TraceError::File { .. } => Exit::Io,
-        TraceError::Line { error, .. } if error.problem.contains("this program reads") => Exit::Incompatible,
+        TraceError::Line { error, .. } if error.problem.contains("unsupported trace format") => Exit::Incompatible,
         TraceError::TooLong { .. } | TraceError::Line { .. } => Exit::Usage,
     }
 }

@@ -61,7 +61,7 @@ impl Shrink {
         let records = (shrunk.plan.ops.len(), shrunk.plan.faults.len());
         let text = match console.format {
             Format::Text => {
-                let circumstances = FailureContext {
+                let failure_context = FailureContext {
                     commit: version::commit_state(),
                     trace_file: file.display().to_string(),
                     ..FailureContext::default()
@@ -70,7 +70,7 @@ impl Shrink {
                 let from = (plan.ops.len(), plan.faults.len());
                 format!(
                     "{}shrunk from {} operations and {} faults to {} and {} in {} runs; {stop_reason}\n",
-                    format_failure(&shrunk.plan, &shrunk.report, &circumstances),
+                    format_failure(&shrunk.plan, &shrunk.report, &failure_context),
                     from.0,
                     from.1,
                     records.0,

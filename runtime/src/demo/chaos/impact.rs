@@ -111,10 +111,10 @@ impl FaultCosts {
 
     /// Returns the results as JSON.
     pub(in super::super) fn to_json(&self) -> Value {
-        let part = |KeyClassCosts { write_gaps, errors, unknown }| json!({ "write_gap_us": times(&write_gaps), "errors": errors, "unknown": unknown });
+        let part = |KeyClassCosts { write_gaps, errors, unknown }| json!({ "write_gap_us": percentiles_json(&write_gaps), "errors": errors, "unknown": unknown });
         let row = |Row { kind, count, commit_latency, chains, others }| {
             let object = json!({
-                "count": count, "next_change_us": times(&commit_latency), "chains": part(chains), "others": part(others),
+                "count": count, "next_change_us": percentiles_json(&commit_latency), "chains": part(chains), "others": part(others),
             });
             (kind.name().to_owned(), object)
         };
@@ -128,7 +128,7 @@ fn format_percentiles(times: &[Duration]) -> String {
 
 const STRING_WRITE_IS_INFALLIBLE: &str = "writing to a String cannot fail";
 
-fn times(times: &[Duration]) -> Value {
+fn percentiles_json(times: &[Duration]) -> Value {
     let time =
         |(name, percent): &(&str, usize)| ((*name).to_owned(), json!(percentile(times, *percent).as_micros() as u64));
     PERCENTILES.iter().map(time).collect()
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!((&object["kill"]["count"], &object["kill"]["others"]["errors"]), (&json!(1), &json!(3)));
         assert_eq!(object["leader"]["others"]["unknown"], 200);
         let table = costs.table();
-        assert!(table.lines().nth(5).unwrap().starts_with("200 kills of the leader"), "{table}");
+        assert!(table.lines().nth(5).unwrap().starts_with("200 leader kills"), "{table}");
         assert!(table.lines().nth(7).unwrap().ends_with(" 0        200"), "{table}");
         assert_eq!(FaultCosts::default().table(), "");
     }

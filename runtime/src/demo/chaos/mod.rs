@@ -6,10 +6,10 @@
 //! | file | contents |
 //! |---|---|
 //! | `kinds` | the kinds of faults, and which are available on this machine |
-//! | `cuts` | network partitions |
-//! | `turns` | one fault at a time, to measure the impact of losing the leader |
-//! | `cost` | the summary of the measured impact |
-//! | `harm` | bit flips in data files |
+//! | `partitions` | network partitions |
+//! | `failover` | one fault at a time, to measure the impact of losing the leader |
+//! | `impact` | the summary of the measured impact |
+//! | `corruption` | bit flips in data files |
 //! | `memory` | the memory use of the processes, early in the run and at its end |
 //!
 //! No fault may make a process exit unless it was killed. The only exception is a node with corrupted files, which may
