@@ -261,15 +261,22 @@ impl TestCluster {
 
     /// Completes all pending storage operations of node `id`, in order.
     pub(crate) fn release_storage(&mut self, id: u32) {
-        while let Some((token, op)) = self.hosts.get_mut(&id).unwrap().pending_storage.pop_front() {
-            let deletes_hint = |step: &Step| matches!(step, Step::Delete { row } if row.range.kind == RowKind::Missed);
-            let is_rejected = self.hosts[&id].fails_hint_deletes
-                && matches!(&op, StoreOp::Apply { steps } if steps.iter().any(deletes_hint));
-            let disk = &mut self.hosts.get_mut(&id).unwrap().disk;
-            let outcome = if is_rejected { StoreOutcome::Failed { error: StoreError::Full } } else { disk.execute(op) };
-            let synced = LogPosition(disk.applied().0);
-            self.handle(id, Input::Stored { token, outcome, synced });
+        while !self.hosts[&id].pending_storage.is_empty() {
+            self.complete_next_storage_op(id);
         }
+    }
+
+    /// Completes the oldest pending storage operation of node `id`.
+    pub(crate) fn complete_next_storage_op(&mut self, id: u32) {
+        let (token, op) =
+            self.hosts.get_mut(&id).unwrap().pending_storage.pop_front().expect("an operation is pending");
+        let deletes_hint = |step: &Step| matches!(step, Step::Delete { row } if row.range.kind == RowKind::Missed);
+        let is_rejected = self.hosts[&id].fails_hint_deletes
+            && matches!(&op, StoreOp::Apply { steps } if steps.iter().any(deletes_hint));
+        let disk = &mut self.hosts.get_mut(&id).unwrap().disk;
+        let outcome = if is_rejected { StoreOutcome::Failed { error: StoreError::Full } } else { disk.execute(op) };
+        let synced = LogPosition(disk.applied().0);
+        self.handle(id, Input::Stored { token, outcome, synced });
     }
 
     /// Delivers messages until none is left, without advancing time.

@@ -194,7 +194,8 @@ fn hint_quota_usage_survives_restart() {
 
 #[test]
 fn write_missed_during_replay_is_replayed() {
-    check_write_during_replay(scripted_config());
+    // Anti-entropy is off, because it would repair the key even if the hint were lost.
+    check_write_during_replay(Config { repair_interval: Duration::ZERO, ..scripted_config() });
 }
 
 #[test]

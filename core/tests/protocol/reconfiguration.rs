@@ -80,6 +80,34 @@ fn replica_is_replaced_while_serving_clients() {
 }
 
 #[test]
+fn partition_that_moves_back_during_cleanup_is_rehashed() {
+    let mut cluster = TestCluster::new(5);
+    let (replicas, newcomer) = replicas_and_outsider(&cluster, "k");
+    let (node, partition) = (replicas[2], (GroupId(0), partition_of(&cluster, "k")));
+    let roots = |cluster: &TestCluster| cluster.hosts[&node].node.merkle_roots(partition, [].into_iter());
+    cluster.put(node, "k", "v");
+    cluster.run_for(SECOND);
+    cluster.commit(&ALL, 2, &replacing(&cluster, "k", node, newcomer));
+    cluster.commit(&ALL, 3, &step(&cluster, "k", Step::UseNew));
+    // Isolate the node, so that no rebuild refills the partition.
+    cluster.partition(&[node], &ALL.into_iter().filter(|&id| id != node).collect::<Vec<_>>());
+    // The move back waits for the disk, and cleanup queues its range delete behind it.
+    cluster.hosts.get_mut(&node).unwrap().is_storage_stalled = true;
+    cluster.commit(&ALL, 4, &replacing(&cluster, "k", node, node));
+    cluster.run_for(Duration::from_secs(5));
+    cluster.complete_next_storage_op(node);
+    cluster.run_for(Duration::from_secs(30));
+    assert!(roots(&cluster).is_some_and(|(cached, empty)| cached != empty), "the row is hashed before its deletion");
+
+    cluster.hosts.get_mut(&node).unwrap().is_storage_stalled = false;
+    cluster.release_storage(node);
+    cluster.run_for(Duration::from_secs(30));
+    assert_eq!(cluster.stored_record(node, "k"), None);
+    let (cached, empty) = roots(&cluster).expect("the partition is hashed");
+    assert_eq!(cached, empty);
+}
+
+#[test]
 fn regional_quorum_during_move_needs_old_and_new_replicas() {
     let mut cluster = TestCluster::new(5);
     let replicas = cluster.replicas("plain");
