@@ -171,6 +171,6 @@ fn released_node_recordings_replay_or_name_the_required_build() {
 
         // A trace in the same directory may have a different verdict in this build.
         let (checked, _) = release.run("trace check-all .", &[0, 1]);
-        assert!(checked.contains(&format!("OK  ./{name}  of other sources")), "{commit}: {checked}");
+        assert!(checked.contains(&format!("OK  ./{name}  skipped: recorded by another build")), "{commit}: {checked}");
     }
 }

@@ -1,5 +1,4 @@
-//! The regression corpus: committed traces of small runs that once failed or are expected to fail, and an index
-//! page generated from them.
+//! The regression corpus: committed traces of small runs that once failed or are expected to fail.
 //!
 //! A corpus is a directory of `NAME.trace.jsonl` files. Its size is limited on purpose: a large trace has not been
 //! shrunk and is unreadable. [`index`] describes its traces in Markdown.

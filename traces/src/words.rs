@@ -1,7 +1,7 @@
 //! One-line descriptions of faults, such as `partition n1 | n2 n3 until 1.6s` or `slow-disk n2 by 40ms until 2s`.
 //!
 //! The line is built from the fault's serialized fields, so a new kind of fault needs no code here. Two node lists are
-//! shown as two sides, and the fields named in [`DURATION_FIELDS`] are shown as durations.
+//! shown as two sides, and the fields named in `DURATION_FIELDS` are shown as durations.
 
 use crate::Fault;
 use serde_json::{Map, Value};

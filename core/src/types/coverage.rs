@@ -2,7 +2,7 @@
 //!
 //! A test says nothing about a branch that it never enters. Each branch of interest therefore calls
 //! `sometimes!(cx, "..")`, or `sometimes!(cx, condition, "..")` if the code does not itself branch on the condition.
-//! The name is repeated in the [`coverage_points!`] table at the end of the file. The macro looks it up at compile time, so a
+//! The name is repeated in the `coverage_points!` table at the end of the file. The macro looks it up at compile time, so a
 //! name that is missing from the table does not compile. One crate-wide list collects all tables.
 //!
 //! Protocols report a coverage point with a `Notice`. The log and the store emit no effects, so they keep a bit set

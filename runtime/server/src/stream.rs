@@ -3,7 +3,7 @@
 //! A [`Stream`] carries both directions and never blocks. It is read and written during event loop iterations, and only
 //! the task that owns the connection waits for it.
 //!
-//! This is the extension point for encryption. TLS would be another variant of [`Transport`], created where the socket
+//! This is the extension point for encryption. TLS would be another variant of `Transport`, created where the socket
 //! is accepted or dialed. Its handshake would be part of reading and writing, and [`Stream::poll_writable`] would flush
 //! its buffered ciphertext. No other code distinguishes between transports.
 

@@ -24,7 +24,7 @@ use quorate_server::client::{Reply, reply_text, text_or_base64};
 /// delete.
 #[derive(Args, Debug)]
 pub(crate) struct Keys {
-    /// List only matching keys: * matches any text, ? one character, and [ab] one of the listed characters
+    /// List only matching keys: `*` matches any text, `?` one character, and `[ab]` one of the listed characters
     #[arg(default_value = "*")]
     pattern: String,
     #[command(flatten)]

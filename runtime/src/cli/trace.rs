@@ -170,6 +170,9 @@ fn collect_traces(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure
     Ok(())
 }
 
+/// The released JSON verdict for a node recording of another build.
+const OTHER_BUILD: &str = "of other sources";
+
 fn check(file: PathBuf) -> TraceCheck {
     if recording::is_recording(&file) {
         return check_node(file);
@@ -205,7 +208,7 @@ fn check(file: PathBuf) -> TraceCheck {
 fn check_node(file: PathBuf) -> TraceCheck {
     let outcome = recording::load(&file);
     let (problem, verdict, compared_digests) = match outcome {
-        Ok(trace) if trace.core != version::core() => (None, "of other sources", false),
+        Ok(trace) if trace.core != version::core() => (None, OTHER_BUILD, false),
         Ok(trace) => match trace.replay() {
             Ok(_) => (None, "every step as recorded", true),
             Err(divergence) => {
@@ -213,7 +216,7 @@ fn check_node(file: PathBuf) -> TraceCheck {
                 (Some((Exit::Diverged, message)), "diverged", true)
             }
         },
-        Err(Failure { exit: Exit::Incompatible, .. }) => (None, "of other sources", false),
+        Err(Failure { exit: Exit::Incompatible, .. }) => (None, OTHER_BUILD, false),
         Err(Failure { exit, error }) => (Some((exit, error.to_string())), "unreadable", false),
     };
     TraceCheck { file, problem, verdict: verdict.to_string(), compared_digests }
@@ -232,7 +235,11 @@ impl TraceCheck {
     fn line(&self, console: &Console) -> String {
         let file = self.file.display();
         match &self.problem {
-            None => format!("{}\n", console.color_verdict(&format!("OK  {file}  {}", self.verdict))),
+            None => {
+                let verdict =
+                    if self.verdict == OTHER_BUILD { "skipped: recorded by another build" } else { &self.verdict };
+                format!("{}\n", console.color_verdict(&format!("OK  {file}  {verdict}")))
+            }
             Some((Exit::Incompatible, message)) => format!("STALE  {file}  {message}\n"),
             Some((_, message)) => format!("{}\n", console.color_verdict(&format!("FAIL  {file}  {message}"))),
         }

@@ -4,7 +4,7 @@
 //! Storage threads raise each alarm once and clear it when the condition ends; any thread may read them. Alarms are
 //! informational only. The storage engine itself decides which operations to reject.
 //!
-//! State: the active alarms, at most [`ALARMS_MAX`], and the total number raised.
+//! State: the active alarms, at most `ALARMS_MAX`, and the total number raised.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -72,7 +72,7 @@ thread_local! {
     static CATCHING_PANICS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Returns whether this thread is inside [`catch_faults`], where a panic fails only the call and not the process.
+/// Returns whether this thread is inside `catch_faults`, where a panic fails only the call and not the process.
 pub fn is_catching_panics() -> bool {
     CATCHING_PANICS.get()
 }

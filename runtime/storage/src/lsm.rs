@@ -126,7 +126,7 @@ impl LsmTree {
     /// Opens the tree in `folder`, or creates an empty one.
     ///
     /// # Errors
-    /// Returns a [`TreeOpenError`]. Nothing was modified.
+    /// Returns a `TreeOpenError`. Nothing was modified.
     pub fn open(folder: &Path, options: &LsmOptions, alarms: &Alarms) -> Result<Self, TreeOpenError> {
         let average_record_bytes = 512;
         let items = usize::try_from(options.record_cache_bytes / average_record_bytes).unwrap_or(usize::MAX).max(16);

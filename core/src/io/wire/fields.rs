@@ -182,7 +182,7 @@ pub(super) fn encode_tail(value: &impl serde::Serialize) -> Bytes {
     crate::types::codec::encode(value)
 }
 
-/// Decodes a tail written by [`tail`].
+/// Decodes a tail written by `tail`.
 pub(super) fn decode_tail<T: serde::de::DeserializeOwned>(tail: &[u8], field: &'static str) -> Result<T, FrameError> {
     match postcard::take_from_bytes(tail) {
         Ok((value, [])) => Ok(value),

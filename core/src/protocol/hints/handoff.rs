@@ -399,7 +399,7 @@ impl Hints {
                     .is_anti_entropy_pair(cx.shared.me, replica)
                 {
                     sometimes!(cx, "handoff: remaining differences are left to anti-entropy");
-                    self.comparisons.insert(target, Comparison::AwaitingComparison(cx.instant()));
+                    self.comparisons.insert(target, Comparison::Awaited(cx.instant()));
                     self.to_compare.insert(replica);
                 }
                 return;

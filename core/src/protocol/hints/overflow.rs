@@ -20,7 +20,7 @@ pub(super) enum Comparison {
     /// Its recorded hints must be replayed first.
     ReplayPending,
     /// All its hints have been replayed since this time; it awaits a comparison.
-    AwaitingComparison(Instant),
+    Awaited(Instant),
     /// The differences found exceeded the hint quota too, so it gets the whole partition.
     FullTransfer,
 }
@@ -88,7 +88,7 @@ impl Hints {
 
     /// Returns whether all of a target's hints have been replayed, so that only a comparison can find the rest.
     pub(super) fn waits_for_comparison(&self, target: &HintTarget) -> bool {
-        matches!(self.comparisons.get(target), Some(Comparison::AwaitingComparison(_)))
+        matches!(self.comparisons.get(target), Some(Comparison::Awaited(_)))
     }
 
     /// Takes the overflowed replicas whose hints have been fully replayed since the last call. One that then compares
@@ -102,7 +102,7 @@ impl Hints {
     /// the time of each comparison.
     pub(crate) fn on_peers_equal(&mut self, cx: &mut Context<'_>, equal: &BTreeMap<NodeId, Instant>) {
         let is_repaired = |(target, comparison): &(&HintTarget, &Comparison)| match comparison {
-            Comparison::AwaitingComparison(since) => equal.get(&target.home).is_some_and(|at| at > since),
+            Comparison::Awaited(since) => equal.get(&target.home).is_some_and(|at| at > since),
             Comparison::ReplayPending | Comparison::FullTransfer => false,
         };
         let done: Vec<HintTarget> = self.comparisons.iter().filter(is_repaired).map(|(target, _)| *target).collect();

@@ -12,7 +12,7 @@
 //! | `/v1/epochs` | the most recent configuration changes |
 //! | `/v1/events` | this node's most recent log lines; `?of=NAME` selects events by name prefix |
 //! | `/ui/` | a status page that works with or without JavaScript |
-//! | `/v1/kv/KEY` | `GET`, `PUT` or `DELETE` one key ([`keys`]) |
+//! | `/v1/kv/KEY` | `GET`, `PUT` or `DELETE` one key (`keys`) |
 //!
 //! `/livez` does not depend on other members, because a network partition would otherwise get every process killed. For
 //! the same reason `/readyz` does not require a quorum: a partition would remove every node from its load balancer. A

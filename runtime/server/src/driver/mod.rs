@@ -15,7 +15,7 @@
 //! the iteration ends, because the first of them wakes the task that ends it, which then queues behind the rest.
 //!
 //! Storage operations that complete immediately (reads) return to the node through a queue, never by recursion. The
-//! clock is read for each input, after the input has arrived (see [`clock`]). After a disk failure nothing more is
+//! clock is read for each input, after the input has arrived (see `clock`). After a disk failure nothing more is
 //! delivered, sent or answered: the process exits, and the node recovers from its durable state.
 
 mod accept;

@@ -101,7 +101,11 @@ pub(super) fn merge(reports: Vec<Report>) -> Report {
         );
     }
     if !fenced.is_empty() {
-        reduce_tolerance(&mut merged.value, &fenced, if fenced.len() == 1 { "is fenced" } else { "are fenced" });
+        reduce_tolerance(
+            &mut merged.value,
+            &fenced,
+            if fenced.len() == 1 { "is not serving" } else { "are not serving" },
+        );
     }
     merged
 }
@@ -399,7 +403,7 @@ mod tests {
         reports[1].value["members"][2]["node"]["state"] = "blank".into();
         let merged = merge(reports);
         let expected =
-            "n2 down; n3 is fenced: keys with too few remaining replicas cannot be read or written at a quorum";
+            "n2 down; n3 is not serving: keys with too few remaining replicas cannot be read or written at a quorum";
         assert_eq!((merged.text("verdict"), merged.text("summary")), ("fail", expected));
     }
 

@@ -122,7 +122,9 @@ fn lying_disk_caveat(summary: &Summary) -> String {
         .coverage_points()
         .get(quorate_sim::UNDETECTED_DISK_LOSS)
         .map(|seeds| counted(*seeds as usize, "seed"));
-    seeds.map(|seeds| format!(" (in {seeds}, only until a disk silently lost synced data)")).unwrap_or_default()
+    seeds
+        .map(|seeds| format!(" (durability checks were waived in {seeds} after a disk silently lost synced data)"))
+        .unwrap_or_default()
 }
 
 fn faults(summary: &Summary) -> String {
