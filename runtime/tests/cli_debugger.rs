@@ -116,8 +116,23 @@ fn piped_debugger_commands_step_forward_and_back() {
     let (code, stdout, stderr) = run_with_stdin(
         folder.path(),
         &["replay", "7", "--interactive"],
-        "until 100\nstep 3\nback 3\nstep 3\nbreak event=deliver & node=n2\nbreaks\ngo\nshow n2\nuntil 40\nfly\n\
-         until 100\nclear\nuntil 50ms\nhelp\ngo\nshow report\nquit\n",
+        "until 100\n\
+         step 3\n\
+         back 3\n\
+         step 3\n\
+         break event=deliver & node=n2\n\
+         breaks\n\
+         go\n\
+         show n2\n\
+         until 40\n\
+         fly\n\
+         until 100\n\
+         clear\n\
+         until 50ms\n\
+         help\n\
+         go\n\
+         show report\n\
+         quit\n",
     );
     assert_eq!(code, 0, "{stdout}\n{stderr}");
     assert!(stderr.contains("unknown command 'fly'"), "{stderr}");

@@ -30,7 +30,11 @@ impl Server {
         let [client, peer, admin] = listeners.each_ref().map(|listener| listener.local_addr().unwrap().port());
         drop(listeners);
         let file = format!(
-            "[node]\ndata_dir = \"data\"\n[listen]\nclient = \"127.0.0.1:{client}\"\npeer = \"127.0.0.1:{peer}\"\n\
+            "[node]\n\
+             data_dir = \"data\"\n\
+             [listen]\n\
+             client = \"127.0.0.1:{client}\"\n\
+             peer = \"127.0.0.1:{peer}\"\n\
              admin = \"127.0.0.1:{admin}\"\n"
         );
         std::fs::write(folder.path().join("quorate.toml"), file).unwrap();

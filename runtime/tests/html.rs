@@ -244,9 +244,9 @@ fn long_history_page_keeps_operations_around_the_violation() {
     let dom = render_dom(&browser, &folder.path().join("history.html"), "");
     assert!(element(&dom, "findings", "section").contains("key cart"));
     assert!(
-        element(&dom, "sums", "table").contains(">20,003<"),
+        element(&dom, "totals", "table").contains(">20,003<"),
         "the totals must cover all operations: {}",
-        element(&dom, "sums", "table")
+        element(&dom, "totals", "table")
     );
 }
 

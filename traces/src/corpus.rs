@@ -54,9 +54,9 @@ pub fn load_all(folder: &Path) -> Result<Vec<Committed>, TraceError> {
 #[must_use]
 pub fn index(traces: &[Committed]) -> String {
     let mut page = String::from(
-        "# Regression traces\n\nEach file is a run of a whole cluster that once failed or is expected to fail. Read \
-         one with\n`quorate trace show FILE`, run it with `quorate replay FILE`, and run all with `quorate trace \
-         check-all`.\n",
+        "# Regression traces\n\n\
+         Each file is a run of a whole cluster that once failed or is expected to fail. Read one with\n\
+         `quorate trace show FILE`, run it with `quorate replay FILE`, and run all with `quorate trace check-all`.\n",
     );
     for Committed { trace, .. } in traces {
         let PlanTrace { name, plan, expect, origin, .. } = trace;

@@ -18,15 +18,21 @@ use super::{units, version};
 /// Maximum number of changed fields shown per node.
 const CHANGES_MAX: usize = 40;
 
-const HELP: &str = "step [N]         run the next event, or the next N\nback [N]         go back one event, or N\nuntil POSITION   \
-     go to an event such as 812, or forward to a virtual time such as 1.5s\nbreak EXPR       stop after a matching \
-     event, such as: event=deliver & node=n2 & kind=Store\n                 \
-     terms: event= node= message= kind= op= fault= mark=\nbreaks           list the breakpoints with their \
-     numbers\nclear [N]        remove breakpoint N, or all breakpoints\ngo               run to the next \
-     breakpoint, or to the end\nshow             show the current position and the next event\nshow n2          \
-     show the full state of a node\nshow key K       show each node's data for a key, and the messages in flight \
-     for it\nchanges          show what the last event changed in the nodes\nshow report      show the verdict so \
-     far\nsave FILE        save a snapshot; quorate replay FILE.snap continues from it\nquit";
+const HELP: &str = "step [N]         run the next event, or the next N\n\
+     back [N]         go back one event, or N\n\
+     until POSITION   go to an event such as 812, or forward to a virtual time such as 1.5s\n\
+     break EXPR       stop after a matching event, such as: event=deliver & node=n2 & kind=Store\n                 \
+     terms: event= node= message= kind= op= fault= mark=\n\
+     breaks           list the breakpoints with their numbers\n\
+     clear [N]        remove breakpoint N, or all breakpoints\n\
+     go               run to the next breakpoint, or to the end\n\
+     show             show the current position and the next event\n\
+     show n2          show the full state of a node\n\
+     show key K       show each node's data for a key, and the messages in flight for it\n\
+     changes          show what the last event changed in the nodes\n\
+     show report      show the verdict so far\n\
+     save FILE        save a snapshot; quorate replay FILE.snap continues from it\n\
+     quit";
 
 /// A position in a run: an event number or a virtual time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

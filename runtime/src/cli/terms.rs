@@ -276,7 +276,8 @@ mod tests {
              definition. The last\n\
              column gives one [mutant](mutation-testing.md) in `sim/mutants` whose `Oracle:` header names the \
              property.\n\n\
-             | property | guarantee | mutant |\n|---|---|---|\n",
+             | property | guarantee | mutant |\n\
+             |---|---|---|\n",
         );
         let mutants = read_mutants();
         for &property in Property::ALL {

@@ -378,22 +378,53 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
     let Layout { rf, r, w, .. } = layout;
     let data = folder.join("data");
     let mut text = format!(
-        "[node]\nid = \"n{}\"\ndata_dir = {data:?}\n\n\
-         [listen]\nclient = \"127.0.0.1:{client}\"\npeer = \"127.0.0.1:{peer}\"\nadmin = \"127.0.0.1:{admin}\"\n\n\
-         [cluster]\nname = \"demo\"\npartitions = 64\nrf = {rf}\nbootstrap = true\n\n\
-         [[keyspace]]\nprefix = \"\"\nmode = \"lww\"\nn = {rf}\nr = {r}\nw = {w}\n\n\
-         [[keyspace]]\nprefix = \"lin:\"\nmode = \"register\"\nn = {rf}\n\
-         [[keyspace]]\nprefix = \"cas:\"\nmode = \"chain\"\nn = {rf}\n\
-         [[keyspace]]\nprefix = \"sib:\"\nmode = \"siblings\"\nn = {rf}\nsloppy = true\n\n\
-         [storage]\nmemtable = \"1MiB\"\n",
+        "[node]\n\
+         id = \"n{}\"\n\
+         data_dir = {data:?}\n\n\
+         [listen]\n\
+         client = \"127.0.0.1:{client}\"\n\
+         peer = \"127.0.0.1:{peer}\"\n\
+         admin = \"127.0.0.1:{admin}\"\n\n\
+         [cluster]\n\
+         name = \"demo\"\n\
+         partitions = 64\n\
+         rf = {rf}\n\
+         bootstrap = true\n\n\
+         [[keyspace]]\n\
+         prefix = \"\"\n\
+         mode = \"lww\"\n\
+         n = {rf}\n\
+         r = {r}\n\
+         w = {w}\n\n\
+         [[keyspace]]\n\
+         prefix = \"lin:\"\n\
+         mode = \"register\"\n\
+         n = {rf}\n\
+         [[keyspace]]\n\
+         prefix = \"cas:\"\n\
+         mode = \"chain\"\n\
+         n = {rf}\n\
+         [[keyspace]]\n\
+         prefix = \"sib:\"\n\
+         mode = \"siblings\"\n\
+         n = {rf}\n\
+         sloppy = true\n\n\
+         [storage]\n\
+         memtable = \"1MiB\"\n",
         me + 1,
     );
     for (other, ports) in ports.iter().enumerate() {
         let peer = if other == me { peer } else { links.port(me, other) };
         write!(
             text,
-            "\n[[member]]\nid = {id}\nname = \"n{id}\"\npeer = \"127.0.0.1:{peer}\"\nclient = \"127.0.0.1:{client}\"\n\
-             admin = \"127.0.0.1:{admin}\"\nregion = \"{region}\"\n",
+            "\n\
+             [[member]]\n\
+             id = {id}\n\
+             name = \"n{id}\"\n\
+             peer = \"127.0.0.1:{peer}\"\n\
+             client = \"127.0.0.1:{client}\"\n\
+             admin = \"127.0.0.1:{admin}\"\n\
+             region = \"{region}\"\n",
             id = other + 1,
             region = layout.region(other),
             client = ports.client,

@@ -33,12 +33,14 @@ pub(super) enum PromptCommand {
     Empty,
 }
 
-pub(super) const HELP: &str = "put cart apple        write a key; get cart reads it; add 'on n2' to use that node\nstatus                show \
-     the cluster status\nkill n2               SIGKILL a node; start n2 restarts it with its data\nstop n2, cont \
-     n2      pause and resume a node (SIGSTOP and SIGCONT)\npartition n1,n2 / n3  partition the network between two \
-     groups; heal restores all links\nload 1000/s           run clients at this rate; load off stops \
-     them\ncheck                 check the history recorded so far\nquit                  check the history and \
-     exit, like Ctrl-C";
+pub(super) const HELP: &str = "put cart apple        write a key; get cart reads it; add 'on n2' to use that node\n\
+     status                show the cluster status\n\
+     kill n2               SIGKILL a node; start n2 restarts it with its data\n\
+     stop n2, cont n2      pause and resume a node (SIGSTOP and SIGCONT)\n\
+     partition n1,n2 / n3  partition the network between two groups; heal restores all links\n\
+     load 1000/s           run clients at this rate; load off stops them\n\
+     check                 check the history recorded so far\n\
+     quit                  check the history and exit, like Ctrl-C";
 
 impl FromStr for PromptCommand {
     type Err = String;

@@ -202,7 +202,7 @@ function plots() {
 
 function tables() {
   const sum = (list) => list.reduce((a, b) => a + b, 0);
-  table('sums', ['operation', '#ok', '#failed', '#unknown', '#p50', '#p95', '#p99', '#max'], P.kinds.map((kind) => row(kind.name, number(sum(kind.ok)), number(sum(kind.failed)), number(sum(kind.unknown)), (kind.all || ['', '', '', '']).map((value) => number(value === '' ? '' : duration(value))))));
+  table('totals', ['operation', '#ok', '#failed', '#unknown', '#p50', '#p95', '#p99', '#max'], P.kinds.map((kind) => row(kind.name, number(sum(kind.ok)), number(sum(kind.failed)), number(sum(kind.unknown)), (kind.all || ['', '', '', '']).map((value) => number(value === '' ? '' : duration(value))))));
   const here = new Map();
   O.key.forEach((at) => here.set(at, (here.get(at) || 0) + 1));
   const listed = K.slice(0, 1000);

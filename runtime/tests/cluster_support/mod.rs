@@ -460,10 +460,23 @@ fn settings(index: usize, clients: &[u16], peers: &[u16], rest: &str) -> Setting
     use std::fmt::Write as _;
     let (client, peer) = (clients[index], peers[index]);
     let mut file = format!(
-        "[listen]\nclient = \"127.0.0.1:{client}\"\npeer = \"127.0.0.1:{peer}\"\n[node]\nid = \"n{}\"\n{rest}\n\
-         [[keyspace]]\nprefix = \"\"\n[[keyspace]]\nprefix = \"lin:\"\nmode = \"register\"\n\
-         [[keyspace]]\nprefix = \"sib:\"\nmode = \"siblings\"\n\
-         [[keyspace]]\nprefix = \"cas:\"\nmode = \"chain\"\n",
+        "[listen]\n\
+         client = \"127.0.0.1:{client}\"\n\
+         peer = \"127.0.0.1:{peer}\"\n\
+         [node]\n\
+         id = \"n{}\"\n\
+         {rest}\n\
+         [[keyspace]]\n\
+         prefix = \"\"\n\
+         [[keyspace]]\n\
+         prefix = \"lin:\"\n\
+         mode = \"register\"\n\
+         [[keyspace]]\n\
+         prefix = \"sib:\"\n\
+         mode = \"siblings\"\n\
+         [[keyspace]]\n\
+         prefix = \"cas:\"\n\
+         mode = \"chain\"\n",
         index + 1
     );
     for (id, (client, peer)) in (1..).zip(clients.iter().zip(peers)) {
@@ -522,9 +535,16 @@ pub(crate) fn serve_from_env() {
     let other = std::env::var("QUORATE_TEST_CLUSTER").ok().map(|name| format!("name = {name:?}"));
     let cluster = CLUSTER_SECTION.replace(CLUSTER_NAME_LINE, other.as_deref().unwrap_or(CLUSTER_NAME_LINE));
     let rest = format!(
-        "data_dir = {:?}\n{cluster}\nbootstrap = {}\n\
-         [storage]\nengine = {:?}\nmemtable = {:?}\nblock_cache = \"16MiB\"\nlog_bytes_max = \"192MiB\"\n\
-         [timeouts]\nrequest = \"20s\"",
+        "data_dir = {:?}\n\
+         {cluster}\n\
+         bootstrap = {}\n\
+         [storage]\n\
+         engine = {:?}\n\
+         memtable = {:?}\n\
+         block_cache = \"16MiB\"\n\
+         log_bytes_max = \"192MiB\"\n\
+         [timeouts]\n\
+         request = \"20s\"",
         env_value("DIR"),
         !env_value("BOOTSTRAP").is_empty(),
         env_value("ENGINE"),

@@ -113,7 +113,12 @@ impl NewCluster {
             let host = bracketed(host);
             write!(
                 text,
-                "\n[[member]]\nid = {number}\nname = {name:?}\npeer = \"{host}:{peer}\"\nclient = \"{host}:{client}\"\n\
+                "\n\
+                 [[member]]\n\
+                 id = {number}\n\
+                 name = {name:?}\n\
+                 peer = \"{host}:{peer}\"\n\
+                 client = \"{host}:{client}\"\n\
                  admin = \"{host}:{admin}\"\n"
             )
             .expect("writing to a String cannot fail");

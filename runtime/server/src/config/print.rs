@@ -67,18 +67,25 @@ impl Config {
     }
 }
 
-const MEMBERS: &str = "\n# The members of the cluster, identical in every node's file; node.id selects this node's entry.\n# id: a \
-     number starting at 1. name: defaults to n1 for id 1, and so on. peer, client: the addresses advertised to \
-     other members\n# and to clients. admin: the HTTP address at which tools query its health. region, zone, rack: \
-     failure domains; the replicas of\n# a key are spread across them as far as possible. Latency within a region \
-     is assumed to be low.";
-pub(super) const KEYSPACES: &str = "\n# Keyspaces set the replication of keys by prefix; the longest matching prefix wins. They cannot be changed \
-     after bootstrap.\n# mode: lww (last write wins), register (linearizable), siblings (concurrent writes are all \
-     kept) or chain (linearizable, with\n# compare-and-set). n: number of replicas; defaults to cluster.rf. r, w: \
-     read and write quorum sizes; a majority by default, and\n# always for register. sloppy = true: use other \
-     members as fallback replicas while too few replicas are reachable.\n# regions = { eu = 2, us = 1 }: replicas \
-     per region; spread across all regions by default. level = \"local_quorum\",\n# \"local_one\" or \
-     \"each_quorum\": a region-aware consistency level, used instead of r and w.";
+const MEMBERS: &str = "\n\
+     # The members of the cluster, identical in every node's file; node.id selects this node's entry.\n\
+     # id: a number starting at 1. name: defaults to n1 for id 1, and so on. peer, client: the addresses advertised \
+     to other members\n\
+     # and to clients. admin: the HTTP address at which tools query its health. region, zone, rack: failure domains; \
+     the replicas of\n\
+     # a key are spread across them as far as possible. Latency within a region is assumed to be low.";
+pub(super) const KEYSPACES: &str = "\n\
+     # Keyspaces set the replication of keys by prefix; the longest matching prefix wins. They cannot be changed \
+     after bootstrap.\n\
+     # mode: lww (last write wins), register (linearizable), siblings (concurrent writes are all kept) or chain \
+     (linearizable, with\n\
+     # compare-and-set). n: number of replicas; defaults to cluster.rf. r, w: read and write quorum sizes; a \
+     majority by default, and\n\
+     # always for register. sloppy = true: use other members as fallback replicas while too few replicas are \
+     reachable.\n\
+     # regions = { eu = 2, us = 1 }: replicas per region; spread across all regions by default. level = \
+     \"local_quorum\",\n\
+     # \"local_one\" or \"each_quorum\": a region-aware consistency level, used instead of r and w.";
 
 fn print_member(text: &mut String, entry: &MemberEntry) {
     let MemberEntry { id, name, peer, client, admin, region, zone, rack } = entry;

@@ -46,9 +46,22 @@ fn default_config_is_single_node_on_loopback() {
 #[test]
 fn file_produces_bootstrap_config() {
     let text = format!(
-        "{THREE_MEMBERS}\n[[keyspace]]\nprefix = \"\"\nr = 1\n[[keyspace]]\nprefix = \"lin:\"\nmode = \"register\"\n\
-         [[keyspace]]\nprefix = \"two:\"\nregions = {{ default = 2 }}\nlevel = \"local_quorum\"\n\
-         [timeouts]\nrequest = \"2s\"\n[storage]\nmax_value = \"64KiB\"\nengine = \"memory\"\n"
+        "{THREE_MEMBERS}\n\
+         [[keyspace]]\n\
+         prefix = \"\"\n\
+         r = 1\n\
+         [[keyspace]]\n\
+         prefix = \"lin:\"\n\
+         mode = \"register\"\n\
+         [[keyspace]]\n\
+         prefix = \"two:\"\n\
+         regions = {{ default = 2 }}\n\
+         level = \"local_quorum\"\n\
+         [timeouts]\n\
+         request = \"2s\"\n\
+         [storage]\n\
+         max_value = \"64KiB\"\n\
+         engine = \"memory\"\n"
     );
     let checked = checked(&text).unwrap();
     assert_eq!(checked.me, NodeId(2));

@@ -83,7 +83,7 @@ const showVerdict = report => {
   setText(byId("summary"), report.summary);
   setText(byId("cluster"), report.cluster);
   setText(byId("seen"), `epoch ${report.epoch}, as seen by ${report.seen_by}`);
-  const alarmItems = children(byId("troubles"), "li", own.troubles.length);
+  const alarmItems = children(byId("alarms"), "li", own.troubles.length);
   own.troubles.forEach((alarm, line) => setText(alarmItems[line], `${report.seen_by}: ${alarm}`));
   document.title = `${ICONS[verdict]} ${report.cluster}: ${report.summary}`;
 };

@@ -177,9 +177,16 @@ fn info(cluster: &Cluster) -> String {
     let slots_ok = u64::from(SLOTS) - fail;
     let (known, epoch) = (cluster.view().members().len(), cluster.metrics.epoch.get());
     format!(
-        "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{slots_ok}\r\n\
-         cluster_slots_pfail:0\r\ncluster_slots_fail:{fail}\r\ncluster_known_nodes:{known}\r\ncluster_size:{known}\r\n\
-         cluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\n"
+        "cluster_enabled:1\r\n\
+         cluster_state:{state}\r\n\
+         cluster_slots_assigned:{SLOTS}\r\n\
+         cluster_slots_ok:{slots_ok}\r\n\
+         cluster_slots_pfail:0\r\n\
+         cluster_slots_fail:{fail}\r\n\
+         cluster_known_nodes:{known}\r\n\
+         cluster_size:{known}\r\n\
+         cluster_current_epoch:{epoch}\r\n\
+         cluster_my_epoch:{epoch}\r\n"
     )
 }
 

@@ -533,9 +533,10 @@ mod tests {
     #[test]
     fn commands_page_matches_table() {
         let mut page = String::from(
-            "# Commands\n\nThe commands that a node accepts on its client port, using the Redis protocol. `COMMAND \
-             DOCS` returns the same descriptions.\nFor consistency levels, sessions, regions and siblings, see \
-             [Consistency](consistency.md).\n",
+            "# Commands\n\n\
+             The commands that a node accepts on its client port, using the Redis protocol. `COMMAND DOCS` returns \
+             the same descriptions.\n\
+             For consistency levels, sessions, regions and siblings, see [Consistency](consistency.md).\n",
         );
         for group in ["string", "generic", "quorate", "connection", "cluster", "server"] {
             page.push_str(&format!("\n## {group}\n\n| command | description |\n|---|---|\n"));

@@ -277,8 +277,15 @@ fn info_text(endpoint: &Endpoint, sections: &[Vec<u8>]) -> String {
         (
             "server",
             format!(
-                "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:{mode}\r\nos:{os}\r\narch_bits:64\r\n\
-                 process_id:{process}\r\nrun_id:{run_id}\r\ntcp_port:{port}\r\nuptime_in_seconds:{uptime_seconds}\r\n\
+                "# Server\r\n\
+                 redis_version:{REDIS_VERSION}\r\n\
+                 redis_mode:{mode}\r\n\
+                 os:{os}\r\n\
+                 arch_bits:64\r\n\
+                 process_id:{process}\r\n\
+                 run_id:{run_id}\r\n\
+                 tcp_port:{port}\r\n\
+                 uptime_in_seconds:{uptime_seconds}\r\n\
                  uptime_in_days:{days}\r\n",
                 os = std::env::consts::OS,
             ),
@@ -295,10 +302,20 @@ fn info_text(endpoint: &Endpoint, sections: &[Vec<u8>]) -> String {
         (
             "quorate",
             format!(
-                "# Quorate\r\nnode:{name}\r\ncluster:{cluster}\r\nready:{ready}\r\nmembers:{count}\r\n\
-                 members_reachable:{reachable}\r\nmembers_unreachable:{away}\r\nfounding_waits_for:{awaited}\r\n\
-                 cluster_state:{state}\r\ndisk_state:{disk}\r\nclock_state:{clock}\r\n{member_lines}epoch:{epoch}\r\n\
-                 keyspaces:{keyspaces}\r\ndisk_bytes:{disk_bytes}\r\n",
+                "# Quorate\r\n\
+                 node:{name}\r\n\
+                 cluster:{cluster}\r\n\
+                 ready:{ready}\r\n\
+                 members:{count}\r\n\
+                 members_reachable:{reachable}\r\n\
+                 members_unreachable:{away}\r\n\
+                 founding_waits_for:{awaited}\r\n\
+                 cluster_state:{state}\r\n\
+                 disk_state:{disk}\r\n\
+                 clock_state:{clock}\r\n\
+                 {member_lines}epoch:{epoch}\r\n\
+                 keyspaces:{keyspaces}\r\n\
+                 disk_bytes:{disk_bytes}\r\n",
                 keyspaces = view.keyspaces(),
                 disk = health.disk_state(),
                 name = member.name,
