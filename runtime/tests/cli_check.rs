@@ -62,7 +62,7 @@ fn each_invocation_has_the_expected_exit_code_and_message() {
         ("stale.jsonl --level sequential", 0, "OK  stale.jsonl: sequential"),
         ("stale.jsonl --level session", 0, "OK  stale.jsonl"),
         ("stale.jsonl --level strongest", 1, "strongest level that holds: sequential"),
-        ("stale.jsonl --level strongest", 1, "delta-atomicity   0.00001s"),
+        ("stale.jsonl --level strongest", 1, "would be linearizable if reads began 0.00001s earlier"),
         ("backwards.jsonl --level causal", 1, "causally precedes it and follows"),
         ("backwards.jsonl --level strongest", 1, "P(> 0 versions) 100"),
         ("backwards.jsonl --level eventual", 0, "OK"),

@@ -13,7 +13,7 @@ A node takes each value from the first of these sources that sets it:
 4. the default
 
 An unknown key is an error. A relative path in the file is relative to the file's directory. `quorate serve --print-config`
-shows each value and its source. SIGHUP reloads `[log]` and `[limits]`; other changes need a restart.
+shows each value and its source. SIGHUP [reloads some keys](deployment.md#systemd); the others need a restart.
 
 Durations, sizes and shares are an integer and a unit, without a space. Quote them in the file.
 

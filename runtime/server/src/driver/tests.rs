@@ -108,10 +108,9 @@ fn same_leader_reappearing_is_not_counted_as_leader_change() {
             leadership.observe((Term(term), leader.map(NodeId)), &cluster);
         }
     });
-    let logged_events: Vec<String> =
-        lines.iter().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect();
-    let (elected, lost) = ("leader.elected: birch", "leader.lost: birch");
-    assert_eq!(logged_events, [elected, lost, elected, lost, "leader.elected: cedar"]);
+    let logged_events: Vec<&str> = lines.iter().filter_map(|line| line.split(" the Raft leader").next()).collect();
+    let (elected, lost) = ("leader.elected: birch is", "leader.lost: this node no longer sees birch as");
+    assert_eq!(logged_events, [elected, lost, elected, lost, "leader.elected: cedar is"]);
     assert_metrics_contain(&cluster, &["quorate_config_leader_changes_total 2"]);
 }
 

@@ -134,7 +134,7 @@ fn faults(summary: &Summary) -> String {
     if kinds == 0 {
         "no faults".to_owned()
     } else {
-        format!("{} of faults had an effect {} times", counted(kinds, "kind"), grouped(mattered))
+        format!("{} had an effect {} times", counted(kinds, "fault kind"), grouped(mattered))
     }
 }
 
