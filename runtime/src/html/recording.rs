@@ -111,7 +111,11 @@ impl RunRecording {
     fn record_cluster_status(&mut self, session: &Session, nodes: &[NodeId], may_change_links: bool) {
         let (step, at) = (session.events(), session.now());
         for (node, changes) in nodes.iter().zip(&mut self.conditions) {
-            let condition = session.node_status(*node);
+            let condition = match session.node_status(*node) {
+                "founding" => "bootstrapping",
+                "blank" => "fenced",
+                status => status,
+            };
             if changes.last().is_none_or(|(_, _, last)| *last != condition) {
                 changes.push((step, at, condition));
             }

@@ -288,8 +288,9 @@ fn op_columns(report: &Report, ops: &[&OpRecord], clients: &[u32], strings: &mut
         format!("{} {key}{value}", format!("{:?}", op.what).to_lowercase())
     };
     let note = |op: &OpRecord| {
-        let version = op.version.map(|version| format!(", version {version}")).unwrap_or_default();
-        format!("via {}, {}{version}", op.via, counted(usize::from(op.acks), "replica"))
+        let version = op.version.filter(|version| !version.is_absent());
+        let version = version.map(|version| format!(", version {version}")).unwrap_or_default();
+        format!("(coordinator {}, {}{version})", op.via, counted(usize::from(op.acks), "replica"))
     };
     let ending = |op: &OpRecord| match op.ending {
         Ending::Ok => "ok",

@@ -4,7 +4,7 @@
 /// Returns the explanation and alternative for a Redis command that is not supported.
 pub(super) fn alternative_to(name: &[u8]) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
-    let groups: [(&[&str], &str); 11] = [
+    let groups: [(&[&str], &str); 13] = [
         (
             &["getex", "incrbyfloat", "setrange", "msetnx", "setbit", "rename", "renamenx", "copy"],
             "chain keyspaces support INCRBY, APPEND, SETNX, GETSET, GETDEL and Q.CAS; otherwise read with GET and \
@@ -58,9 +58,14 @@ pub(super) fn alternative_to(name: &[u8]) -> Option<&'static str> {
             "each write specifies how many replicas must store it durably before the reply; see Q.PUT LEVEL",
         ),
         (
-            &["replicaof", "slaveof", "failover", "psync", "sync", "replconf", "shutdown"],
-            "a node is controlled by its configuration and by signals; see 'quorate serve'",
+            &["psync", "sync", "replconf"],
+            "there are no RDB dumps or Redis replication streams; to export data, list it with 'quorate keys' and read each key",
         ),
+        (
+            &["replicaof", "slaveof", "failover"],
+            "replication and failover are automatic; change the members with 'quorate cluster add' and 'remove'",
+        ),
+        (&["shutdown"], "stop the node with SIGTERM"),
         (
             &[
                 "lpush", "rpush", "lpop", "rpop", "lrange", "llen", "sadd", "srem", "smembers", "scard", "hset",
@@ -81,6 +86,7 @@ mod tests {
     fn unsupported_command_suggests_alternative() {
         assert!(alternative_to(b"SETRANGE").unwrap().contains("Q.CAS"));
         assert!(alternative_to(b"expiretime").unwrap().contains("PTTL"));
+        assert!(alternative_to(b"SYNC").unwrap().contains("no RDB dumps"));
         assert!(alternative_to(b"no-such").is_none());
     }
 }
