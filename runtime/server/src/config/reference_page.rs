@@ -15,7 +15,7 @@ A node takes each value from the first of these sources that sets it:
 An unknown key is an error. A relative path in the file is relative to the file's directory. `quorate serve --print-config`
 shows each value and its source. SIGHUP [reloads some keys](deployment.md#systemd); the others need a restart.
 
-Durations, sizes and shares are an integer and a unit, without a space. Quote them in the file.
+Durations, sizes and shares are a number and a unit, such as `250ms`, `1.5s` or `25%`. Quote them in the file.
 
 | type | units |
 |---|---|
