@@ -208,7 +208,8 @@ impl Tally {
     }
 
     /// Renders the report as JUnit XML. The scenario is the test suite and each property is a test case; failing seeds
-    /// are listed in the failure text.
+    /// are listed in the failure text. The case `complete` fails if the sweep was interrupted, because a build server
+    /// sees only this file.
     pub fn junit(&self) -> String {
         let mut cases = String::new();
         let mut failed = 0;
@@ -237,10 +238,22 @@ impl Tally {
         case("verdict", "seeds without a verdict".to_owned(), unknown);
         let diverged = self.diverged.iter().map(|seed| self.rerun_command(*seed)).take(LISTED_SEEDS_MAX).collect();
         case("determinism", "seeds that gave a different result when run again".to_owned(), diverged);
-        let tests = Property::ALL.len() + 2;
-        let suite = escape(&self.swept.scenario);
+        let SweepSpec { from, to, .. } = &self.swept;
+        let stopped = self.interrupted.then(|| format!("only {} of the seeds {from}..{to} were run", self.seeds));
+        case("complete", "the sweep was interrupted".to_owned(), stopped.into_iter().collect());
+        let properties = [
+            ("seeds_run", self.seeds.to_string()),
+            ("seed_range", format!("{from}..{to}")),
+            ("interrupted", self.interrupted.to_string()),
+        ];
+        let properties =
+            properties.map(|(name, value)| format!("      <property name=\"{name}\" value=\"{value}\"/>\n"));
+        let counts = format!("tests=\"{}\" failures=\"{failed}\"", Property::ALL.len() + 3);
         format!(
-            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites tests=\"{tests}\" failures=\"{failed}\">\n  <testsuite name=\"{suite}\" tests=\"{tests}\" failures=\"{failed}\">\n{cases}  </testsuite>\n</testsuites>\n"
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n  <testsuite name=\"{}\" {counts}>\n    \
+             <properties>\n{}    </properties>\n{cases}  </testsuite>\n</testsuites>\n",
+            escape(&self.swept.scenario),
+            properties.concat()
         )
     }
 
@@ -333,6 +346,17 @@ mod tests {
         tally.bad[0].words = Some("a < b & \"c\"\u{1}".to_owned());
         let xml = tally.junit();
         assert!(xml.contains("a &lt; b &amp; &quot;c&quot;?"), "{xml}");
-        assert_eq!(xml.matches("<testcase").count(), Property::ALL.len() + 2);
+        assert_eq!(xml.matches("<testcase").count(), Property::ALL.len() + 3);
+    }
+
+    #[test]
+    fn junit_output_states_the_seeds_run_and_fails_if_interrupted() {
+        let mut tally = tally((0, 1), 1);
+        let seeds_run = format!("<property name=\"seeds_run\" value=\"{}\"/>", tally.seeds);
+        assert!(tally.junit().contains(&seeds_run) && tally.junit().contains("name=\"complete\"/>"));
+        tally.interrupted = true;
+        let xml = tally.junit();
+        assert!(xml.contains("<failure message=\"the sweep was interrupted\">only "), "{xml}");
+        assert!(xml.contains("<property name=\"interrupted\" value=\"true\"/>"), "{xml}");
     }
 }
