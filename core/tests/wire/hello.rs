@@ -96,3 +96,13 @@ fn invalid_hello_allocates_almost_nothing() {
         assert!(allocated.bytes_max < 256, "{} bytes allocated", allocated.bytes_max);
     }
 }
+
+#[test]
+fn extension_round_trips_and_is_optional() {
+    let (hello, names) = (Hello::anonymous(quorate_core::types::id::ClusterId(7)), Names::default());
+    let extended = hello.encode_with_extension(&names, vec![1, 2, 3]);
+    let take = |frame: &[u8]| Hello::take_with_extension(&mut BytesMut::from(frame));
+    assert_eq!(take(&extended), Ok(Some((hello, names.clone(), vec![1, 2, 3]))));
+    assert_eq!(take(&hello.encode()), Ok(Some((hello, names, Vec::new()))));
+    assert_eq!(Hello::take(&mut BytesMut::from(&extended[..])), Ok(Some(hello)));
+}

@@ -4,8 +4,8 @@
 //! configuration. Each side validates the other's hello independently ([`Hello::accept`]). The accepting side sends its
 //! own hello *before* it closes the connection, so that both nodes can log the mismatch.
 //!
-//! The hello does not authenticate. Where that is needed, TLS does, and the runtime compares the certificate with
-//! [`Hello::from`]. Incarnation and boot are deliberately omitted, since every message carries them.
+//! The hello does not authenticate. The host does that, with a certificate or with further messages that it announces
+//! in the hello's extension. Incarnation and boot are deliberately omitted, since every message carries them.
 //!
 //! State: none. A hello is at most [`HELLO_BYTES_MAX`] bytes, which bounds the cost of an unknown peer.
 
@@ -17,6 +17,7 @@ use crate::types::config::BootstrapConfig;
 use crate::types::id::{ClusterId, NodeId};
 use alloc::borrow::ToOwned;
 use alloc::string::String;
+use alloc::vec::Vec;
 use bytes::{Buf, Bytes, BytesMut};
 use core::fmt;
 
@@ -42,6 +43,8 @@ struct Meta {
     node_name: String,
     #[prost(string, tag = "6")]
     join_request: String,
+    #[prost(bytes = "vec", tag = "7")]
+    extension: Vec<u8>,
 }
 
 /// The operator-assigned names of one side of a connection. Informational only.
@@ -130,10 +133,15 @@ impl Hello {
 
     /// Encodes the hello as one frame, including the sender's names.
     pub fn encode_with(&self, names: &Names) -> Bytes {
+        self.encode_with_extension(names, Vec::new())
+    }
+
+    /// Like [`Self::encode_with`], with an extension in a format that the host defines. Release 0.1.0 ignores it.
+    pub fn encode_with_extension(&self, names: &Names, extension: Vec<u8>) -> Bytes {
         let Self { from, to, founding: bootstrap, .. } = *self;
         let (cluster_name, node_name) = (truncate_name(&names.cluster), truncate_name(&names.node));
         let join_request = names.applicant.clone();
-        let meta = Meta { from: from.0, to: to.0, bootstrap, cluster_name, node_name, join_request };
+        let meta = Meta { from: from.0, to: to.0, bootstrap, cluster_name, node_name, join_request, extension };
         split_into_frames(self.cluster, 0, FrameKind::Hello, &meta, Bytes::new()).into_bytes()
     }
 
@@ -151,6 +159,14 @@ impl Hello {
     /// # Errors
     /// As for [`Self::take`].
     pub fn take_with_names(input: &mut BytesMut) -> Result<Option<(Self, Names)>, FrameError> {
+        Ok(Self::take_with_extension(input)?.map(|(hello, names, _)| (hello, names)))
+    }
+
+    /// Like [`Self::take_with_names`], but also returns the extension, which is empty if the sender set none.
+    ///
+    /// # Errors
+    /// As for [`Self::take`].
+    pub fn take_with_extension(input: &mut BytesMut) -> Result<Option<(Self, Names, Vec<u8>)>, FrameError> {
         let Some(header) = Header::read(input, HELLO_BYTES_MAX)? else { return Ok(None) };
         let Some(frame) = input.get(..header.frame_bytes()) else { return Ok(None) };
         let kind = header.verify(frame)?;
@@ -160,9 +176,9 @@ impl Hello {
         let mut payload = input.split_to(header.frame_bytes()).freeze();
         payload.advance(HEADER_BYTES);
         let meta: Meta = Payload { meta_bytes: header.meta_bytes, bytes: payload }.read_without_tail()?;
-        let Meta { from, to, bootstrap, cluster_name, node_name, join_request } = meta;
+        let Meta { from, to, bootstrap, cluster_name, node_name, join_request, extension } = meta;
         let hello = Self { cluster: header.cluster(), from: NodeId(from), to: NodeId(to), founding: bootstrap };
-        Ok(Some((hello, Names { cluster: cluster_name, node: node_name, applicant: join_request })))
+        Ok(Some((hello, Names { cluster: cluster_name, node: node_name, applicant: join_request }, extension)))
     }
 
     /// Validates the peer's hello and returns its node ID.
