@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, AnyTree, SeqNo, TableId};
+use lsm_tree::{AbstractTree, AnyTree, SeqNo, SequenceNumberCounter, TableId};
 use quorate_console::debug;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -67,6 +67,7 @@ pub(super) struct Compactor {
     /// The table index: the tree's flushed position and its tables.
     table_index: Option<TableIndex>,
     scrub: Scrub,
+    version_counter: SequenceNumberCounter,
 }
 
 /// The progress of the scrub.
@@ -91,7 +92,13 @@ impl Compactor {
             alarms: alarms.clone(),
             table_index: TableIndex::read(folder),
             scrub: Scrub::default(),
+            version_counter: SequenceNumberCounter::default(),
         }
+    }
+
+    /// Sets the counter that numbers the tree's versions. Required if snapshots of the tree are read.
+    pub(super) fn with_version_counter(self, version_counter: SequenceNumberCounter) -> Self {
+        Self { version_counter, ..self }
     }
 
     pub(super) fn run_job(&mut self, job: TreeJob) -> TreeJobResult {
@@ -167,6 +174,9 @@ impl Compactor {
     /// Runs an operation that writes tables, and deletes its partial output if it fails. The library leaves those files
     /// behind, and on a full disk they would use up any space that becomes free.
     fn with_cleanup_on_failure(&self, write: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> Result<(), Fault> {
+        // A snapshot reads the newest version whose number is below its log position. The two are unrelated, so give
+        // every version the number 0: otherwise the counter could pass the position, and a scan would miss rows.
+        self.version_counter.set(0);
         let next = || catch_faults(|| Ok(self.tree.get_next_table_id()));
         let first = next()?;
         let tables = (first + 1..).map(|table| table_path(&self.folder, table));

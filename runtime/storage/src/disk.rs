@@ -29,6 +29,7 @@ use bytes::Bytes;
 use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
 
 use crate::alarms::{AlarmKind, Alarms};
+use crate::atomic_file::sync_parent_dir;
 use crate::last_segment::LastSegmentMarker;
 
 /// Chunks up to this length are gathered in one buffer before they are written.
@@ -493,10 +494,14 @@ fn restrict_to_owner(options: &mut OpenOptions) {
 #[cfg(not(unix))]
 fn restrict_to_owner(_: &mut OpenOptions) {}
 
-/// Creates a directory accessible only to its owner, and syncs its parent directory.
+/// Creates a directory and its missing ancestors, accessible only to their owner. Syncs the parent of each, because a
+/// new name is durable only then.
 pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
+    }
+    if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        make_directory(parent)?;
     }
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true);
@@ -506,10 +511,7 @@ pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
         builder.mode(0o700);
     }
     builder.create(path)?;
-    match path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        Some(parent) => File::open(parent)?.sync_all(),
-        None => File::open(".")?.sync_all(),
-    }
+    sync_parent_dir(path)
 }
 
 #[cfg(test)]

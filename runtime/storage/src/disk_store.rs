@@ -171,7 +171,8 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     ) -> Result<(Self, Opened), StartError> {
         let (store, opened) = recovery::open(&mut disk, tree_folder, &options, alarms)?;
         claim.add(tree_folder)?;
-        let mut tree_compactor = Compactor::new(store.tree().inner(), tree_folder, alarms);
+        let mut tree_compactor = Compactor::new(store.tree().inner(), tree_folder, alarms)
+            .with_version_counter(store.tree().version_counter());
         let reserve = Reserve::beside(tree_folder, options.memtable_bytes + u64::from(options.log.segment_bytes));
         let mut allocator = SegmentAllocator { disk: second, folder: tree_folder.to_owned(), claim, reserve };
         let applied = store.applied();

@@ -24,6 +24,7 @@
 //! | `inspect`          | examines a data directory without changing it                              |
 //! | `read_only`        | read-only views of a log and a tree                                        |
 //! | `atomic_file`      | small checksummed files that are replaced atomically                       |
+//! | `descriptors`      | the engine's share of the process's file descriptors                       |
 //! | `memory`           | an in-memory engine without a log, for comparison                          |
 //! | `worker`           | a thread that runs one blocking job at a time                              |
 //!
@@ -34,6 +35,7 @@ pub mod alarms;
 pub mod atomic_file;
 mod compactor;
 mod compat;
+pub mod descriptors;
 pub mod disk;
 mod disk_store;
 mod fault;

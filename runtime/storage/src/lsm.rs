@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
-use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, Guard, SequenceNumberCounter};
+use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, Guard, SequenceNumberCounter};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache as RecordCache;
 use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
@@ -44,6 +44,7 @@ use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_core::types::version::Record;
 
 use crate::alarms::{AlarmKind, Alarms};
+use crate::descriptors::open_tables_max;
 use crate::fault::{Fault, catch_faults};
 use crate::loss::LostRange;
 use crate::metadata_backup::MetadataBackup;
@@ -111,6 +112,7 @@ pub struct LsmTree {
     /// Scratch buffer for encoding a row key during a lookup.
     key_buffer: RefCell<BytesMut>,
     applied: LogPosition,
+    version_counter: SequenceNumberCounter,
 }
 
 #[derive(Clone)]
@@ -131,7 +133,8 @@ impl LsmTree {
         let average_record_bytes = 512;
         let items = usize::try_from(options.record_cache_bytes / average_record_bytes).unwrap_or(usize::MAX).max(16);
         let cache = RecordCache::with_weighter(items, options.record_cache_bytes, RecordWeigher);
-        let tree = catch_faults(|| library_config(folder, options).open())?;
+        let version_counter = SequenceNumberCounter::default();
+        let tree = catch_faults(|| config_with_counter(folder, options, version_counter.clone()).open())?;
         let (applied, keys) = check_format(&tree)?;
         // A tree from a release that did not store the key count needs one full count.
         let is_uncounted = keys.is_none() && applied > LogPosition::ZERO;
@@ -145,6 +148,7 @@ impl LsmTree {
             cache: RefCell::new(cache),
             key_buffer: RefCell::default(),
             applied,
+            version_counter,
         };
         tree.metadata_rows = tree.read_metadata_rows()?;
         tree.lost = Arc::new(tree.read_lost()?);
@@ -250,6 +254,11 @@ impl LsmTree {
         }
     }
 
+    /// Returns the counter with which the library numbers the versions of this tree.
+    pub(crate) fn version_counter(&self) -> SequenceNumberCounter {
+        self.version_counter.clone()
+    }
+
     /// Returns a second handle to the library's tree, for the compactor thread.
     pub fn inner(&self) -> AnyTree {
         self.tree.clone()
@@ -289,10 +298,13 @@ impl LsmTree {
 
 /// Returns the library's configuration for the tree in `folder`.
 pub(super) fn library_config(folder: &Path, options: &LsmOptions) -> lsm_tree::Config {
+    config_with_counter(folder, options, SequenceNumberCounter::default())
+}
+
+fn config_with_counter(folder: &Path, options: &LsmOptions, versions: SequenceNumberCounter) -> lsm_tree::Config {
     let bloom = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(f32::from(options.bloom_bits)));
-    // Separate counters: they number the library's tree versions, not the rows.
-    let counter = SequenceNumberCounter::default;
-    let config = lsm_tree::Config::new(folder, counter(), counter())
+    let config = lsm_tree::Config::new(folder, versions, SequenceNumberCounter::default())
+        .use_descriptor_table(Some(Arc::new(DescriptorTable::new(open_tables_max()))))
         .use_cache(Arc::new(Cache::with_capacity_bytes(options.block_cache_bytes)))
         .filter_policy(FilterPolicy::all(bloom));
     match options.compress {
@@ -497,6 +509,27 @@ mod tests {
         assert!(tree.rotate_memtable());
         let inner = tree.inner();
         inner.flush(&inner.get_flush_lock(), u64::MAX).unwrap();
+    }
+
+    #[test]
+    fn snapshot_sees_the_latest_rows_after_more_flushes_than_log_positions() {
+        use crate::compactor::{Compactor, TreeJob};
+        let folder = tempfile::tempdir().unwrap();
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
+        let mut compactor = Compactor::new(tree.inner(), folder.path(), &Alarms::default())
+            .with_version_counter(tree.version_counter());
+        let range = RowRange::data(quorate_core::types::id::GroupId(0), quorate_core::types::id::PartitionId(0));
+        for position in 1..=12 {
+            let row = range.row(format!("key {position:02}").into());
+            apply(&mut tree, position, &[(row, Some(record(position, Some("value"))))]);
+            assert!(tree.rotate_memtable());
+            // Each flush and each compaction creates a version, so there are more versions than log positions.
+            let (metadata_rows, gc_watermark) = (tree.metadata_rows(), 0);
+            compactor.run_job(TreeJob::Flush { position: LogPosition(position), metadata_rows, gc_watermark });
+            compactor.run_job(TreeJob::Compact { gc_watermark });
+            let found = tree.snapshot().scan(range, None, 1 << 20).unwrap();
+            assert_eq!(found.rows.len() as u64, position);
+        }
     }
 
     #[test]
