@@ -57,6 +57,9 @@ const LOST: &[u8] = b"\0lost";
 /// The tree format version. Format 1 had keys without partitions and stored all facts in one row; format 2 had no
 /// keyspaces with sloppy quorums.
 pub(super) const FORMAT: u32 = 3;
+/// The highest valid log position in a stored file. No real log gets near it, and the margin above it keeps later
+/// positions from overflowing.
+pub(super) const POSITION_MAX: LogPosition = LogPosition(3 << 62);
 /// A row that exists in every non-empty tree of format 1.
 pub(super) const APPLIED_OF_FORMAT_1: &[u8] = b"sapplied";
 /// Approximate memory overhead of a cached record beyond its key and value: handles, the cache entry and its queue
@@ -215,8 +218,10 @@ impl LsmTree {
         })?;
         self.metadata_rows = self.read_metadata_rows()?;
         let mut all = self.read_lost()?;
-        let next = all.last_key_value().map_or(0, |(number, _)| number + 1);
-        all.extend((next..).zip(lost));
+        for loss in lost {
+            let number = all.last_key_value().map_or(Some(0), |(number, _)| number.checked_add(1));
+            all.insert(number.ok_or_else(|| Fault::damaged("its record of lost rows has an invalid id"))?, loss);
+        }
         self.lost = Arc::new(all);
         self.keys = self.count_keys();
         catch_faults(|| {
@@ -346,7 +351,8 @@ fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>), TreeOpenEr
     };
     let part =
         |at: usize| Some(u64::from_le_bytes(row.get(at..at + 8)?.try_into().expect("the slice has eight bytes")));
-    let applied = part(0).ok_or_else(|| Fault::damaged("its applied position cannot be decoded"))?;
+    let applied = part(0).filter(|applied| *applied <= POSITION_MAX.0);
+    let applied = applied.ok_or_else(|| Fault::damaged("its applied position cannot be decoded"))?;
     Ok((LogPosition(applied), part(8)))
 }
 
@@ -530,6 +536,25 @@ mod tests {
             let found = tree.snapshot().scan(range, None, 1 << 20).unwrap();
             assert_eq!(found.rows.len() as u64, position);
         }
+    }
+
+    #[test]
+    fn tree_with_an_impossible_position_is_damaged() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
+        tree.inner().insert(APPLIED, applied_row(LogPosition(u64::MAX), 0), 1);
+        flush(&mut tree);
+        drop(tree);
+        assert!(matches!(LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()), Err(TreeOpenError::Fault(_))));
+    }
+
+    #[test]
+    fn loss_after_the_highest_id_is_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
+        let loss = LostRange::everything(PathBuf::new(), String::new());
+        let backup = MetadataBackup { cut: LogPosition(1), own: vec![lost_row((&u32::MAX, &loss))] };
+        assert!(tree.record_loss(&backup, backup.cut, vec![loss]).is_err());
     }
 
     #[test]

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::atomic_file::{self, Magic};
+use crate::lsm::POSITION_MAX;
 
 const MAGIC: &Magic = b"QLEDGER1";
 
@@ -33,7 +34,7 @@ pub(super) fn path(tree: &Path) -> PathBuf {
 impl MetadataBackup {
     /// Reads the backup. Returns `None` if it is missing or corrupt.
     pub(super) fn read(tree: &Path) -> Option<Self> {
-        atomic_file::read(&path(tree), MAGIC)
+        atomic_file::read(&path(tree), MAGIC).filter(|backup: &Self| backup.cut <= POSITION_MAX)
     }
 
     /// Atomically and durably replaces the backup file.
@@ -46,6 +47,14 @@ impl MetadataBackup {
 mod tests {
     use super::*;
     use std::fs;
+
+    #[test]
+    fn backup_with_an_impossible_position_is_not_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let tree = folder.path().join("tree");
+        MetadataBackup { cut: LogPosition(u64::MAX), own: Vec::new() }.write(&tree).unwrap();
+        assert_eq!(MetadataBackup::read(&tree), None);
+    }
 
     #[test]
     fn backup_is_read_intact_or_not_at_all() {

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::atomic_file::{self, Magic};
 use crate::fault::{Fault, catch_faults};
 use crate::loss::LostRange;
+use crate::lsm::POSITION_MAX;
 
 const MAGIC: &Magic = b"QTABLES1";
 
@@ -104,7 +105,8 @@ impl TableIndex {
 
     /// Reads the index of the tree at `tree`. Returns `None` if it is missing, corrupt or describes another version.
     pub(super) fn read(tree: &Path) -> Option<Self> {
-        atomic_file::read(&path(tree), MAGIC).filter(|found: &Self| Some(found.version) == current_version(tree))
+        atomic_file::read(&path(tree), MAGIC)
+            .filter(|found: &Self| Some(found.version) == current_version(tree) && found.cut <= POSITION_MAX)
     }
 
     /// Atomically replaces the index file.

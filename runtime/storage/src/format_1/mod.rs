@@ -153,10 +153,9 @@ fn open_tree(folder: &Path, options: &LsmOptions) -> Result<(AnyTree, LogPositio
         return Err(Fault { kind: FaultKind::Refused, reason: reason.to_owned() });
     }
     let applied = match row(APPLIED_OF_FORMAT_1)? {
-        Some(row) => {
-            u64::from_le_bytes(row[..].try_into().map_err(|_| Fault::damaged("the tree's log position is invalid"))?)
-        }
-        None => 0,
+        Some(row) => row[..].try_into().ok().map(u64::from_le_bytes).map(LogPosition),
+        None => Some(LogPosition::ZERO),
     };
-    Ok((tree, LogPosition(applied)))
+    let applied = applied.filter(|applied| *applied <= lsm::POSITION_MAX);
+    Ok((tree, applied.ok_or_else(|| Fault::damaged("the tree's log position is invalid"))?))
 }
