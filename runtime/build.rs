@@ -6,12 +6,12 @@ use std::process::Command;
 
 /// This package's path within Quorate's repository.
 const PATH_IN_REPOSITORY: &str = match env!("CARGO_PKG_NAME").as_bytes() {
-    // The server reports the commit too; its build script is a symbolic link to this file.
+    // The server reports the commit too; its build script includes this file through a symbolic link.
     b"quorate-server" => "runtime/server",
     _ => "runtime",
 };
 
-fn main() {
+pub(crate) fn main() {
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
     println!("cargo::rerun-if-changed=build.rs");
     // `cargo package` keeps the original manifest under this name.

@@ -9,7 +9,7 @@ use crate::observe::metrics::{Metrics, ReplicaOp, ReplicaResult, ReplicaStats, S
 use crate::peer::{PeerLinkStats, PeerState, Peers};
 use crate::recorder::Recorder;
 use crate::resp::SessionLimits;
-use crate::resp::token::{NotThisWrite, Tokens};
+use crate::service::token::{NotThisWrite, Tokens};
 use crate::stream::Stream;
 use crate::view::{Cluster, ClusterView, NodeStats};
 use quorate_core::cluster::Change;

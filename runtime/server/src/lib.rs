@@ -8,28 +8,40 @@
 //! | `process`      | startup, signals, configuration reload and shutdown               |
 //! | `driver`       | the event loop: feeds inputs to the node and executes its effects |
 //! | `peer`         | connections between nodes                                         |
+//! | `service`      | the request path of all protocols: rights, limits, errors, metrics |
 //! | `resp`         | the Redis protocol and its commands, without I/O                  |
 //! | `admin`        | the HTTP admin API and the status page                            |
-//! | `client`       | a RESP client, for the command line and the admin API             |
+//! | `grpc`         | the gRPC endpoint                                                 |
+//! | `security`     | authentication of connections, users and peers                    |
+//! | `tls`          | certificates and TLS configurations                               |
+//! | `client`       | RESP and gRPC clients, for the command line                       |
 //! | `config`       | loads and validates settings from the file, environment and flags |
 //! | `view`         | members, placement and reachability, as reported to clients       |
 //! | `observe`      | metrics, health, load and recent history                          |
 //! | `join_request` | the addresses and failure domains that a joining node announces   |
 //! | `recorder`     | records a node's inputs for replay                                |
-//! | `stream`       | a byte stream over TCP or a Unix socket                           |
+//! | `stream`       | a byte stream over TCP, TLS or a Unix socket                      |
+//! | `descriptors`  | the budget of file descriptors                                    |
+//! | `log_limiter`  | a rate limit for log lines                                        |
 //! | `secret`       | secrets that are redacted when printed                            |
 
 pub mod admin;
 pub mod client;
 mod compat;
 pub mod config;
+mod descriptors;
 pub mod driver;
+pub mod grpc;
 pub mod join_request;
+mod log_limiter;
 pub mod observe;
 pub mod peer;
 pub mod process;
 pub mod recorder;
 pub mod resp;
 pub mod secret;
+pub mod security;
+mod service;
 pub mod stream;
+pub mod tls;
 pub mod view;

@@ -17,16 +17,10 @@ impl Secret {
         &self.0
     }
 
-    /// Returns whether `offered` equals the secret. The running time depends only on the length of `offered`.
+    /// Returns whether `offered` equals the secret. The running time does not depend on where they differ.
     pub fn matches(&self, offered: &[u8]) -> bool {
-        // Compare every offered byte with some byte of the secret. An early return would reveal the length of the
-        // matching prefix.
-        let secret_byte = |index: usize| self.0.get(index % self.0.len().max(1)).copied().unwrap_or(0);
-        let difference = offered
-            .iter()
-            .enumerate()
-            .fold(0u8, |accumulated, (index, byte)| accumulated | (byte ^ secret_byte(index)));
-        std::hint::black_box(difference) == 0 && offered.len() == self.0.len()
+        // `blake3::Hash` compares in constant time, and has the same length for any input.
+        blake3::hash(&self.0) == blake3::hash(offered)
     }
 }
 

@@ -2,10 +2,8 @@
 //!
 //! A [`Stream`] carries both directions and never blocks. It is read and written during event loop iterations, and only
 //! the task that owns the connection waits for it.
-//!
-//! This is the extension point for encryption. TLS would be another variant of `Transport`, created where the socket
-//! is accepted or dialed. Its handshake would be part of reading and writing, and [`Stream::poll_writable`] would flush
-//! its buffered ciphertext. No other code distinguishes between transports.
+
+mod encrypted;
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -17,6 +15,9 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
+use crate::tls::Socket;
+use encrypted::Encrypted;
+
 /// A non-blocking, bidirectional connection.
 #[derive(Debug)]
 pub struct Stream(Transport);
@@ -25,6 +26,8 @@ pub struct Stream(Transport);
 enum Transport {
     /// An unencrypted TCP connection.
     Plain(TcpStream),
+    /// A TCP connection with TLS.
+    Encrypted(Box<Encrypted>),
     /// A connection from another thread of this process.
     InProcess(UnixStream),
 }
@@ -37,6 +40,14 @@ impl Stream {
     pub fn plain(socket: TcpStream) -> io::Result<Self> {
         socket.set_nodelay(true)?;
         Ok(Self(Transport::Plain(socket)))
+    }
+
+    /// Wraps a TCP connection whose TLS handshake, if it has one, is complete.
+    pub(crate) fn from_socket(socket: Socket) -> Self {
+        Self(match socket {
+            Socket::Left(socket) => Transport::Plain(socket),
+            Socket::Right(stream) => Transport::Encrypted(Box::new(Encrypted::new(*stream))),
+        })
     }
 
     /// Wraps a connection from another thread of this process.
@@ -56,6 +67,7 @@ impl Stream {
     pub fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
         match &mut self.0 {
             Transport::Plain(socket) => pin!(socket.read_buf(buffer)).poll(cx),
+            Transport::Encrypted(stream) => stream.poll_read(cx, buffer),
             Transport::InProcess(socket) => pin!(socket.read_buf(buffer)).poll(cx),
         }
     }
@@ -63,10 +75,12 @@ impl Stream {
     /// Writes as many bytes as the socket accepts without blocking.
     ///
     /// # Errors
-    /// Returns `WouldBlock` if the socket accepts nothing. After any other error, the connection is unusable.
+    /// Returns `WouldBlock` if the socket accepts nothing. The next call must then start with the same bytes,
+    /// because TLS may have encrypted them already. After any other error, the connection is unusable.
     pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match &self.0 {
             Transport::Plain(socket) => socket.try_write_vectored(slices),
+            Transport::Encrypted(stream) => stream.try_write(slices),
             Transport::InProcess(socket) => socket.try_write_vectored(slices),
         }
     }
@@ -79,6 +93,7 @@ impl Stream {
     pub fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.0 {
             Transport::Plain(socket) => socket.poll_write_ready(cx),
+            Transport::Encrypted(stream) => stream.socket.poll_write_ready(cx),
             Transport::InProcess(socket) => socket.poll_write_ready(cx),
         }
     }
@@ -91,6 +106,10 @@ impl Stream {
     pub async fn close_gracefully(mut self, bytes_max: usize, idle_timeout: Duration) -> io::Result<()> {
         match &mut self.0 {
             Transport::Plain(socket) => socket.shutdown().await?,
+            Transport::Encrypted(stream) => {
+                stream.notify_close();
+                stream.socket.shutdown().await?;
+            }
             Transport::InProcess(socket) => socket.shutdown().await?,
         }
         let (mut buffer, mut dropped) = (BytesMut::with_capacity(64 << 10), 0);
@@ -138,13 +157,25 @@ fn is_transient(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tls::Port;
     use tokio::net::TcpListener;
 
-    async fn pair() -> (Stream, Stream) {
+    /// Returns a connected pair of streams without TLS, and one with it.
+    async fn pairs() -> [(Stream, Stream); 2] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let connecting = TcpStream::connect(listener.local_addr().unwrap());
-        let (connected, accepted) = tokio::join!(connecting, listener.accept());
-        (Stream::plain(connected.unwrap()).unwrap(), Stream::plain(accepted.unwrap().0).unwrap())
+        let sockets = async || {
+            let connecting = TcpStream::connect(listener.local_addr().unwrap());
+            let (connected, accepted) = tokio::join!(connecting, listener.accept());
+            (connected.unwrap(), accepted.unwrap().0)
+        };
+        let (plain, (dialed, accepted)) = (sockets().await, sockets().await);
+        let tls = crate::tls::tests::node_tls();
+        let (dialed, accepted) = tokio::join!(tls.connect(dialed), tls.acceptor(Port::Peer).accept(accepted));
+        let accepted = Socket::Right(Box::new(accepted.unwrap().into()));
+        [
+            (Stream::plain(plain.0).unwrap(), Stream::plain(plain.1).unwrap()),
+            (Stream::from_socket(dialed.unwrap()), Stream::from_socket(accepted)),
+        ]
     }
 
     fn run(test: impl Future<Output = ()>) {
@@ -154,36 +185,38 @@ mod tests {
     #[test]
     fn write_larger_than_socket_buffer_arrives_intact() {
         run(async {
-            let (mut receiver, sender) = pair().await;
-            let sent: Vec<u8> = (0..4 << 20).map(|at: u32| (at % 251) as u8).collect();
-            let mut buffer = BytesMut::new();
-            let reading = async {
-                while buffer.len() < sent.len() {
-                    buffer.reserve(64 << 10);
-                    assert!(receiver.read(&mut buffer).await.unwrap() > 0);
-                }
-            };
-            let (written, ()) = tokio::join!(sender.write_all(&sent), reading);
-            written.unwrap();
-            assert!(buffer == sent);
+            for (mut receiver, sender) in pairs().await {
+                let sent: Vec<u8> = (0..16 << 20).map(|at: u32| (at % 251) as u8).collect();
+                let mut buffer = BytesMut::new();
+                let reading = async {
+                    while buffer.len() < sent.len() {
+                        buffer.reserve(64 << 10);
+                        assert!(receiver.read(&mut buffer).await.unwrap() > 0);
+                    }
+                };
+                let (written, ()) = tokio::join!(sender.write_all(&sent), reading);
+                written.unwrap();
+                assert!(buffer == sent);
+            }
         });
     }
 
     #[test]
     fn full_socket_returns_would_block_and_close_is_detected() {
         run(async {
-            let (mut receiver, sender) = pair().await;
-            let block = [7; 64 << 10];
-            let full = loop {
-                if let Err(error) = sender.try_write(&[IoSlice::new(&block)]) {
-                    break error;
+            for (mut receiver, sender) in pairs().await {
+                let block = [7; 64 << 10];
+                let full = loop {
+                    if let Err(error) = sender.try_write(&[IoSlice::new(&block)]) {
+                        break error;
+                    }
+                };
+                assert_eq!(full.kind(), io::ErrorKind::WouldBlock);
+                drop(sender);
+                let mut buffer = BytesMut::with_capacity(1 << 20);
+                while receiver.read(&mut buffer).await.unwrap() > 0 {
+                    buffer.clear();
                 }
-            };
-            assert_eq!(full.kind(), io::ErrorKind::WouldBlock);
-            drop(sender);
-            let mut buffer = BytesMut::with_capacity(1 << 20);
-            while receiver.read(&mut buffer).await.unwrap() > 0 {
-                buffer.clear();
             }
         });
     }

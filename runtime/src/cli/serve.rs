@@ -60,10 +60,11 @@ impl Serve {
             return Ok(Exit::Ok);
         }
         let settings = config.check().map_err(|problems| invalid_config(&problems))?;
-        let Sections { auth, cluster, record, .. } = &settings.sections;
+        let Sections { auth, cluster, record, listen, .. } = &settings.sections;
         Files::default()
             .reads([self.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE))])
-            .reads([&auth.password_file, &auth.admin_token_file, &cluster.secret_file])
+            .reads([&auth.password_file, &auth.admin_token_file, &cluster.secret_file, &auth.users_file])
+            .reads([&listen.tls.cert_file, &listen.tls.key_file, &listen.tls.ca_file, &listen.tls.deny_file])
             .writes("record.node", [&record.node])
             .check()?;
         if self.check_config {
@@ -143,7 +144,8 @@ fn exit_with_parent(parent: u32) -> std::io::Result<()> {
 }
 
 fn failure(error: ServeError) -> Failure {
-    let exit = if error.exit_code() == Exit::Usage.code() { Exit::Usage } else { Exit::Io };
+    let exit =
+        [Exit::Usage, Exit::Temporary].into_iter().find(|exit| exit.code() == error.exit_code()).unwrap_or(Exit::Io);
     Failure { exit, error: error.into() }
 }
 

@@ -1,48 +1,72 @@
-//! Authorization for the admin paths other than health checks and metrics. A request must come from this machine or
-//! present the admin token.
+//! Authorization for the admin paths other than health checks, metrics and keys. A request must come from this machine,
+//! present the admin token, or come from a user in the users file who has the admin right.
 //!
 //! Tools send `Authorization: Bearer TOKEN`. Browsers use basic authentication, with the token as the password and any
-//! user name.
+//! name that is not a user's.
 //!
 //! The same-origin policy keeps other sites from reading these paths through a visitor's browser, unless the site's
 //! name is made to resolve to this machine (DNS rebinding). A request without the token must therefore have an IP
 //! address or `localhost` in its `Host` header.
 
-use super::connections::RequestOrigin;
-use crate::secret::Secret;
+use std::net::IpAddr;
+use std::sync::Arc;
+
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
-use base64::{Engine, alphabet};
-use std::net::IpAddr;
+
+use super::connections::RequestOrigin;
+use super::responses::error_response;
+use crate::secret::Secret;
+use crate::security::{Credentials, LoginError, Right, Security};
+use crate::service::checks::authorize;
 
 /// Returns `None` if the request is authorized. Otherwise returns an error response that explains how to get access.
-pub(super) fn check_access(token: Option<&Secret>, origin: RequestOrigin, headers: &HeaderMap) -> Option<Response> {
-    let presented = presented_token(headers);
-    if let (Some(token), Some(presented)) = (token, &presented)
-        && token.matches(presented)
-    {
+pub(super) async fn check_access(
+    security: &Arc<Security>,
+    token: Option<&Secret>,
+    origin: &RequestOrigin,
+    headers: &HeaderMap,
+) -> Option<Response> {
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    if origin.is_local && is_ip_or_localhost(host) {
         return None;
     }
-    let host_header = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    match (origin.is_local, token) {
-        (true, _) if is_ip_or_localhost(host_header) => None,
-        (_, Some(_)) => {
-            let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate admin token\", charset=\"UTF-8\"")];
-            let message = if presented.is_some() { "invalid admin token\n" } else { "admin token required\n" };
-            Some((StatusCode::UNAUTHORIZED, challenge, message).into_response())
+    let credentials = credentials(headers);
+    let is_user = match &credentials {
+        Some(credentials) => security.names_listed_user(credentials),
+        None => origin.remote.identity().is_some() && security.requires_client_authentication(),
+    };
+    if is_user {
+        let login = security.authenticate(&origin.remote, credentials).await.map_err(Into::into);
+        return login.and_then(|login| authorize(security, &login.user, Right::Admin)).err().map(error_response);
+    }
+    let challenge = |message: &'static str| {
+        let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate admin token\", charset=\"UTF-8\"")];
+        (StatusCode::UNAUTHORIZED, challenge, message).into_response()
+    };
+    Some(match (token, credentials) {
+        (Some(token), Some(credentials)) => {
+            match security.check_token(&origin.remote, token, &credentials.password).await.err()? {
+                LoginError::Throttled => error_response(LoginError::Throttled.into()),
+                LoginError::Missing(_) | LoginError::Wrong => challenge("invalid admin token\n"),
+            }
         }
-        (true, None) => {
+        (Some(_), None) => challenge("admin token required\n"),
+        (None, _) if origin.is_local => {
             let message = "use an IP address of this machine, such as 127.0.0.1, instead of a host name, or set \
                  auth.admin_token_file\n";
-            Some((StatusCode::FORBIDDEN, message).into_response())
+            (StatusCode::FORBIDDEN, message).into_response()
         }
-        (false, None) => {
+        (None, _) => {
             let message = "this path is available only from the node's own machine; set auth.admin_token_file to allow remote \
                  access\n";
-            Some((StatusCode::FORBIDDEN, message).into_response())
+            (StatusCode::FORBIDDEN, message).into_response()
         }
-    }
+    })
+}
+
+pub(super) fn credentials(headers: &HeaderMap) -> Option<Credentials> {
+    Credentials::from_header(headers.get(header::AUTHORIZATION)?.as_bytes())
 }
 
 /// Returns whether a `Host` header is an IP address or `localhost`, with or without a port.
@@ -52,51 +76,14 @@ fn is_ip_or_localhost(host: &str) -> bool {
     name == "localhost" || name.parse::<IpAddr>().is_ok()
 }
 
-/// Extracts the bearer token or basic authentication password from a request.
-pub(super) fn presented_token(headers: &HeaderMap) -> Option<Vec<u8>> {
-    let (scheme, rest) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(rest.trim().as_bytes().to_vec());
-    }
-    if !scheme.eq_ignore_ascii_case("basic") {
-        return None;
-    }
-    let pair = decode_base64(rest.trim())?;
-    let colon = pair.iter().position(|&byte| byte == b':')?;
-    Some(pair[colon + 1..].to_vec())
-}
-
-/// Decodes standard base64 with any amount of padding. Trailing bits that do not fill a byte are ignored.
-fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    const LENIENT: GeneralPurpose =
-        GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
-    let text = text.trim_end_matches('=');
-    if text.len() % 4 != 1 {
-        return LENIENT.decode(text).ok();
-    }
-    // The library rejects a last group of one symbol, so complete it and drop the byte that this adds.
-    let mut bytes = LENIENT.decode(format!("{text}A")).ok()?;
-    bytes.pop();
-    Some(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use axum::http::HeaderValue;
 
-    #[test]
-    fn padding_and_trailing_bits_are_ignored() {
-        for (text, bytes) in [("Zg==", "f"), ("Zg", "f"), ("Zh====", "f"), ("Zm9vZ", "foo"), ("", "")] {
-            assert_eq!(decode_base64(text), Some(bytes.into()), "{text}");
-        }
-        for text in ["-_8=", "Zm 9v", "Zm9v!", "Zg==Zg=="] {
-            assert_eq!(decode_base64(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn only_local_requests_or_valid_token_are_authorized() {
+    #[tokio::test]
+    async fn only_local_requests_or_valid_token_are_authorized() {
+        let security = Security::with_password(None);
         let token = Secret::new("hunter2");
         // Base64 for `any:hunter2` and `any:hunter3`.
         let (right, wrong) = ("Basic YW55Omh1bnRlcjI=", "Basic YW55Omh1bnRlcjM=");
@@ -120,7 +107,8 @@ mod tests {
                 headers.insert(header::AUTHORIZATION, HeaderValue::from_static(value));
             }
             for (token, expected) in [(Some(&token), with_token), (None, without_token)] {
-                let rejection = check_access(token, RequestOrigin { is_local }, &headers);
+                let rejection =
+                    check_access(&security, token, &RequestOrigin { is_local, remote: Arc::default() }, &headers).await;
                 let code = rejection.map_or(200, |response| response.status().as_u16());
                 assert_eq!(code, expected, "{is_local} {host} {authorization:?} {token:?}");
             }

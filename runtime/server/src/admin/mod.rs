@@ -5,7 +5,8 @@
 //! | `/livez` | 200 while the event loop runs; 503 once it has been stalled for [`STANDSTILL_MAX`] |
 //! | `/readyz` | 200 while this node can take requests, otherwise 503; `?verbose` lists each check and member |
 //! | `/readyz?quorum` | like `/readyz`, but also 503 while any partition lacks a majority of its replicas |
-//! | `/metrics` | all metrics, as OpenMetrics text |
+//! | `/metrics` | all metrics, as OpenMetrics or Prometheus text, depending on `Accept` |
+//! | `/openapi.json` | the OpenAPI description of these paths |
 //! | `/v1/status` | this node's view of the cluster and its own health, as JSON |
 //! | `/v1/members` | the members, the Raft leader and pending join requests |
 //! | `/v1/ring` | the replicas of each partition |
@@ -19,10 +20,8 @@
 //! missing quorum shows in the response body (`ok` or `degraded`) and in the metrics, and `?quorum` turns it into a
 //! 503.
 //!
-//! `/livez`, `/readyz` and `/metrics` need no authentication. The other paths are available only from the local machine
-//! or with the admin token (`auth`).
-//!
-//! A new connection is always served, however many other connections are open (`connections`).
+//! `/livez`, `/readyz`, `/metrics` and `/openapi.json` need no authentication. `auth` guards the other paths, and
+//! `connections` keeps them reachable however many connections are open.
 //!
 //! State: [`Status`], shared with the code that runs the node. Only `/v1/kv/` modifies anything.
 
@@ -31,34 +30,44 @@ mod connections;
 mod history;
 mod keys;
 mod page;
+mod preconditions;
 mod process_stats;
+mod responses;
 mod status;
 
+use crate::descriptors::Budget;
 use crate::observe::metrics::{Metrics, NodeState};
 use crate::secret::Secret;
+use crate::security::Security;
+use crate::service::handoff::{self, ServiceCell};
+use crate::service::{Service, ServiceError};
+use crate::tls::Port;
 use crate::view::ClusterView;
-use axum::Router;
-use axum::extract::{ConnectInfo, DefaultBodyLimit, Query, Request, State};
-use axum::http::{StatusCode, header};
+use axum::extract::{Query, Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
-use quorate_core::types::config::Config;
+use axum::{Extension, Router};
+use quorate_console::warn;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 use connections::RequestOrigin;
 pub use keys::KeyAccess;
+use responses::{error_response, json};
 
 /// Time without an event loop iteration after which the loop is considered hung. A healthy loop iterates at least once
 /// per second.
 pub const STANDSTILL_MAX: Duration = Duration::from_secs(5);
+
+const OPENAPI: &str = include_str!("openapi.json");
 
 /// The node state that the admin endpoint reports.
 pub struct Status {
@@ -72,7 +81,8 @@ pub struct Status {
     cluster: Mutex<watch::Receiver<Arc<ClusterView>>>,
     /// The admin token, which grants access from other machines.
     token: Option<Secret>,
-    data: OnceLock<KeyAccess>,
+    security: Arc<Security>,
+    service: ServiceCell,
     storage_open: AtomicBool,
     log_replayed: AtomicBool,
     draining: AtomicBool,
@@ -101,11 +111,17 @@ impl Status {
             started: Instant::now(),
             cluster: Mutex::new(watch::Sender::new(Arc::new(cluster)).subscribe()),
             token,
-            data: OnceLock::new(),
+            security: Security::with_password(None),
+            service: ServiceCell::default(),
             storage_open: AtomicBool::new(false),
             log_replayed: AtomicBool::new(false),
             draining: AtomicBool::new(false),
         }
+    }
+
+    /// Sets the TLS configuration and the users.
+    pub(crate) fn with_security(self, security: Arc<Security>) -> Self {
+        Self { security, ..self }
     }
 
     /// Switches to the cluster view of the running node.
@@ -115,8 +131,15 @@ impl Status {
 
     /// Enables key access through `/v1/kv/`.
     pub fn open_data(&self, data: KeyAccess) {
+        if let Err(error) = handoff::request(&data.door, &self.service) {
+            warn!(ev = "admin", "cannot serve keys over HTTP: {error}");
+        }
+    }
+
+    /// Like [`Self::open_data`], given the node's service.
+    pub(crate) fn set_service(&self, service: Arc<Service>) {
         // This is called once per node, so the cell is still empty.
-        let _ = self.data.set(data);
+        let _ = self.service.set(service);
     }
 
     fn cluster(&self) -> Arc<ClusterView> {
@@ -176,11 +199,8 @@ pub fn bind(address: &str) -> std::io::Result<std::net::TcpListener> {
 pub fn spawn(listener: std::net::TcpListener, status: Arc<Status>) -> std::io::Result<SocketAddr> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let address = listener.local_addr()?;
-    let router = router(status).into_make_service_with_connect_info::<RequestOrigin>();
-    tokio::spawn(async move {
-        // The server runs until the runtime shuts down; axum retries a failed accept.
-        let _ = axum::serve(connections::BoundedListener::new(listener), router).await;
-    });
+    let security = Arc::clone(&status.security);
+    tokio::spawn(connections::serve(listener, router(status), security, Budget::current().admin));
     Ok(address)
 }
 
@@ -202,13 +222,14 @@ fn router(status: Arc<Status>) -> Router {
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
+        .route("/openapi.json", get(|| async { ([(header::CONTENT_TYPE, "application/json")], OPENAPI) }))
         .merge(guarded)
         .route("/v1/kv/{*key}", get(keys::serve).put(keys::serve).delete(keys::serve))
-        .layer(DefaultBodyLimit::max(Config::VALUE_BYTES_LIMIT))
         .fallback(|| async {
-            let paths = "/ui/, /livez, /readyz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/epochs, /v1/events";
+            let paths = "/ui/, /livez, /readyz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/epochs, /v1/events, /openapi.json";
             (StatusCode::NOT_FOUND, format!("not found; the available paths are {paths} and /v1/kv/KEY\n"))
         })
+        .layer(from_fn_with_state(Arc::clone(&status), check_connection))
         .with_state(status)
 }
 
@@ -259,14 +280,31 @@ async fn readyz(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
 
 const STRING_WRITE_IS_INFALLIBLE: &str = "writing to a String cannot fail";
 
-async fn metrics(State(status): State<Arc<Status>>) -> Response {
+async fn metrics(State(status): State<Arc<Status>>, headers: HeaderMap) -> Response {
     process_stats::update_process_metrics(&status.metrics);
-    let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, content_type)], status.metrics.encode()).into_response()
+    let open_metrics = quality(&headers, "application/openmetrics-text");
+    let (content_type, text) = if open_metrics > 0.0 && open_metrics >= quality(&headers, "text/plain") {
+        ("application/openmetrics-text; version=1.0.0; charset=utf-8", status.metrics.encode())
+    } else {
+        ("text/plain; version=0.0.4; charset=utf-8", status.metrics.encode_as_prometheus_text())
+    };
+    ([(header::CONTENT_TYPE, content_type), (header::VARY, "accept")], text).into_response()
+}
+
+/// Returns the highest weight that `Accept` gives to `media_type` by name, or 0.
+fn quality(headers: &HeaderMap, media_type: &str) -> f32 {
+    let ranges = headers.get_all(header::ACCEPT).iter().flat_map(|value| value.to_str().unwrap_or_default().split(','));
+    let weight = |range: &str| {
+        let mut parts = range.split(';').map(str::trim);
+        let is_named = parts.next()?.eq_ignore_ascii_case(media_type);
+        is_named.then(|| parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0))
+    };
+    ranges.filter_map(weight).fold(0.0, f32::max)
 }
 
 async fn events(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<String, String>>) -> Response {
     if let Some(unknown) = query.keys().find(|name| *name != "of") {
+        let unknown = unknown.escape_debug();
         return (StatusCode::BAD_REQUEST, format!("unknown parameter '{unknown}'; the only parameter is 'of'\n"))
             .into_response();
     }
@@ -276,19 +314,26 @@ async fn events(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
 /// Middleware that rejects unauthorized requests.
 async fn require_authorization(
     State(status): State<Arc<Status>>,
-    ConnectInfo(caller): ConnectInfo<RequestOrigin>,
+    Extension(origin): Extension<RequestOrigin>,
     request: Request,
     next: Next,
 ) -> Response {
-    match auth::check_access(status.token.as_ref(), caller, request.headers()) {
+    match auth::check_access(&status.security, status.token.as_ref(), &origin, request.headers()).await {
         None => next.run(request).await,
         Some(refusal) => refusal,
     }
 }
 
-fn json(value: &serde_json::Value) -> Response {
-    let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
-    (headers, format!("{value}\n")).into_response()
+/// Middleware that rejects every request on a connection that lacks TLS, or whose certificate is not acceptable.
+async fn check_connection(
+    State(status): State<Arc<Status>>,
+    Extension(origin): Extension<RequestOrigin>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let Err(reason) = status.security.check(&origin.remote, Port::Admin) else { return next.run(request).await };
+    status.security.report_refusal(Port::Admin, origin.remote.ip(), &reason);
+    ([(header::CONNECTION, "close")], error_response(ServiceError::refused_connection(&reason))).into_response()
 }
 
 #[cfg(test)]

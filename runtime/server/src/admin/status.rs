@@ -113,6 +113,10 @@ fn node(status: &Status, health: &Health) -> Value {
     problems
         .extend(health.clock.iter().map(|reason| format!("clock: {reason}; new writes in lww keyspaces are rejected")));
     problems.extend(metrics.not_serving().map(|condition| condition.to_string()));
+    problems.extend(metrics.peer_auth_problems());
+    problems.extend(status.security.problems());
+    let mut settings = metrics.shared_settings.get().cloned().unwrap_or_default();
+    settings.extend(status.security.cluster_wide_settings());
     if !status.is_alive(Instant::now()) {
         problems.push("stalled: the event loop has made no progress for 5 s".to_owned());
     }
@@ -134,7 +138,7 @@ fn node(status: &Status, health: &Health) -> Value {
         "troubles": problems,
         "refused": health.is_refused,
         "bootstrapping": !health.awaited.is_empty(),
-        "settings": metrics.shared_settings.get(),
+        "settings": settings,
         "keys": metrics.keys.get(),
         "data_bytes": metrics.tree_bytes.get() + metrics.wal_kept_bytes.get(),
         "disk_free_bytes": space.free_bytes,

@@ -137,13 +137,16 @@ fn new_connection_is_served_while_others_are_held_open() {
     let Fixture { status, .. } = fixture();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let address = spawn(bind("127.0.0.1:0").unwrap(), Arc::clone(&status)).unwrap();
+        const CONNECTIONS_MAX: usize = 16;
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, security) = (listener.local_addr().unwrap(), Arc::clone(&status.security));
+        tokio::spawn(connections::serve(listener, router(status), security, CONNECTIONS_MAX));
         let connect = || async { tokio::net::TcpStream::connect(address).await.unwrap() };
         // Some clients send nothing, some send a partial request, and some pipeline many requests and never read.
         let metrics = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(200);
         let payloads: [&[u8]; 3] = [b"", b"GET /live", &metrics];
         let mut held = Vec::new();
-        for client in 0..4 * connections::CONNECTIONS_MAX {
+        for client in 0..4 * CONNECTIONS_MAX {
             let stream = connect().await;
             // A partial write is fine here.
             let _ = stream.try_write(payloads[client % payloads.len()]);
@@ -172,6 +175,18 @@ fn metrics_include_process_stats() {
     if cfg!(target_os = "linux") {
         let memory = body.lines().find(|line| line.starts_with("process_resident_memory_bytes ")).unwrap();
         assert_ne!(memory, "process_resident_memory_bytes 0");
+    }
+}
+
+#[test]
+fn accept_header_selects_the_metrics_format() {
+    let prometheus = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.3,*/*;q=0.1";
+    for (accept, open_metrics, plain) in [(prometheus, 0.5, 0.3), ("*/*", 0.0, 0.0), ("Text/Plain", 0.0, 1.0)] {
+        let headers = HeaderMap::from_iter([(header::ACCEPT, accept.parse().unwrap())]);
+        assert_eq!(
+            [quality(&headers, "application/openmetrics-text"), quality(&headers, "text/plain")],
+            [open_metrics, plain]
+        );
     }
 }
 

@@ -8,6 +8,8 @@ use redis_protocol::resp2::types::OwnedFrame;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::tls::explain;
+
 /// A decoded RESP2 reply.
 pub type Reply = OwnedFrame;
 
@@ -52,9 +54,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// # Errors
     /// Returns the I/O error if the write fails.
     pub async fn flush(&mut self) -> io::Result<()> {
-        self.stream.write_all(&self.output).await?;
+        self.stream.write_all(&self.output).await.map_err(explain)?;
         self.output.clear();
-        Ok(())
+        // TLS may hold back the end of the data.
+        self.stream.flush().await
     }
 
     /// Reads the next reply.
@@ -79,7 +82,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
             self.input.drain(..self.consumed);
             self.consumed = 0;
-            if self.stream.read_buf(&mut self.input).await? == 0 {
+            if self.stream.read_buf(&mut self.input).await.map_err(explain)? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
@@ -116,7 +119,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// # Errors
     /// The same as for [`Connection::call`].
     pub async fn authenticate(&mut self, password: &[u8], timeout: Duration) -> io::Result<Option<String>> {
-        match self.call(&[b"AUTH", password], timeout).await? {
+        self.log_in(None, password, timeout).await
+    }
+
+    /// Like [`Connection::authenticate`], as the named user instead of `default`.
+    ///
+    /// # Errors
+    /// The same as for [`Connection::call`].
+    pub async fn log_in(
+        &mut self,
+        user: Option<&str>,
+        password: &[u8],
+        timeout: Duration,
+    ) -> io::Result<Option<String>> {
+        let arguments: Vec<&[u8]> =
+            [Some(&b"AUTH"[..]), user.map(str::as_bytes), Some(password)].into_iter().flatten().collect();
+        match self.call(&arguments, timeout).await? {
             Reply::Error(message) => Ok(Some(message)),
             _ => Ok(None),
         }

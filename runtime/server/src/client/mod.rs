@@ -12,8 +12,12 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 mod connection;
+mod connector;
+mod grpc;
 
 pub use connection::{Connection, Reply, dial, encode};
+pub use connector::{Connector, explain_error};
+pub use grpc::GrpcChannel;
 
 /// The kind of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

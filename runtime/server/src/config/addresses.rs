@@ -59,6 +59,9 @@ pub(super) fn check_listeners(sections: &Sections, problems: &mut Vec<String>) {
     if sections.admin.enabled {
         addresses.push(("listen.admin", &listen.admin));
     }
+    if !listen.grpc.is_empty() {
+        addresses.push(("listen.grpc", &listen.grpc));
+    }
     for (at, (key, address)) in addresses.iter().enumerate() {
         let Some((host, port)) = split_address(address).filter(|(_, port)| *port != 0) else { continue };
         for (other_key, other) in &addresses[..at] {

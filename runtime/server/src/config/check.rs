@@ -1,13 +1,15 @@
 //! Configuration validation: turns loaded values into `Settings`. All constraints between keys are checked here, and
 //! each error names the key to change.
 
-use super::addresses::{self, is_loopback, split_address};
+use super::addresses::{self, split_address};
 use super::keys::Sections;
-use super::load::{Config, KeyspaceEntry, MemberEntry, Origin, Problems};
+use super::load::{Config, KeyspaceEntry, MemberEntry, Origin, Problems, paths};
+use super::security::{self, read_secret};
 use crate::join_request::JoinRequest;
-use crate::resp::token::Tokens;
 use crate::resp::{Endpoint, SessionLimits};
 use crate::secret::Secret;
+use crate::security::Sources;
+use crate::service::token::Tokens;
 use crate::view::{Cluster, ClusterView, MemberView};
 use bytes::Bytes;
 use quorate_core::storage::wal;
@@ -65,7 +67,7 @@ pub enum EngineSettings {
 }
 
 impl Config {
-    /// Validates the values against each other and reads the secret files.
+    /// Validates the values against each other and reads the secret, TLS and users files.
     ///
     /// # Errors
     /// Returns [`Problems`] with every violated constraint and the key to change.
@@ -95,11 +97,12 @@ impl Config {
         let admin_token = secret("auth.admin_token_file", &auth.admin_token_file);
         let secret = secret("cluster.secret_file", &sections.cluster.secret_file);
         let mut warnings = self.warnings.clone();
-        warnings.extend(self.check_exposure(matches!(password, Some(None)), problems));
+        warnings.extend(security::check(sections, problems));
         if !problems.is_empty() {
             return None;
         }
         let (me, bootstrap, password, admin_token, secret) = (me?, bootstrap?, password?, admin_token?, secret?);
+        problems.extend(security::sources(sections, &me.name, password.clone(), secret.clone()).problems());
         if !self.members.is_empty() {
             warnings.extend(addresses::check_advertised(me, sections));
         }
@@ -283,45 +286,17 @@ impl Config {
             full_percent: storage.disk_full_stop.0,
         })
     }
-
-    /// Checks the listeners that other machines can reach. Adds errors to `problems` and returns the warnings.
-    fn check_exposure(&self, has_no_password: bool, problems: &mut Vec<String>) -> Vec<String> {
-        let listen = &self.sections.listen;
-        let mut warnings = Vec::new();
-        let addresses =
-            [("listen.client", &listen.client), ("listen.peer", &listen.peer), ("listen.admin", &listen.admin)];
-        for (key, address) in addresses {
-            let Some((host, _)) = split_address(address) else {
-                problems.push(format!("{key} is {address:?}; expected host:port, such as 127.0.0.1:6379"));
-                continue;
-            };
-            if is_loopback(&host) {
-                continue;
-            }
-            match key {
-                "listen.client" if has_no_password => problems.push(format!(
-                    "listen.client is {address:?} without a password, so other machines could read and write all \
-                     data; set auth.password_file, or listen on 127.0.0.1"
-                )),
-                "listen.client" => {}
-                "listen.peer" => warnings.push(format!(
-                    "listen.peer is {address:?}: peer connections are not authenticated, so expose this port only \
-                     to a trusted network"
-                )),
-                _ if !self.sections.admin.enabled => {}
-                _ => warnings.push(format!(
-                    "listen.admin is {address:?}: anyone who can reach it can read health checks and metrics"
-                )),
-            }
-        }
-        warnings
-    }
 }
 
 impl Settings {
     /// Returns the directory that holds all durable state.
     pub fn data_dir(&self) -> &Path {
         Path::new(&self.sections.node.data_dir)
+    }
+
+    /// Returns the settings from which TLS and the users are loaded.
+    pub(crate) fn security_sources(&self) -> Sources {
+        security::sources(&self.sections, &self.name, self.password.clone(), self.secret.clone())
     }
 
     /// Returns the cluster view that is advertised to clients.
@@ -447,18 +422,12 @@ fn check_names(sections: &Sections, problems: &mut Vec<String>) {
              leading or trailing spaces"
         ));
     }
-    let (data_dir, auth) = (&sections.node.data_dir, &sections.auth);
-    for (key, path) in [
-        ("node.data_dir", data_dir),
-        ("auth.password_file", &auth.password_file),
-        ("auth.admin_token_file", &auth.admin_token_file),
-        ("cluster.secret_file", &sections.cluster.secret_file),
-        ("record.node", &sections.record.node),
-    ] {
+    for (section, key, path) in paths(&mut sections.clone()) {
         if path.starts_with('~') {
-            problems.push(format!("{key} is {path:?}; ~ is not expanded, so write the full path"));
+            problems.push(format!("{section}.{key} is {path:?}; ~ is not expanded, so write the full path"));
         }
     }
+    let data_dir = &sections.node.data_dir;
     if Path::new(data_dir).exists() && !Path::new(data_dir).is_dir() {
         problems.push(format!("node.data_dir is {data_dir:?}, which is not a directory"));
     }
@@ -466,26 +435,3 @@ fn check_names(sections: &Sections, problems: &mut Vec<String>) {
 
 /// Maximum length of a cluster name.
 const NAME_BYTES_MAX: usize = 64;
-
-/// Reads the secret from `path`, the value of `key`. Returns `None` if `path` is empty.
-fn read_secret(key: &str, path: &str) -> Result<Option<Secret>, String> {
-    if path.is_empty() {
-        return Ok(None);
-    }
-    let failed = |error: std::io::Error| format!("{key} {path} cannot be read: {error}");
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::PermissionsExt;
-        let mode = std::fs::metadata(path).map_err(failed)?.permissions().mode();
-        if mode & 0o007 != 0 {
-            return Err(format!("{key} {path} is accessible to all users of this machine; run chmod 600 on it"));
-        }
-    }
-    let text = std::fs::read(path).map_err(failed)?;
-    let secret = text.strip_suffix(b"\n").unwrap_or(&text);
-    let secret = secret.strip_suffix(b"\r").unwrap_or(secret);
-    if secret.is_empty() {
-        return Err(format!("{key} {path} is empty; write the secret into it"));
-    }
-    Ok(Some(Secret::new(secret)))
-}

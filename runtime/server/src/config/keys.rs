@@ -7,27 +7,54 @@ use super::value::{Allowed, NonEmptyString, Setting, Share, Size, Span};
 use quorate_core::types::config::Config as NodeConfig;
 use std::collections::BTreeMap;
 
+/// All single-valued settings, that is, everything except `[[member]]` and `[[keyspace]]`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(missing_docs, reason = "each field is the section of the same name")]
+pub struct Sections {
+    pub node: NodeSection,
+    pub listen: ListenSection,
+    pub cluster: ClusterSection,
+    pub timeouts: TimeoutsSection,
+    pub storage: StorageSection,
+    pub limits: LimitsSection,
+    pub auth: AuthSection,
+    pub redis: RedisSection,
+    pub admin: AdminSection,
+    pub record: RecordSection,
+    pub log: LogSection,
+}
+
+/// Selects a section: the field of the same name, or one inside the section that holds it.
+macro_rules! section {
+    ($sections:ident, tls) => {
+        $sections.listen.tls
+    };
+    ($sections:ident, $section:ident) => {
+        $sections.$section
+    };
+}
+
+/// `Sections` is a released type and cannot gain a field, so a later section is stored inside one that `holds` it.
 macro_rules! sections {
     ($(
         $(#[$section_doc:meta])*
-        $section:ident: $Section:ident {
+        $section:ident: $Section:ident $(holds $held:ident: $Held:ident)? {
             $( $(#[doc = $doc:literal])+ $key:ident: $type:ty = $default:expr $(, $allowed:expr)?; )+
         }
     )+) => {
         $(
             $(#[$section_doc])*
             #[derive(Clone, Debug, PartialEq, Eq)]
-            pub struct $Section { $( $(#[doc = $doc])+ pub $key: $type ),+ }
+            pub struct $Section {
+                $( $(#[doc = $doc])+ pub $key: $type, )+
+                $( #[doc = concat!("`[", stringify!($held), "]`.")] pub $held: $Held, )?
+            }
             impl Default for $Section {
                 fn default() -> Self {
-                    Self { $($key: $default),+ }
+                    Self { $($key: $default,)+ $($held: $Held::default())? }
                 }
             }
         )+
-
-        /// All single-valued settings, that is, everything except `[[member]]` and `[[keyspace]]`.
-        #[derive(Clone, Debug, Default, PartialEq, Eq)]
-        pub struct Sections { $( $(#[$section_doc])* pub $section: $Section ),+ }
 
         impl Sections {
             /// Every key as `(section, key, description)`, in the order of the reference page.
@@ -40,7 +67,7 @@ macro_rules! sections {
                 match (section, key) {
                     $($(
                         (stringify!($section), stringify!($key)) => {
-                            Some(assign(&mut self.$section.$key, raw))
+                            Some(assign(&mut section!(self, $section).$key, raw))
                         }
                     )+)+
                     _ => None,
@@ -50,7 +77,7 @@ macro_rules! sections {
             /// Adds a problem for each disallowed value, stating what is allowed.
             pub(super) fn check(&self, problems: &mut Vec<String>) {
                 $($($(
-                    let problem = Allowed::<$type>::problem(&$allowed, &self.$section.$key);
+                    let problem = Allowed::<$type>::problem(&$allowed, &section!(self, $section).$key);
                     problems.extend(problem.map(|problem| {
                         format!(concat!(stringify!($section), ".", stringify!($key), " {}"), problem)
                     }));
@@ -60,7 +87,7 @@ macro_rules! sections {
             /// Returns the value of a key in TOML syntax.
             pub fn show(&self, section: &str, key: &str) -> Option<String> {
                 match (section, key) {
-                    $($( (stringify!($section), stringify!($key)) => Some(self.$section.$key.show()), )+)+
+                    $($( (stringify!($section), stringify!($key)) => Some(section!(self, $section).$key.show()), )+)+
                     _ => None,
                 }
             }
@@ -104,21 +131,40 @@ sections! {
         rack: String = String::new();
     }
     /// `[listen]`: the addresses this node listens on. The advertised addresses are set in `[[member]]`.
-    listen: ListenSection {
+    listen: ListenSection holds tls: TlsSection {
         /// Address for client connections (Redis protocol).
         client: String = "127.0.0.1:6379".to_owned();
         /// Address for connections from other members.
         peer: String = "127.0.0.1:7400".to_owned();
         /// HTTP address for health checks, metrics and cluster status.
         admin: String = "127.0.0.1:7401".to_owned();
+        /// Address for gRPC clients. Empty disables gRPC.
+        grpc: String = String::new();
+    }
+    /// `[tls]`: TLS on all ports.
+    tls: TlsSection {
+        /// `require`: TLS only. `off`: none. `accept` and `prefer`, for a migration: listeners take both kinds, and peers
+        /// are dialed without or with TLS. `auto`: `require` if tls.cert_file is set, otherwise `off`.
+        mode: String = "auto".to_owned(), ["auto", "off", "accept", "prefer", "require"];
+        /// PEM file with this node's certificate, followed by any intermediate CAs.
+        cert_file: String = String::new();
+        /// PEM file with the certificate's private key, readable only by its owner.
+        key_file: String = String::new();
+        /// PEM file with the CA certificates that peers and clients are verified against.
+        ca_file: String = String::new();
+        /// File with revoked certificates, one per line: `node/NAME`, `user/NAME` or `serial=HEX`.
+        deny_file: String = String::new();
     }
     /// `[cluster]`: settings on which all members must agree.
     cluster: ClusterSection {
         /// Name of the cluster. Nodes with different cluster names never communicate.
         name: String = "quorate".to_owned(), NonEmptyString("set it to a unique name for this cluster");
-        /// File with a secret shared by all members, readable only by its owner. The secret authenticates the CTX
-        /// tokens that clients pass back. Without it the cluster name is used, which is not secret.
+        /// File with a secret shared by all members, readable only by its owner. The secret authenticates peers,
+        /// and the CTX tokens that clients pass back.
         secret_file: String = String::new();
+        /// Which peers without TLS must prove the secret. `require`: all. `optional`: none, while the secret changes.
+        /// `auto`: those that ask to join; and all, once a node that started on an empty disk has seen every member's proof.
+        peer_auth: String = "auto".to_owned(), ["auto", "optional", "require"];
         /// Number of partitions that the hash slots are divided into: a power of two from 16 to 16,384. Cannot be
         /// changed later.
         partitions: u16 = 256;
@@ -196,7 +242,7 @@ sections! {
     }
     /// `[limits]`: resource limits.
     limits: LimitsSection {
-        /// Maximum number of concurrent client connections; 1 to 1,000,000.
+        /// Maximum number of RESP and gRPC connections and HTTP key requests together; 1 to 1,000,000.
         max_clients: usize = 10_000, 1..=1_000_000;
         /// Maximum number of in-flight requests per connection. Above it, the node stops reading from the connection; 1
         /// to 65,536.
@@ -224,8 +270,11 @@ sections! {
     }
     /// `[auth]`: authentication.
     auth: AuthSection {
-        /// File with the client password, readable only by its owner. Required if clients connect from other machines.
+        /// File with the password of the user `default`, readable only by its owner. This key or auth.users_file is
+        /// required if clients connect from other machines.
         password_file: String = String::new();
+        /// TOML file with users and their rights, readable only by its owner.
+        users_file: String = String::new();
         /// File with the token that browsers and tools on other machines must present to see this node's status page.
         /// Without it, the page is available only locally. Health checks and metrics are open to anyone who can reach
         /// `listen.admin`.
@@ -287,7 +336,6 @@ impl Sections {
 pub(super) const RESERVED_KEYS: &[(&str, &str)] = &[
     ("node.capacity", "data is distributed evenly across members"),
     ("node.tags", "member tags are not supported"),
-    ("listen.grpc", "gRPC is not supported"),
     ("listen.advertise_peer", "set the advertised peer address in [[member]] peer"),
     ("listen.advertise_client", "set the advertised client address in [[member]] client"),
     ("cluster.partitioner", "keys always map to Redis Cluster hash slots"),
@@ -301,7 +349,6 @@ pub(super) const RESERVED_KEYS: &[(&str, &str)] = &[
     ("limits.max_pipeline", "limits.max_inflight limits pipelining"),
     ("limits.memory", "each buffer has its own limit"),
     ("limits.shed_after", "requests are rejected when too many are in flight"),
-    ("tls.", "TLS is not supported, so expose the ports only to a trusted network"),
     ("auth.metrics_token_file", "metrics are open to anyone who can reach listen.admin"),
     ("redis.enabled", "the Redis protocol is always served"),
     ("redis.redirect", "clients are never redirected"),
@@ -315,7 +362,7 @@ pub(super) const RESERVED_KEYS: &[(&str, &str)] = &[
     ("log.redact_keys", "keys are never logged"),
     ("trace.", "trace export is not supported"),
     ("record.history", "record.node records all inputs of a node"),
-    ("member.client_tls", "TLS is not supported"),
+    ("member.client_tls", "TLS uses the same ports; see [tls]"),
     ("keyspace.on_siblings", "redis.siblings sets how GET handles siblings"),
     ("keyspace.siblings_warn", "Q.GET META reports the number of siblings of a key"),
     ("keyspace.siblings_max", "a key keeps at most 64 unmerged siblings"),

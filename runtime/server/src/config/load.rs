@@ -7,7 +7,7 @@
 //! A relative path in a file is relative to that file's directory, so the file and its data can be moved together and
 //! the node can be started from any working directory.
 
-use super::keys::{KEYSPACE_KEYS, MEMBER_KEYS, RESERVED_KEYS, RawValue, Sections};
+use super::keys::{KEYSPACE_KEYS, ListenSection, MEMBER_KEYS, RESERVED_KEYS, RawValue, Sections};
 use super::value::{Setting, nearest};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -297,14 +297,19 @@ fn unknown_section(section: &str) -> String {
 }
 
 /// Returns the settings that hold paths, each with its section and key.
-fn paths(sections: &mut Sections) -> [(&'static str, &'static str, &mut String); 5] {
-    let Sections { node, auth, cluster, record, .. } = sections;
+pub(super) fn paths(sections: &mut Sections) -> [(&'static str, &'static str, &mut String); 10] {
+    let Sections { node, auth, cluster, record, listen: ListenSection { tls, .. }, .. } = sections;
     [
         ("node", "data_dir", &mut node.data_dir),
         ("auth", "password_file", &mut auth.password_file),
         ("auth", "admin_token_file", &mut auth.admin_token_file),
         ("cluster", "secret_file", &mut cluster.secret_file),
         ("record", "node", &mut record.node),
+        ("auth", "users_file", &mut auth.users_file),
+        ("tls", "cert_file", &mut tls.cert_file),
+        ("tls", "key_file", &mut tls.key_file),
+        ("tls", "ca_file", &mut tls.ca_file),
+        ("tls", "deny_file", &mut tls.deny_file),
     ]
 }
 

@@ -15,6 +15,7 @@ mod keys;
 mod load;
 mod new;
 mod print;
+mod security;
 mod value;
 
 pub use check::{EngineSettings, Settings};

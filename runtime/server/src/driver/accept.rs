@@ -1,24 +1,28 @@
 //! Accepts client connections, from TCP and from other threads of this process, and spawns one task for each.
 
 use std::future::poll_fn;
-use std::io::IoSlice;
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use quorate_console::warn;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_local;
 
 use super::Host;
+use crate::descriptors::Budget;
+use crate::resp::{Protocol, Writer};
+use crate::security::{Remote, TlsMode};
+use crate::service::{ClientSlot, Service, ServiceError, handoff};
 use crate::stream::Stream;
+use crate::tls::Port;
 
 /// Pause after a failed accept. The usual cause is a lack of file descriptors, so retrying at once would only waste
 /// CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum number of connections in lingering close. Further ones are closed immediately.
-const LINGERING_MAX: usize = 256;
 /// Limits on how long and how much a client may keep sending during a lingering close. The byte limit is Redis's
 /// maximum value size; the times are those of nginx.
 const LINGER_TIME_MAX: Duration = Duration::from_secs(30);
@@ -27,17 +31,16 @@ const LINGER_BYTES_MAX: usize = 512 << 20;
 const LINGER_IDLE: Duration = Duration::from_secs(5);
 /// The same idle time while this process is shutting down.
 const LINGER_IDLE_AT_SHUTDOWN: Duration = Duration::from_millis(100);
-/// Reply to a client that connects when the connection limit has been reached.
-const TOO_MANY_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Accepts TCP clients forever, up to the host's connection limit.
 pub async fn accept_clients(host: Rc<Host>, listener: TcpListener) {
     loop {
         match listener.accept().await {
-            // Setup fails if the client has already disconnected; there is nothing to admit then.
-            Ok((socket, address)) => {
-                drop(Stream::plain(socket).map(|stream| admit(&host, stream, address.to_string())))
-            }
+            Ok((socket, address)) => match host.service.admit() {
+                Ok(slot) => drop(spawn_local(accept(Rc::clone(&host), socket, address, slot))),
+                Err(_) if host.service.slots.is_draining() => {}
+                Err(error) => drop(spawn_local(refuse_over_limit(Rc::clone(&host), socket, error))),
+            },
             Err(error) => {
                 warn!(ev = "client.accept", "cannot accept a client connection: {error}");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -49,44 +52,78 @@ pub async fn accept_clients(host: Rc<Host>, listener: TcpListener) {
 /// Accepts connections from other threads of this process forever. `source` names them in place of a peer address.
 pub async fn accept_internal(host: Rc<Host>, mut sockets: UnboundedReceiver<UnixStream>, source: &str) {
     while let Some(socket) = sockets.recv().await {
-        match Stream::in_process(socket) {
-            Ok(stream) => admit(&host, stream, source.to_owned()),
-            Err(error) => warn!(ev = "client.accept", "cannot accept an internal connection for {source}: {error}"),
+        if handoff::answer(&socket, &host.service) {
+            continue;
+        }
+        let (host, source) = (Rc::clone(&host), source.to_owned());
+        match (Stream::in_process(socket), host.service.admit()) {
+            (Ok(stream), Ok(slot)) => drop(spawn_local(serve(host, stream, Remote::default(), source, slot))),
+            (Ok(stream), Err(error)) => drop(spawn_local(async move { refuse(&host, stream, &error).await })),
+            (Err(error), _) => {
+                warn!(ev = "client.accept", "cannot accept an internal connection for {source}: {error}")
+            }
         }
     }
 }
 
-fn admit(host: &Rc<Host>, stream: Stream, address: String) {
-    if host.is_draining() {
-        return;
-    }
-    if host.client_count() >= host.clients_max.get() {
-        host.client_refused();
-        // A new socket accepts this write immediately unless the client is gone.
-        if stream.try_write(&[IoSlice::new(TOO_MANY_CLIENTS_REPLY)]).is_ok() {
-            let host = Rc::clone(host);
-            spawn_local(async move { close_lingering(&host, stream).await });
-        }
-        return;
-    }
-    let id = host.add_client(stream, address);
-    let host = Rc::clone(host);
-    spawn_local(async move {
-        poll_fn(|cx| host.poll_client(id, cx)).await;
-        if let Some(stream) = host.remove_client(id) {
-            close_lingering(&host, stream).await;
-        }
-    });
+async fn accept(host: Rc<Host>, socket: TcpStream, address: SocketAddr, slot: ClientSlot) {
+    let Service { security, slots, .. } = &*host.service;
+    let accepted = tokio::select! {
+        biased;
+        () = slots.until_draining() => None,
+        accepted = security.accept(socket, Port::Client) => accepted,
+    };
+    let Some((socket, remote)) = accepted else { return };
+    let stream = Stream::from_socket(socket);
+    let Err(reason) = security.check(&remote, Port::Client) else {
+        return serve(host, stream, remote, address.to_string(), slot).await;
+    };
+    security.report_refusal(Port::Client, remote.ip(), &reason);
+    drop((slot, remote));
+    refuse(&host, stream, &ServiceError::refused_connection(&reason)).await;
 }
 
-/// Closes a connection with a lingering close, so that the last replies arrive. A socket closed while its client is
-/// still sending is reset, and the client loses the replies it has not read yet.
-async fn close_lingering(host: &Host, stream: Stream) {
-    if host.lingering.get() >= LINGERING_MAX {
+async fn serve(host: Rc<Host>, stream: Stream, remote: Remote, address: String, slot: ClientSlot) {
+    let id = host.add_client(stream, remote, address);
+    poll_fn(|cx| host.poll_client(id, cx)).await;
+    drop(slot);
+    if let Some(stream) = host.remove_client(id) {
+        close_lingering(&host, stream).await;
+    }
+}
+
+/// Tells a client that the limit is reached. With TLS that takes a handshake, so it counts as a lingering close.
+async fn refuse_over_limit(host: Rc<Host>, socket: TcpStream, error: ServiceError) {
+    let security = &host.service.security;
+    if security.tls_mode() != TlsMode::Off && host.lingering.get() >= Budget::current().closing {
         return;
     }
     host.lingering.set(host.lingering.get() + 1);
-    let idle_timeout = if host.is_draining() { LINGER_IDLE_AT_SHUTDOWN } else { LINGER_IDLE };
+    let accepted = security.accept(socket, Port::Client).await;
+    host.lingering.set(host.lingering.get() - 1);
+    if let Some((socket, _)) = accepted {
+        refuse(&host, Stream::from_socket(socket), &error).await;
+    }
+}
+
+async fn refuse(host: &Host, stream: Stream, error: &ServiceError) {
+    let mut reply = BytesMut::new();
+    Writer::new(&mut reply, Protocol::Resp2).error(error);
+    // A new socket accepts this write unless the client is gone.
+    if stream.write_all(&reply).await.is_ok() {
+        close_lingering(host, stream).await;
+    }
+}
+
+/// Closes a connection with a lingering close, so that the last replies arrive. A socket closed while its client is
+/// still sending is reset, and the client loses the replies it has not read yet. Beyond the descriptor budget, it is closed
+/// immediately.
+async fn close_lingering(host: &Host, stream: Stream) {
+    if host.lingering.get() >= Budget::current().closing {
+        return;
+    }
+    host.lingering.set(host.lingering.get() + 1);
+    let idle_timeout = if host.service.slots.is_draining() { LINGER_IDLE_AT_SHUTDOWN } else { LINGER_IDLE };
     // The connection closes now, whether draining succeeded, failed or timed out.
     let _ = tokio::time::timeout(LINGER_TIME_MAX, stream.close_gracefully(LINGER_BYTES_MAX, idle_timeout)).await;
     host.lingering.set(host.lingering.get() - 1);

@@ -1,8 +1,7 @@
 //! Reply routing: encodes the originating client connection in each `CallId`.
 //!
 //! The node treats a call id as opaque and returns it with the response. This module decodes it into the kind of client
-//! and the connection. A new kind of client, such as a gRPC stream, needs a new variant, and the compiler then points
-//! at every place that must deliver to it.
+//! and the connection.
 
 use quorate_core::types::id::CallId;
 
@@ -11,6 +10,8 @@ use quorate_core::types::id::CallId;
 pub(super) enum CallOrigin {
     /// A RESP connection.
     Resp(ConnectionId),
+    /// An HTTP or gRPC request, through the service's queue.
+    Service,
 }
 
 /// Identifies a connection among those of its kind: its slot in their table, plus a generation that makes it unique
@@ -25,6 +26,7 @@ const SLOT_BITS: u32 = 20;
 const CONNECTION_BITS: u32 = 56;
 
 const RESP: u64 = 0;
+const SERVICE: u64 = 1;
 
 impl ConnectionId {
     /// Creates the id of the `generation`th connection, which occupies `slot`.
@@ -48,8 +50,11 @@ impl ConnectionId {
 impl CallOrigin {
     /// Returns the id of one of this client's calls. `sequence` is the client's own counter and is never reused.
     pub(super) fn call_id(self, sequence: u64) -> CallId {
-        let Self::Resp(ConnectionId(connection)) = self;
-        CallId { connection: RESP << CONNECTION_BITS | connection, sequence }
+        let connection = match self {
+            Self::Resp(ConnectionId(connection)) => RESP << CONNECTION_BITS | connection,
+            Self::Service => SERVICE << CONNECTION_BITS,
+        };
+        CallId { connection, sequence }
     }
 
     /// Decodes the origin of a call.
@@ -60,6 +65,7 @@ impl CallOrigin {
         let connection = ConnectionId(call.connection & ((1 << CONNECTION_BITS) - 1));
         match call.connection >> CONNECTION_BITS {
             RESP => Self::Resp(connection),
+            SERVICE => Self::Service,
             other => unreachable!("unknown client kind {other} in call id"),
         }
     }
@@ -77,6 +83,7 @@ mod tests {
             let call = CallOrigin::Resp(connection).call_id(77);
             assert_eq!((CallOrigin::from_call_id(call), call.sequence), (CallOrigin::Resp(connection), 77));
         }
+        assert_eq!(CallOrigin::from_call_id(CallOrigin::Service.call_id(77)), CallOrigin::Service);
         assert_ne!(ConnectionId::new(1, 5), ConnectionId::new(2, 5), "a reused slot gets a new id");
     }
 

@@ -10,6 +10,7 @@
 
 use std::io::{self, IoSlice};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Buf;
@@ -22,6 +23,7 @@ use slab::Slab;
 
 use super::callers::ConnectionId;
 use crate::resp::{Close, Endpoint, ListingResult, Session, SessionCall, SessionLimits};
+use crate::security::{Remote, Security};
 use crate::stream::Stream;
 
 /// Maximum number of buffers in one vectored write.
@@ -31,6 +33,7 @@ const IO_SLICES_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) struct Clients {
     endpoint: Rc<Endpoint>,
+    security: Arc<Security>,
     table: Slab<Client>,
     /// Makes connection ids unique although table slots are reused.
     generation: u64,
@@ -57,8 +60,8 @@ struct Client {
 }
 
 impl Clients {
-    pub(super) fn new(endpoint: Rc<Endpoint>) -> Self {
-        Self { endpoint, table: Slab::new(), generation: 0, dirty: Vec::new(), is_draining: false }
+    pub(super) fn new(endpoint: Rc<Endpoint>, security: Arc<Security>) -> Self {
+        Self { endpoint, security, table: Slab::new(), generation: 0, dirty: Vec::new(), is_draining: false }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -96,11 +99,17 @@ impl Clients {
     }
 
     /// Registers a new connection.
-    pub(super) fn add(&mut self, stream: Stream, peer: String, now: Now) -> ConnectionId {
+    pub(super) fn add(&mut self, stream: Stream, remote: Remote, peer: String, now: Now) -> ConnectionId {
         self.generation += 1;
         let slot = self.table.vacant_entry();
         let id = ConnectionId::new(self.generation, slot.key());
-        let session = Session::new(Rc::clone(&self.endpoint), id.number(), peer, now);
+        let session = Session::with_security(
+            Rc::clone(&self.endpoint),
+            (Arc::clone(&self.security), remote),
+            id.number(),
+            peer,
+            now,
+        );
         slot.insert(Client {
             id,
             session,
@@ -187,8 +196,13 @@ impl Clients {
 
     /// Checks the timeouts of every connection.
     pub(super) fn on_tick(&mut self, now: Instant) {
-        for (_, client) in &mut self.table {
+        for (slot, client) in &mut self.table {
             client.session.on_tick(now);
+            // A session that is closed for its certificate says why.
+            if !client.is_dirty && !client.session.output().is_empty() {
+                client.is_dirty = true;
+                self.dirty.push(slot);
+            }
             client.wake_if_due(self.is_draining);
         }
     }
@@ -222,6 +236,7 @@ impl Clients {
             has_input = client.poll_reading(now, cx, calls);
             step |= has_input;
         }
+        step |= client.session.poll_login(cx);
         if client.is_finished(is_draining) && !has_input {
             return Poll::Ready(());
         }
@@ -330,9 +345,12 @@ impl Client {
         wrote
     }
 
-    /// Wakes the task if it can read again or the connection is finished.
+    /// Wakes the task if it can read again, has a login to wait for, or the connection is finished.
     fn wake_if_due(&mut self, is_draining: bool) {
-        if (self.is_paused && self.session.wants_input()) || self.is_finished(is_draining) {
+        if (self.is_paused && self.session.wants_input())
+            || self.session.has_pending_login()
+            || self.is_finished(is_draining)
+        {
             self.wake();
         }
     }

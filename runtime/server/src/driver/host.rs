@@ -30,12 +30,15 @@ use super::leadership::LeaderTracker;
 use super::notices::NoticeLogger;
 use super::replica_requests::ReplicaRequestTracker;
 use super::scans::Listings;
+use super::service_calls::ServiceCalls;
 use super::stalls::StallMonitor;
 use super::{Driver, LoopProgress, NodeFigures};
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerHost, Peers};
 use crate::recorder::Recorder;
 use crate::resp::{Endpoint, SessionCall, SessionLimits};
+use crate::security::{Remote, Security};
+use crate::service::Service;
 use crate::stream::Stream;
 use crate::view::{ClusterView, MemberView};
 
@@ -47,8 +50,7 @@ const LEADERSHIP_TRANSFER_TIMEOUT: std::time::Duration = std::time::Duration::fr
 pub struct Host {
     driver: RefCell<Driver>,
     wakeup: Arc<Notify>,
-    draining: Cell<bool>,
-    pub(super) clients_max: Cell<usize>,
+    pub(super) service: Arc<Service>,
     /// Number of connections in lingering close: shut down by this node while their clients may still be sending.
     pub(super) lingering: Cell<usize>,
 }
@@ -68,6 +70,23 @@ impl Host {
         endpoint: Rc<Endpoint>,
         wakeup: Arc<Notify>,
     ) -> Rc<Self> {
+        let security = Security::with_password(endpoint.password.clone());
+        Self::with_security(node, engine, peers, endpoint, wakeup, security)
+    }
+
+    /// Like [`Self::new`], with the node's users and TLS configuration in place of the endpoint's password.
+    pub(crate) fn with_security(
+        node: Node,
+        engine: Engine<FileDisk>,
+        peers: Peers,
+        endpoint: Rc<Endpoint>,
+        wakeup: Arc<Notify>,
+        security: Arc<Security>,
+    ) -> Rc<Self> {
+        let (service, queue) =
+            Service::new(&endpoint.cluster, endpoint.tokens.clone(), Arc::clone(&security), Arc::clone(&wakeup));
+        let SessionLimits { batch_max, all_bytes_max, .. } = endpoint.limits.get();
+        service.set_limits(batch_max, all_bytes_max);
         let clock = Clock::start();
         let driver = Driver {
             clock,
@@ -83,7 +102,8 @@ impl Host {
             replica_requests: ReplicaRequestTracker::default(),
             listings: Listings::default(),
             cluster: Rc::clone(&endpoint.cluster),
-            clients: Clients::new(endpoint),
+            clients: Clients::new(endpoint, security),
+            service_calls: ServiceCalls::new(queue),
             effects: Effects::without_tracing(),
             recorder: None,
             completions: Vec::new(),
@@ -102,13 +122,7 @@ impl Host {
             stalls: StallMonitor::default(),
             loop_progress: Arc::default(),
         };
-        Rc::new(Self {
-            driver: RefCell::new(driver),
-            wakeup,
-            draining: Cell::new(false),
-            clients_max: Cell::new(usize::MAX),
-            lingering: Cell::new(0),
-        })
+        Rc::new(Self { driver: RefCell::new(driver), wakeup, service, lingering: Cell::new(0) })
     }
 
     /// Starts recording all inputs of the node. Must be called before the first input.
@@ -132,7 +146,7 @@ impl Host {
 
     /// Sets the maximum number of concurrent clients. Existing connections stay open.
     pub fn set_clients_max(&self, clients_max: usize) {
-        self.clients_max.set(clients_max);
+        self.service.slots.set_max(clients_max);
     }
 
     /// Delay after which a member that lost its disk is readmitted automatically. Zero disables this.
@@ -145,6 +159,7 @@ impl Host {
     pub fn set_limits(&self, session: SessionLimits, waiting_bytes_max: usize, outbox_bytes_max: usize) {
         let driver = &mut *self.driver.borrow_mut();
         driver.clients.set_limits(session);
+        self.service.set_limits(session.batch_max, session.all_bytes_max);
         driver.node.set_waiting_bytes_max(waiting_bytes_max);
         driver.peers.set_outbox_bytes_max(outbox_bytes_max);
     }
@@ -200,14 +215,14 @@ impl Host {
     /// A Raft leader first transfers leadership if another voter can take over. Otherwise no change could be committed
     /// until the others detected that it is gone.
     pub async fn drain(&self) {
-        self.draining.set(true);
+        self.service.slots.drain();
         let deadline = {
             let driver = &mut *self.driver.borrow_mut();
             driver.clients.drain();
             driver.should_transfer_leadership = driver.node.can_transfer_leadership();
             std::time::Instant::now() + LEADERSHIP_TRANSFER_TIMEOUT
         };
-        while self.driver.borrow().clients.len() + self.lingering.get() > 0
+        while self.service.slots.taken() + self.lingering.get() > 0
             || self.driver.borrow().node.can_transfer_leadership() && std::time::Instant::now() < deadline
         {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
@@ -223,22 +238,15 @@ impl Host {
         if driver.failed { Ok(()) } else { driver.engine.flush_all() }
     }
 
-    pub(super) fn is_draining(&self) -> bool {
-        self.draining.get()
+    /// Returns the request path, for use by other threads.
+    pub(crate) fn service(&self) -> Arc<Service> {
+        Arc::clone(&self.service)
     }
 
-    pub(super) fn client_refused(&self) {
-        self.driver.borrow().cluster.metrics.connections_refused.inc();
-    }
-
-    pub(super) fn client_count(&self) -> usize {
-        self.driver.borrow().clients.len()
-    }
-
-    pub(super) fn add_client(&self, stream: Stream, peer: String) -> ConnectionId {
+    pub(super) fn add_client(&self, stream: Stream, remote: Remote, peer: String) -> ConnectionId {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
-        driver.clients.add(stream, peer, driver.now)
+        driver.clients.add(stream, remote, peer, driver.now)
     }
 
     pub(super) fn poll_client(&self, id: ConnectionId, cx: &mut Context<'_>) -> Poll<()> {

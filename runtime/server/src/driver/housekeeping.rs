@@ -23,6 +23,8 @@ impl Driver {
             }
             self.feed(Input::PeerLost { peer });
         }
+        self.peers.review_connections();
+        self.cluster.metrics.set_peer_auth_problems(self.peers.authentication_problems());
         self.cluster.set_peers(self.peers.link_stats());
         self.cluster.set_awaited(self.node.awaited_members());
         self.cluster.set_standing(self.node.standing());

@@ -40,6 +40,7 @@ impl Driver {
 
     pub(super) fn set_members(&mut self, members: Vec<MemberView>) {
         self.peers.set_members(members.iter().map(|member| (member.id, member.peer.as_str())));
+        self.peers.set_member_names(members.iter().map(|member| (member.id, member.name.clone())).collect());
         self.cluster.set_members(members);
         self.replica_requests.on_members_changed();
         self.cluster.set_peers(self.peers.link_stats());

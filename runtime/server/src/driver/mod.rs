@@ -31,6 +31,7 @@ mod members;
 mod notices;
 mod replica_requests;
 mod scans;
+mod service_calls;
 mod stalls;
 mod traffic;
 mod turn;
@@ -63,6 +64,7 @@ use leadership::LeaderTracker;
 use notices::NoticeLogger;
 use replica_requests::ReplicaRequestTracker;
 use scans::Listings;
+use service_calls::ServiceCalls;
 use stalls::StallMonitor;
 
 /// The event loop's progress counter, readable from other threads.
@@ -113,6 +115,7 @@ struct Driver {
     replica_requests: ReplicaRequestTracker,
     listings: Listings,
     clients: Clients,
+    service_calls: ServiceCalls,
     cluster: Rc<Cluster>,
     effects: Effects,
     recorder: Option<Recorder>,

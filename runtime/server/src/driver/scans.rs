@@ -218,9 +218,15 @@ impl Driver {
     }
 
     fn refuse_listing(&mut self, call: CallId, reason: &str) {
-        let CallOrigin::Resp(id) = CallOrigin::from_call_id(call);
         let error = format!("TRYAGAIN {reason}, so the listing would be incomplete; see quorate cluster status");
-        self.clients.complete_listing(id, call.sequence, Err(error));
+        self.complete_listing(call, Err(error));
+    }
+
+    fn complete_listing(&mut self, call: CallId, listed: Result<ListingResult, String>) {
+        match CallOrigin::from_call_id(call) {
+            CallOrigin::Resp(id) => self.clients.complete_listing(id, call.sequence, listed),
+            CallOrigin::Service => unreachable!("only RESP sessions request listings"),
+        }
     }
 
     /// Submits a storage read on behalf of a listing or hint search.
@@ -231,8 +237,7 @@ impl Driver {
     }
 
     fn reply_to_listing(&mut self, (call, listed): (CallId, ListingResult)) {
-        let CallOrigin::Resp(id) = CallOrigin::from_call_id(call);
-        self.clients.complete_listing(id, call.sequence, Ok(listed));
+        self.complete_listing(call, Ok(listed));
     }
 
     /// Starts a search of the hints in the partition of `key`.

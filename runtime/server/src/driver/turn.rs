@@ -32,10 +32,15 @@ impl Driver {
         }
     }
 
+    /// Returns how many more requests the node can accept.
+    pub(super) fn request_quota(&self) -> usize {
+        let requests = if self.node.has_capacity() { self.admission.limit() } else { 0 };
+        requests.saturating_sub(self.node.in_flight())
+    }
+
     /// Tells the client sessions how many more requests they may submit.
     pub(super) fn update_request_quota(&self) {
-        let requests = if self.node.has_capacity() { self.admission.limit() } else { 0 };
-        self.clients.set_request_quota(requests.saturating_sub(self.node.in_flight()));
+        self.clients.set_request_quota(self.request_quota());
         self.clients.set_sender(self.node.sender());
     }
 
@@ -97,6 +102,7 @@ impl Driver {
                 self.clients.complete(self.now, id, call.sequence, response, &mut calls);
                 self.queue_follow_up_calls(id, calls);
             }
+            CallOrigin::Service => self.service_calls.complete(call.sequence, response),
         }
     }
 
@@ -179,6 +185,7 @@ impl Driver {
         if self.now.monotonic >= self.next_housekeeping {
             self.run_housekeeping();
         }
+        self.submit_service_calls();
         let mut blocked = Vec::new();
         loop {
             self.drain_queues();
@@ -231,6 +238,7 @@ impl Driver {
         let pause = self.engine.commit_delay();
         let commit =
             (!pause.is_zero()).then(|| self.now.monotonic + Duration::from_micros(pause.as_micros() as u64 + 1));
-        [mark, deadline, commit].into_iter().flatten().fold(self.next_housekeeping, Instant::min)
+        let queued = (self.service_calls_due() > 0).then_some(self.now.monotonic);
+        [mark, deadline, commit, queued].into_iter().flatten().fold(self.next_housekeeping, Instant::min)
     }
 }

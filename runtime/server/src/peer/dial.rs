@@ -1,50 +1,38 @@
 //! Outgoing peer connections: dials each peer with exponential backoff until the handshake succeeds.
+//!
+//! When this node's certificate or TLS mode changes, or the peer's certificate stops being valid, the connection is
+//! renewed: a new one is established before the old one is closed, so the peer never appears to be down.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::io;
+use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use quorate_console::{debug, warn};
-use quorate_core::io::wire::{Hello, HelloError, Names};
+use quorate_core::io::wire::Hello;
 use quorate_core::types::id::NodeId;
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use super::handshake::{Established, Handshake, HandshakeError, Side};
 use super::link::{PeerHost, serve};
-use super::{HandshakeError, configure_socket, read_hello};
-use crate::stream::Stream;
+use super::socket;
+use crate::tls::CertificateInfo;
 
 /// Backoff before the second attempt. It doubles with each further attempt.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Maximum backoff, and so the longest that a returning peer waits to be dialed.
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
-/// The reason why a connection attempt failed.
-#[derive(Debug, thiserror::Error)]
-enum DialError {
-    #[error("timed out after {0:?}")]
-    Timeout(Duration),
-    #[error(transparent)]
-    Handshake(#[from] HandshakeError),
-    /// Release 303aaef closes the connection, without sending its own hello, when it receives one with a later frame
-    /// version.
-    #[error(
-        "the peer closed the connection without a hello; if it runs release 303aaef, which has no rolling upgrade, \
-         stop all nodes, then start all of them with the new release"
-    )]
-    ClosedWithoutHello,
-    #[error("handshake with {names} failed: {error}")]
-    Refused { names: Names, error: HelloError },
-}
+/// How often a connection is checked for renewal.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
-impl From<io::Error> for DialError {
-    fn from(error: io::Error) -> Self {
-        Self::Handshake(error.into())
-    }
-}
+/// Release 303aaef closes the connection, without sending its own hello, when it receives one with a later frame version.
+const CLOSED_WITHOUT_HELLO: &str = "the peer closed the connection without a hello; if it runs release 303aaef, which has \
+    no rolling upgrade, stop all nodes, then start all of them with the new release";
+
+/// A connection, with the certificate that this node dialed it with.
+type Dialed = (Established, Option<CertificateInfo>);
 
 /// Keeps one dial task running for every peer that this node must dial, including peers added later. Never returns.
 pub async fn call<H: PeerHost>(host: Rc<H>, connect_timeout: Duration) {
@@ -80,16 +68,16 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
         if host.peers(|peers| peer < peers.me()) && is_dialed_by_peer(&*host, peer).await {
             continue;
         }
-        match attempt(&*host, peer, &address, connect_timeout).await {
+        match attempt(&*host, (peer, &address), connect_timeout, false).await {
             // The peer's address changed during the attempt, so this connection goes to the wrong place.
             Ok(_) if host.peers(|peers| peers.address(peer)) != Some(address.clone()) => continue,
-            Ok((stream, buffer)) => {
+            Ok(dialed) => {
                 attempts = 0;
                 last_reason.clear();
-                serve(&*host, peer, stream, buffer).await;
+                serve_and_renew(&*host, (peer, &address), connect_timeout, dialed).await;
             }
             Err(error) => {
-                count_error(&*host, &error);
+                host.peers(|peers| peers.on_dial_failed(peer, &error));
                 // Warn only when the reason changes, so that a peer that is down all day does not flood the log.
                 let reason = error.to_string();
                 if reason == last_reason {
@@ -112,42 +100,71 @@ async fn is_dialed_by_peer<H: PeerHost>(host: &H, peer: NodeId) -> bool {
     host.peers(|peers| peers.has_dialed_in(peer))
 }
 
-fn count_error<H: PeerHost>(host: &H, error: &DialError) {
-    host.peers(|peers| {
-        peers.count(|counters| match error {
-            DialError::Refused { .. } => counters.refused += 1,
-            DialError::Handshake(HandshakeError::Malformed(_)) => counters.malformed += 1,
-            DialError::Handshake(HandshakeError::Timeout) => counters.silent += 1,
-            DialError::Handshake(HandshakeError::Io(_)) | DialError::Timeout(_) | DialError::ClosedWithoutHello => {}
-        });
-    });
+/// Serves a connection and its renewals until one of them ends.
+async fn serve_and_renew<H: PeerHost>(host: &H, target: (NodeId, &str), connect_timeout: Duration, mut dialed: Dialed) {
+    loop {
+        let (connection, certificate) = dialed;
+        tokio::select! {
+            biased;
+            () = serve(host, target.0, connection) => return,
+            renewed = renew(host, target, connect_timeout, certificate) => dialed = renewed,
+        }
+    }
+}
+
+/// Waits until the connection that was dialed with `certificate` needs renewal, and returns its replacement.
+async fn renew<H: PeerHost>(
+    host: &H,
+    (peer, address): (NodeId, &str),
+    connect_timeout: Duration,
+    certificate: Option<CertificateInfo>,
+) -> Dialed {
+    let (security, mut last_reason) = (host.peers(|peers| peers.security()), String::new());
+    loop {
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+        if security.dialing_certificate() == certificate && !host.peers(|peers| peers.is_distrusted(peer)) {
+            continue;
+        }
+        match attempt(host, (peer, address), connect_timeout, true).await.map_err(|error| error.to_string()) {
+            Ok(dialed) => return dialed,
+            Err(reason) if reason == last_reason => {}
+            Err(reason) => {
+                warn!(ev = "peer.renew", peer = %peer, address, "cannot reconnect with the new TLS settings: {reason}");
+                last_reason = reason;
+            }
+        }
+    }
 }
 
 async fn attempt<H: PeerHost>(
     host: &H,
-    peer: NodeId,
-    address: &str,
+    (peer, address): (NodeId, &str),
     connect_timeout: Duration,
-) -> Result<(Stream, BytesMut), DialError> {
-    let connecting = tokio::time::timeout(connect_timeout, TcpStream::connect(address));
-    let socket = connecting.await.map_err(|_| DialError::Timeout(connect_timeout))??;
-    configure_socket(&socket)?;
-    let mut stream = Stream::plain(socket)?;
-    let local_hello = host.peers(|peers| Hello::new(peers.bootstrap(), peers.me(), peer));
-    stream.write_all(&host.peers(|peers| local_hello.encode_with(peers.names()))).await?;
-    let mut buffer = BytesMut::new();
-    let (remote_hello, names) = read_hello(&mut stream, &mut buffer).await.map_err(|error| match error {
-        HandshakeError::Io(error)
-            if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) =>
-        {
-            DialError::ClosedWithoutHello
+    is_renewal: bool,
+) -> Result<Dialed, HandshakeError> {
+    let socket = socket::connect(address, connect_timeout).await?;
+    let security = host.peers(|peers| peers.security());
+    let certificate = security.dialing_certificate();
+    let connection = security.connect_to_peer(socket).await?;
+    let mut handshake = Handshake::new(Side::Dialer, security, connection);
+    if is_renewal {
+        handshake.set_renewal();
+    }
+    let (hello, names) = host.peers(|peers| (Hello::new(peers.bootstrap(), peers.me(), peer), peers.names().clone()));
+    handshake.send_hello(hello, &names).await?;
+    let greeting = handshake.read_hello().await.map_err(|error| match error {
+        HandshakeError::Io(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
+            io::Error::other(CLOSED_WITHOUT_HELLO).into()
         }
-        other => other.into(),
+        other => other,
     })?;
-    let accepted = host
-        .peers(|peers| remote_hello.accept(peers.bootstrap(), peers.me(), |id| peers.is_known_member(id), Some(peer)));
-    accepted.map_err(|error| DialError::Refused { names, error })?;
-    Ok((stream, buffer))
+    let accepted = host.peers(|peers| {
+        greeting.hello.accept(peers.bootstrap(), peers.me(), |id| peers.is_known_member(id), Some(peer))
+    });
+    let refusal = accepted.err().map(|error| format!("handshake with {} failed: {error}", greeting.names));
+    let check =
+        |credentials: &_| host.peers(|peers| peers.check_credentials(credentials, Some(peer), &greeting.names.node));
+    Ok((handshake.finish(&greeting, refusal, check).await?, certificate))
 }
 
 /// Returns the backoff, which doubles with each attempt. Half of it is random jitter, so that a peer's dialers do not

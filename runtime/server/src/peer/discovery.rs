@@ -7,6 +7,7 @@
 //! On the wire, an invitation is a four-byte little-endian length followed by that many bytes of JSON.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -14,10 +15,10 @@ use quorate_core::io::wire::{Hello, HelloError, Names};
 use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::ClusterId;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 
-use super::{HandshakeError, configure_socket, read_hello};
-use crate::stream::Stream;
+use super::handshake::{Established, Handshake, HandshakeError, Side};
+use super::socket;
+use crate::security::Security;
 
 /// Maximum size of an invitation; enough for 4,096 members with long names.
 const BYTES_MAX: usize = 4 << 20;
@@ -107,16 +108,28 @@ impl Invitation {
     /// # Errors
     /// Returns [`InvitationError`] if the node is unreachable, belongs to a different cluster or sends invalid data.
     pub async fn ask(address: &str, cluster: ClusterId, names: &Names) -> Result<Self, InvitationError> {
+        Self::ask_with(&Security::with_password(None), address, cluster, names).await
+    }
+
+    /// Like [`Self::ask`], with this node's certificate and cluster secret.
+    pub(crate) async fn ask_with(
+        security: &Arc<Security>,
+        address: &str,
+        cluster: ClusterId,
+        names: &Names,
+    ) -> Result<Self, InvitationError> {
+        let socket = socket::connect(address, TIMEOUT).await?;
         let fetch = async {
-            let socket = TcpStream::connect(address).await?;
-            configure_socket(&socket)?;
-            let mut stream = Stream::plain(socket)?;
-            stream.write_all(&Hello::anonymous(cluster).encode_with(names)).await?;
-            let mut buffer = BytesMut::new();
-            let (remote_hello, who) = read_hello(&mut stream, &mut buffer).await?;
-            if remote_hello.cluster != cluster {
-                return Err(InvitationError::OtherCluster { who, wanted: names.cluster.clone() });
+            let mut handshake =
+                Handshake::new(Side::Dialer, Arc::clone(security), security.connect_to_peer(socket).await?);
+            handshake.send_hello(Hello::anonymous(cluster), names).await?;
+            let greeting = handshake.read_hello().await?;
+            if greeting.hello.cluster != cluster {
+                return Err(InvitationError::OtherCluster { who: greeting.names, wanted: names.cluster.clone() });
             }
+            let (members, seed) = (BTreeMap::new(), (None, greeting.names.node.as_str()));
+            let finished = handshake.finish(&greeting, None, |credentials| credentials.check(security, &members, seed));
+            let Established { mut stream, mut buffer, .. } = finished.await?;
             loop {
                 if let Some(invitation) = Self::decode(&mut buffer)? {
                     return Ok(invitation);

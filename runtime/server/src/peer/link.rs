@@ -7,11 +7,15 @@
 //! Peers are added and removed at runtime ([`Peers::set_members`]). A message for a node that is not a peer is counted
 //! and dropped, like one for a disconnected peer.
 
+mod authentication;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -24,8 +28,11 @@ use quorate_core::types::id::NodeId;
 use quorate_core::types::time::{Duration, Instant, WallTime};
 use tokio::sync::Notify;
 
+use super::handshake::Established;
 use super::liveness::{ConnectionLiveness, PeerLinkStats, PeerState, SILENT_AFTER};
+use super::trust::PeerCredentials;
 use super::{Outbox, PeerCounters};
+use crate::security::Security;
 use crate::stream::Stream;
 
 /// The callbacks that peer connections need from the node's host.
@@ -49,6 +56,9 @@ pub struct Peers {
     me: NodeId,
     bootstrap: BootstrapConfig,
     names: Names,
+    security: AssertUnwindSafe<Arc<Security>>,
+    /// The name of each member, which its certificate must bear.
+    member_names: BTreeMap<NodeId, String>,
     outbox_bytes_max: usize,
     links: BTreeMap<NodeId, Link>,
     /// Peers with newly queued output.
@@ -80,6 +90,8 @@ struct Link {
     join_request: String,
     /// Whether the peer is a non-member. Its link exists only while it is connected.
     is_non_member: bool,
+    /// Why authentication failed the last time, unless a connection has been established since.
+    refusal: Option<String>,
 }
 
 impl Link {
@@ -94,6 +106,7 @@ impl Link {
             is_dirty: false,
             join_request,
             is_non_member: false,
+            refusal: None,
         }
     }
 }
@@ -107,6 +120,9 @@ struct Connection {
     is_blocked: bool,
     reader: Option<Waker>,
     liveness: ConnectionLiveness,
+    credentials: AssertUnwindSafe<PeerCredentials>,
+    /// The number of consecutive reviews that the credentials have failed.
+    failed_reviews: u8,
 }
 
 impl Peers {
@@ -116,6 +132,8 @@ impl Peers {
             me,
             bootstrap,
             names: Names::default(),
+            security: AssertUnwindSafe(Security::with_password(None)),
+            member_names: BTreeMap::new(),
             outbox_bytes_max,
             links: BTreeMap::new(),
             dirty: Vec::new(),
@@ -207,19 +225,14 @@ impl Peers {
         }
     }
 
-    /// Registers a connecting node that requests admission or readmission. Returns false if a node with that id is
-    /// already connected.
-    pub(super) fn register_join_request(&mut self, peer: NodeId, join_request: &str) -> bool {
-        if self.is_connected(peer) {
-            return false;
-        }
+    /// Registers a connecting node that requests admission or readmission.
+    pub(super) fn register_join_request(&mut self, peer: NodeId, join_request: &str) {
         let (cluster, bytes_max, number) = (self.bootstrap.cluster(), self.outbox_bytes_max, self.last_number + 1);
         let link = self.links.entry(peer).or_insert_with(|| {
             self.last_number = number;
             Link { is_non_member: true, ..Link::new(number, "", Outbox::new(cluster, bytes_max)) }
         });
         join_request.clone_into(&mut link.join_request);
-        true
     }
 
     /// Returns the description that `peer` sent with its join request, or an empty string if it sent none.
@@ -390,20 +403,22 @@ impl Peers {
         count(&mut self.counters);
     }
 
-    /// Makes a new connection the current one. Returns its number and whether it replaced another, or `None` if the
+    /// Makes a new connection the current one. Returns its number and the stream that it replaced, or `None` if the
     /// node is no longer a peer.
-    fn attach(&mut self, peer: NodeId, stream: Stream) -> Option<(u64, bool)> {
+    fn attach(&mut self, peer: NodeId, stream: Stream, credentials: PeerCredentials) -> Option<(u64, Option<Stream>)> {
         let link = self.links.get_mut(&peer).filter(|_| !self.is_closed)?;
         self.last_number += 1;
         self.counters.connected += 1;
         link.outbox.clear();
-        link.disconnected_ticks = 0;
+        (link.disconnected_ticks, link.refusal) = (0, None);
         let connection = Connection {
             number: self.last_number,
             stream,
             is_blocked: false,
             reader: None,
             liveness: ConnectionLiveness::default(),
+            credentials: AssertUnwindSafe(credentials),
+            failed_reviews: 0,
         };
         let replaced = link.connection.replace(connection);
         if let Some(replaced) = &replaced {
@@ -411,7 +426,7 @@ impl Peers {
             self.counters.lost += 1;
         }
         self.send_heartbeat(peer);
-        Some((self.last_number, replaced.is_some()))
+        Some((self.last_number, replaced.map(|replaced| replaced.stream)))
     }
 
     /// Removes the connection with this number. Returns false if it was already gone, because it was replaced or its
@@ -431,6 +446,9 @@ impl Peers {
     fn poll_writing(&mut self, peer: NodeId, number: u64, cx: &mut Context<'_>) -> Result<(), CloseCause> {
         let Link { outbox, connection, .. } = self.link(peer, number).ok_or(CloseCause::Replaced)?;
         let Some(connection) = connection else { return Err(CloseCause::Replaced) };
+        if connection.failed_reviews > authentication::GRACE_REVIEWS {
+            return Err(CloseCause::Distrusted);
+        }
         if connection.reader.as_ref().is_none_or(|reader| !reader.will_wake(cx.waker())) {
             connection.reader = Some(cx.waker().clone());
         }
@@ -505,6 +523,8 @@ enum CloseCause {
     Closed,
     #[error("replaced by a newer connection, or the peer is no longer a member")]
     Replaced,
+    #[error("its authentication is no longer valid")]
+    Distrusted,
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("received invalid data: {0}")]
@@ -513,15 +533,25 @@ enum CloseCause {
 
 /// Maximum bytes read from one peer per event loop iteration.
 const READ_BYTES: usize = 64 << 10;
+/// How long a renewed connection stays open. The peer must not see it close before it has switched to the new one.
+const RENEWED_LINGER: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// Serves a connection after a successful handshake, until it ends. `buffer` holds the bytes received after the hello.
-pub(super) async fn serve<H: PeerHost>(host: &H, peer: NodeId, stream: Stream, buffer: BytesMut) {
+/// Serves a connection after a successful handshake, until it ends.
+pub(super) async fn serve<H: PeerHost>(host: &H, peer: NodeId, connection: Established) {
+    let Established { stream, buffer, credentials, is_renewal } = connection;
+    let tls = !credentials.remote.is_plaintext();
     // The peer was removed during the handshake.
-    let Some((number, replaced)) = host.peers(|peers| peers.attach(peer, stream)) else { return };
-    if replaced {
-        host.lost(peer);
+    let Some((number, replaced)) = host.peers(|peers| peers.attach(peer, stream, credentials)) else { return };
+    match replaced {
+        // The messages in flight on the old connection are lost, and are resent like any lost message.
+        Some(old) if is_renewal => drop(tokio::task::spawn_local(async move {
+            tokio::time::sleep(RENEWED_LINGER).await;
+            drop(old);
+        })),
+        Some(_) => host.lost(peer),
+        None => {}
     }
-    info!(ev = "peer.up", peer = %peer, "connected");
+    info!(ev = "peer.up", peer = %peer, tls, "connected");
     host.connected(peer);
     let end = read_loop(host, peer, number, buffer).await;
     if matches!(end, CloseCause::Malformed(_)) {

@@ -11,15 +11,15 @@ use std::time::Instant;
 
 use quorate_console::stderr::{READER_TIMEOUT, stderr};
 use quorate_console::{error, info, warn};
-use tokio::sync::mpsc::unbounded_channel;
-use tokio::task::spawn_local;
 
 use super::signals::{self, ShutdownSignal, SignalRequest};
-use super::{ServeError, Serving, Stopped, logging, reload, serve};
-use crate::admin::{self, KeyAccess, Status};
+use super::{ServeError, Serving, Stopped, load_security, logging, permissions, reload, serve_with};
+use crate::admin::{self, Status};
 use crate::config::{Problems, Settings};
-use crate::driver::{LoopProgress, accept_internal};
+use crate::descriptors;
+use crate::driver::LoopProgress;
 use crate::observe::metrics::Metrics;
+use crate::security::TlsMode;
 
 /// Runs a node as this process, until a signal stops it or it must rejoin.
 ///
@@ -34,6 +34,8 @@ pub fn run(
 ) -> Result<Stopped<ShutdownSignal>, ServeError> {
     logging::start(&config.sections.log);
     logging::abort_on_panic();
+    permissions::restrict_new_files();
+    descriptors::raise_limit();
     for warning in &config.warnings {
         warn!(ev = "config", "{warning}");
     }
@@ -48,32 +50,28 @@ pub fn run(
         shared_progress.get().map_or_else(|| started_at.elapsed().as_millis() as u64, |progress| progress.iterations())
     };
     let status = Status::new(Arc::clone(&metrics), config.view(), config.admin_token.clone(), iterations);
-    let status = Arc::new(status);
-    let has_password = config.password.is_some();
+    let security = load_security(&config, &metrics)?;
+    let status = Arc::new(status.with_security(Arc::clone(&security)));
     let address = config.sections.admin.enabled.then_some(config.sections.listen.admin.as_str());
     let admin = address.map(|address| serve_admin(address, Arc::clone(&status))).transpose()?;
     let admin_status = Arc::clone(&status);
     let (name, cluster) = (config.name.clone(), config.sections.cluster.name.clone());
     let (mut running, host) = (config.clone(), OnceCell::new());
-    let started = |serving: &Serving| {
+    let started = |serving: &Serving, grpc: Option<SocketAddr>| {
         // The node starts only once per process, so these cells are still empty.
         let _ = progress.set(serving.host.loop_progress());
         let _ = host.set(Rc::clone(&serving.host));
         admin_status.follow(serving.host.watch_cluster());
         admin_status.set_storage_open();
-        let (connections, receiver) = unbounded_channel();
-        spawn_local(accept_internal(Rc::clone(&serving.host), receiver, "http"));
-        admin_status.open_data(KeyAccess { door: connections, has_password });
+        admin_status.set_service(serving.host.service());
         is_serving.store(true, Ordering::Relaxed);
-        announce(&name, &cluster, serving, admin);
+        let scheme = if security.tls_mode() == TlsMode::Off { "http" } else { "https" };
+        announce(&name, &cluster, serving, admin.map(|address| format!("{scheme}://{address}")), grpc);
     };
     let stop = async {
         loop {
             match receiver.recv().await.expect("the signal thread never exits") {
-                SignalRequest::Reload(new) => {
-                    let host = host.get().expect("the stop future is polled only after the node has started");
-                    reload::apply(&mut running, *new, host);
-                }
+                SignalRequest::Reload(new) => reload::apply(&mut running, *new, host.get().map(Rc::as_ref), &security),
                 SignalRequest::Shutdown(result) => {
                     status.set_draining();
                     return result;
@@ -81,7 +79,7 @@ pub fn run(
             }
         }
     };
-    let result = serve(config, metrics, started, stop);
+    let result = serve_with(config, metrics, Arc::clone(&security), started, stop);
     stderr().flush(READER_TIMEOUT);
     result
 }
@@ -90,14 +88,16 @@ fn build_commit() -> &'static str {
     option_env!("QUORATE_COMMIT").unwrap_or("unknown")
 }
 
-fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<SocketAddr>) {
+fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<String>, grpc: Option<SocketAddr>) {
     let Serving { client, peer, took, replayed, keyspaces, .. } = serving;
     let took = took.as_millis();
-    let admin = admin.map(|address| format!(", admin http://{address}")).unwrap_or_default();
+    let admin = admin.map(|address| format!(", admin {address}")).unwrap_or_default();
+    let grpc = grpc.map(|address| format!(", grpc {address}")).unwrap_or_default();
     // The only line on stdout, for people and for the parent process. It is written on its own thread so that a slow or
     // absent reader cannot block the node.
-    let line =
-        format!("quorate {name} of {cluster} serves clients on {client}, peers on {peer}{admin} (after {took} ms)");
+    let line = format!(
+        "quorate {name} of {cluster} serves clients on {client}, peers on {peer}{admin}{grpc} (after {took} ms)"
+    );
     let print = move || drop(writeln!(std::io::stdout(), "{line}"));
     drop(std::thread::Builder::new().name("announce".to_owned()).spawn(print));
     info!(ev = "node.start", name, cluster, %client, %peer, replayed, keyspaces, "serving");

@@ -24,6 +24,8 @@ use tokio::task::spawn_local;
 
 use crate::config::Settings;
 use crate::peer::Invitation;
+use crate::security::Security;
+use crate::tls::Port;
 use crate::view::{Cluster, ClusterView, MemberView};
 
 /// Pause after no seed has responded.
@@ -34,12 +36,12 @@ const MAGIC: Magic = *b"QMEMBER1";
 
 /// Returns `settings` completed with the cluster's description, from the data directory or else from a seed. Waits as
 /// long as necessary for a seed, and meanwhile answers `clients` with a `LOADING` error.
-pub(super) async fn join(settings: Settings, clients: &TcpListener) -> Settings {
+pub(super) async fn join(settings: Settings, security: &Arc<Security>, clients: &TcpListener) -> Settings {
     let invitation = match saved_member_list(&settings) {
         Some(invitation) => invitation,
         None => tokio::select! {
-            invitation = ask_seeds(&settings) => invitation,
-            never = reject_clients(clients) => match never {},
+            invitation = ask_seeds(&settings, security) => invitation,
+            never = reject_clients(clients, security) => match never {},
         },
     };
     with_invitation(settings, invitation)
@@ -70,14 +72,14 @@ pub(super) async fn save_member_list(data_dir: PathBuf, name: String, mut views:
 }
 
 /// Resolves if the seeds offer this node a different id while it awaits admission; otherwise never.
-pub(super) async fn until_id_is_taken(settings: &Settings, cluster: &Cluster) {
+pub(super) async fn until_id_is_taken(settings: &Settings, security: &Arc<Security>, cluster: &Cluster) {
     let is_waiting = || matches!(cluster.standing(), IdentityStatus::Starting | IdentityStatus::Joining);
     while !settings.seeds.is_empty() && is_waiting() {
         tokio::time::sleep(RECHECK_INTERVAL).await;
         if cluster.standing() != IdentityStatus::Joining || saved_member_list(settings).is_some() {
             continue;
         }
-        let offered = offered_id(&ask_seeds(settings).await, &settings.name);
+        let offered = offered_id(&ask_seeds(settings, security).await, &settings.name);
         if offered != settings.me && is_waiting() {
             warn!(
                 ev = "node.join",
@@ -114,7 +116,7 @@ fn saved_member_list(settings: &Settings) -> Option<Invitation> {
         .filter(|known| known.founding.cluster() == settings.founding.cluster())
 }
 
-async fn ask_seeds(settings: &Settings) -> Invitation {
+async fn ask_seeds(settings: &Settings, security: &Arc<Security>) -> Invitation {
     let names = Names {
         cluster: settings.sections.cluster.name.clone(),
         node: settings.name.clone(),
@@ -123,7 +125,7 @@ async fn ask_seeds(settings: &Settings) -> Invitation {
     let mut logged_reasons = String::new();
     loop {
         for seed in &settings.seeds {
-            match Invitation::ask(seed, settings.founding.cluster(), &names).await {
+            match Invitation::ask_with(security, seed, settings.founding.cluster(), &names).await {
                 Ok(invitation) => return invitation,
                 Err(error) => {
                     let reason = format!("{seed}: {error}");
@@ -138,15 +140,19 @@ async fn ask_seeds(settings: &Settings) -> Invitation {
     }
 }
 
-async fn reject_clients(clients: &TcpListener) -> std::convert::Infallible {
-    let answer = |mut client: TcpStream| async move {
+async fn reject_clients(clients: &TcpListener, security: &Arc<Security>) -> std::convert::Infallible {
+    let answer = |client: TcpStream, security: Arc<Security>| async move {
+        let Some((mut client, _)) = security.accept(client, Port::Client).await else { return Ok(()) };
         // Closing with an unread request would reset the connection and discard the reply.
         let _request = client.read(&mut [0; 1_024]).await?;
-        client.write_all(b"-LOADING this node is not serving yet: it waits for one of cluster.seeds to respond; use another member\r\n").await
+        client.write_all(b"-LOADING this node is not serving yet: it waits for one of cluster.seeds to respond; use another member\r\n").await?;
+        client.shutdown().await
     };
     loop {
         match clients.accept().await {
-            Ok((client, _)) => drop(spawn_local(tokio::time::timeout(RETRY_INTERVAL, answer(client)))),
+            Ok((client, _)) => {
+                drop(spawn_local(tokio::time::timeout(RETRY_INTERVAL, answer(client, Arc::clone(security)))))
+            }
             // Probably out of file descriptors.
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }

@@ -4,8 +4,8 @@
 //! bind (to fail early) -> recover the disk -> bootstrap, resume, or stay fenced -> serve -> drain -> flush -> exit
 //! ```
 //!
-//! The node runs in a single-threaded runtime on the thread that calls [`serve`]. The only additional threads wait for
-//! disk I/O.
+//! The node runs in a single-threaded runtime on the thread that calls [`serve`]. Other threads wait for disk I/O, hash
+//! passwords and serve gRPC.
 //!
 //! [`run`] is the complete `quorate serve` process: logging, the admin endpoint, signal handling and [`serve`].
 //!
@@ -18,6 +18,8 @@ mod data_dir;
 mod join;
 mod lease_settings;
 mod logging;
+mod peer_auth;
+mod permissions;
 mod preflight;
 mod quarantine;
 mod recover;
@@ -30,6 +32,7 @@ pub use preflight::check_data_dir;
 pub use signals::ShutdownSignal;
 
 use std::future::Future;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -38,24 +41,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_console::{error, info, warn};
+use quorate_core::Node;
 use quorate_core::io::wire::Names;
 use quorate_core::types::id::NodeId;
 use quorate_storage::alarms::{AlarmKind, Alarms};
-use quorate_storage::disk::DirectoryError;
+use quorate_storage::disk::{DirectoryError, FileDisk};
 use quorate_storage::{Engine, Failure, StartError};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
 use crate::config::{EngineSettings, Settings};
+use crate::descriptors::{self, Budget};
 use crate::driver::{Host, accept_clients};
+use crate::grpc::GrpcServer;
 use crate::observe::metrics::Metrics;
 use crate::peer::{PeerHost, Peers, call, listen};
+use crate::security::Security;
 use crate::view::Cluster;
 use recover::{Recovered, recover};
-
-/// File descriptors reserved for peers, data files and the admin endpoint.
-const FILES_RESERVED: u64 = 64;
 
 /// Information about a server that has started.
 #[derive(Clone, Debug)]
@@ -90,7 +94,7 @@ pub enum ServeError {
     /// A listening socket could not be bound.
     #[error("cannot listen for {what} on {address}: {source}")]
     Bind {
-        /// The kind of listener: clients or peers.
+        /// The kind of listener, such as clients or peers.
         what: &'static str,
         /// The address to bind.
         address: String,
@@ -193,6 +197,12 @@ impl ServeError {
     /// Returns the process exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
+            // The port may become free, or the address may appear, so a supervisor should restart the node.
+            Self::Bind { source, .. }
+                if !matches!(source.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) =>
+            {
+                75
+            }
             Self::Bind { .. } | Self::OtherNode { .. } | Self::OtherFounding { .. } | Self::OtherEngine { .. } => 2,
             Self::Directory(_) | Self::Store { .. } | Self::Lost { .. } | Self::Storage(_) | Self::System { .. } => 74,
         }
@@ -210,38 +220,63 @@ pub fn serve<T>(
     started: impl FnOnce(&Serving),
     stop: impl Future<Output = T>,
 ) -> Result<Stopped<T>, ServeError> {
+    descriptors::raise_limit();
+    let security = load_security(&settings, &metrics)?;
+    serve_with(settings, metrics, security, |serving, _| started(serving), stop)
+}
+
+/// Loads the TLS files and the users. This fails only if they have changed since the settings were validated.
+fn load_security(settings: &Settings, metrics: &Metrics) -> Result<Arc<Security>, ServeError> {
+    Security::load(settings.security_sources(), metrics.security.clone())
+        .map_err(|problem| ServeError::System { what: "invalid configuration", source: std::io::Error::other(problem) })
+}
+
+/// Like [`serve`], with the security state that the admin endpoint shares. `started` also gets the gRPC address.
+fn serve_with<T>(
+    settings: Settings,
+    metrics: Arc<Metrics>,
+    security: Arc<Security>,
+    started: impl FnOnce(&Serving, Option<SocketAddr>),
+    stop: impl Future<Output = T>,
+) -> Result<Stopped<T>, ServeError> {
     let system = |what| move |source| ServeError::System { what, source };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(system("cannot start the async runtime"))?;
     let local = LocalSet::new();
-    local.block_on(&runtime, serve_local(settings, metrics, started, stop))
+    let stopped = local.block_on(&runtime, serve_local(settings, metrics, security, started, stop));
+    drop(local);
+    // Do not wait for a name lookup that hangs.
+    runtime.shutdown_background();
+    stopped
 }
 
 async fn serve_local<T>(
     settings: Settings,
     metrics: Arc<Metrics>,
-    started: impl FnOnce(&Serving),
+    security: Arc<Security>,
+    started: impl FnOnce(&Serving, Option<SocketAddr>),
     stop: impl Future<Output = T>,
 ) -> Result<Stopped<T>, ServeError> {
     let started_at = Instant::now();
     metrics.shared_settings.get_or_init(|| settings.sections.cluster_wide_settings());
-    let client_listener = bind("clients", &settings.sections.listen.client).await?;
-    let peer_listener = bind("peers", &settings.sections.listen.peer).await?;
-    let address = |listener: &TcpListener| {
-        listener
-            .local_addr()
-            .map_err(|source| ServeError::System { what: "cannot get the local address of a socket", source })
-    };
-    let (client, peer) = (address(&client_listener)?, address(&peer_listener)?);
+    let listen = &settings.sections.listen;
+    let (client_listener, client) = bind("clients", &listen.client).await?;
+    let (peer_listener, peer) = bind("peers", &listen.peer).await?;
+    let grpc = if listen.grpc.is_empty() { None } else { Some(bind("gRPC clients", &listen.grpc).await?) };
+    let (grpc_listener, grpc_address) = grpc.unzip();
+    spawn_local(Arc::clone(&security).watch_files());
+    let awaits_proofs = peer_auth::restore(&settings, &security);
     let wakeup = Arc::new(Notify::new());
     let mut stop = pin!(stop);
     let start = async {
-        let settings = if settings.seeds.is_empty() { settings } else { join::join(settings, &client_listener).await };
+        let settings =
+            if settings.seeds.is_empty() { settings } else { join::join(settings, &security, &client_listener).await };
         let recovered = recover_when_space_allows(&settings, &wakeup, &metrics.troubles).await?;
         if matches!(recovered.engine, Engine::Disk(_)) {
             lease_settings::adopt(settings.data_dir(), &settings.node).await;
+            permissions::restrict_existing_files(settings.data_dir());
         }
         Ok::<_, ServeError>((settings, recovered))
     };
@@ -251,16 +286,10 @@ async fn serve_local<T>(
         started = start => started?,
     };
     let settings = Settings { founding: bootstrap, ..settings };
-    let (limits, timeouts) = (&settings.sections.limits, &settings.sections.timeouts);
-    let names =
-        Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), ..Names::default() };
-    let peers = Peers::new(settings.me, settings.founding.clone(), limits.peer_buffer.bytes()).with_names(names);
+    let timeouts = &settings.sections.timeouts;
     let cluster = Rc::new(Cluster::new(settings.view(), metrics));
     let keyspaces = cluster.view().keyspaces();
-    cluster.set_standing(node.standing());
-    let host = Host::new(node, engine, peers, Rc::new(settings.endpoint(Rc::clone(&cluster))), wakeup);
-    start_recording(&host, &settings);
-    host.set_members(settings.members.clone(), &settings.applicant);
+    let host = create_host(&settings, (node, engine), &cluster, wakeup, &security);
     let peer_task = spawn_local(run_peer_connections(
         Rc::clone(&host),
         Rc::clone(&cluster),
@@ -270,10 +299,19 @@ async fn serve_local<T>(
     if !settings.seeds.is_empty() && matches!(settings.engine, EngineSettings::Lsm(_)) {
         spawn_local(join::save_member_list(settings.data_dir().to_owned(), settings.name.clone(), cluster.watch()));
     }
-    host.set_clients_max(clients_max(limits.max_clients));
-    host.set_replace_after(settings.sections.cluster.replace_after.0);
+    if awaits_proofs {
+        spawn_local(peer_auth::require_once_all_have_proved(Rc::clone(&host), Arc::clone(&security), settings.clone()));
+    }
+    spawn_local(Rc::clone(&cluster).resolve_host_names());
+    let _grpc = grpc_listener
+        .map(|listener| GrpcServer::start(listener.into_std()?, host.service()))
+        .transpose()
+        .map_err(|source| ServeError::System { what: "cannot start the gRPC thread", source })?;
     let accept_task = spawn_local(accept_clients(Rc::clone(&host), client_listener));
-    started(&Serving { client, peer, took: started_at.elapsed(), replayed, keyspaces, host: Rc::clone(&host) });
+    started(
+        &Serving { client, peer, took: started_at.elapsed(), replayed, keyspaces, host: Rc::clone(&host) },
+        grpc_address,
+    );
     let driver = Rc::clone(&host);
     let mut driver_task = spawn_local(async move { driver.run().await });
     let stopped = tokio::select! {
@@ -281,7 +319,7 @@ async fn serve_local<T>(
         driver_result = &mut driver_task => return Err(ServeError::Storage(driver_failure(driver_result))),
         reason = &mut stop => Stopped::Asked(reason),
         () = cluster.until_rejoin_requested() => quarantine::request(settings.data_dir()).map(|()| Stopped::ToRejoin)?,
-        () = join::until_id_is_taken(&settings, &cluster) => Stopped::ToRejoin,
+        () = join::until_id_is_taken(&settings, &security, &cluster) => Stopped::ToRejoin,
     };
     accept_task.abort();
     drain(&host, &mut driver_task, timeouts.drain.to_std()).await?;
@@ -291,6 +329,28 @@ async fn serve_local<T>(
         error!(ev = "disk.error", "{failure}; the log will be replayed at the next start");
     }
     Ok(stopped)
+}
+
+/// Assembles the driver of a recovered node.
+fn create_host(
+    settings: &Settings,
+    (node, engine): (Node, Engine<FileDisk>),
+    cluster: &Rc<Cluster>,
+    wakeup: Arc<Notify>,
+    security: &Arc<Security>,
+) -> Rc<Host> {
+    let names =
+        Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), ..Names::default() };
+    let peers = Peers::new(settings.me, settings.founding.clone(), settings.sections.limits.peer_buffer.bytes());
+    let peers = peers.with_names(names).with_security(Arc::clone(security));
+    cluster.set_standing(node.standing());
+    let endpoint = Rc::new(settings.endpoint(Rc::clone(cluster)));
+    let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
+    start_recording(&host, settings);
+    host.set_members(settings.members.clone(), &settings.applicant);
+    limit_clients(&host, settings.sections.limits.max_clients);
+    host.set_replace_after(settings.sections.cluster.replace_after.0);
+    host
 }
 
 /// Waits up to `timeout` for the requests in progress to complete.
@@ -381,30 +441,22 @@ fn driver_failure(driver_result: Result<Result<(), Failure>, tokio::task::JoinEr
     }
 }
 
-async fn bind(what: &'static str, address: &str) -> Result<TcpListener, ServeError> {
-    let listener = TcpListener::bind(address).await;
-    listener.map_err(|source| ServeError::Bind { what, address: address.to_owned(), source })
+async fn bind(what: &'static str, address: &str) -> Result<(TcpListener, SocketAddr), ServeError> {
+    let bound = TcpListener::bind(address).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
+    let (local, listener) = bound.map_err(|source| ServeError::Bind { what, address: address.to_owned(), source })?;
+    Ok((listener, local))
 }
 
-/// Raises the open file limit to its maximum and returns the number of client connections that fit after
-/// `FILES_RESERVED`.
-fn clients_max(wanted: usize) -> usize {
-    use rustix::process::{Resource, getrlimit, setrlimit};
-    let mut limit = getrlimit(Resource::Nofile);
-    let hard_limit = limit.maximum.or(limit.current);
-    if limit.current < hard_limit {
-        let raised = rustix::process::Rlimit { current: hard_limit, maximum: limit.maximum };
-        if setrlimit(Resource::Nofile, raised).is_ok() {
-            limit.current = hard_limit;
-        }
-    }
-    let available = limit.current.unwrap_or(u64::MAX).saturating_sub(FILES_RESERVED).max(1);
-    let allowed = wanted.min(usize::try_from(available).unwrap_or(usize::MAX));
+/// Limits the clients to `wanted`, or to the file descriptors that are left for them.
+fn limit_clients(host: &Host, wanted: usize) {
+    // A member has two connections while one replaces the other.
+    let for_members = 2 * host.watch_cluster().borrow().members().len();
+    let allowed = wanted.min(Budget::current().remainder.saturating_sub(for_members).max(1));
     if allowed < wanted {
         warn!(
             ev = "client.limit",
             wanted, allowed, "the number of client connections is capped by the open file limit; raise that limit"
         );
     }
-    allowed
+    host.set_clients_max(allowed);
 }

@@ -1,57 +1,54 @@
-//! Configuration reload: applies changes to `[log]` and `[limits]` to a running node. Any other change is logged and
-//! takes effect at the next restart.
-
-use std::rc::Rc;
+//! Configuration reload: applies changes to `[log]`, `[limits]`, `[tls]`, `auth.users_file` and `cluster.peer_auth` to a
+//! running node. Any other change is logged and takes effect at the next restart.
 
 use quorate_console::{info, warn};
 
-use super::{clients_max, logging};
+use super::{limit_clients, logging};
 use crate::config::{Sections, Settings};
 use crate::driver::Host;
-
-/// The sections that take effect without a restart.
-const RELOADABLE_SECTIONS: [&str; 2] = ["log", "limits"];
+use crate::security::Security;
 
 /// Applies the reloadable settings of `new`, updates `running` to match, and logs which changes were applied and which
-/// need a restart.
-pub(super) fn apply(running: &mut Settings, new: Settings, host: &Rc<Host>) {
-    let (changed, needs_restart) = changes(running, &new);
-    let limits = &new.sections.limits;
-    host.set_clients_max(clients_max(limits.max_clients));
-    host.set_limits(new.session, limits.waiting.bytes(), limits.peer_buffer.bytes());
-    logging::reconfigure(&new.sections.log);
-    running.sections.log = new.sections.log;
-    running.sections.limits = new.sections.limits;
-    match changed.as_slice() {
-        [] => info!(ev = "config.reload", "configuration reloaded; no changes in [log] or [limits]"),
+/// need a restart. `host` is `None` while the node is still starting.
+pub(super) fn apply(running: &mut Settings, new: Settings, host: Option<&Host>, security: &Security) {
+    let before = running.sections.clone();
+    let Sections { log, limits, listen, auth, cluster, .. } = new.sections.clone();
+    if let Some(host) = host {
+        limit_clients(host, limits.max_clients);
+        host.set_limits(new.session, limits.waiting.bytes(), limits.peer_buffer.bytes());
+        running.sections.limits = limits;
+    }
+    logging::reconfigure(&log);
+    (running.sections.log, running.sections.listen.tls) = (log, listen.tls);
+    running.sections.cluster.peer_auth = cluster.peer_auth;
+    // The new file may rely on a password or a listen address that needs a restart, so never end up without logins.
+    if !auth.users_file.is_empty() || running.password.is_some() {
+        running.sections.auth.users_file = auth.users_file;
+    }
+    security.reconfigure(running.security_sources());
+    match differing_keys(&before, &running.sections).as_slice() {
+        [] => info!(ev = "config.reload", "configuration reloaded; no changes in the keys that can be reloaded"),
         changed => info!(ev = "config.reload", "configuration reloaded; changed: {}", changed.join(", ")),
     }
+    let needs_restart = unapplied_changes(running, &new);
     if !needs_restart.is_empty() {
         warn!(ev = "config.reload", "these changes need a restart: {}", needs_restart.join(", "));
     }
 }
 
-/// Returns the keys that differ: first those that take effect immediately, then those that need a restart.
-fn changes(running: &Settings, new: &Settings) -> (Vec<String>, Vec<String>) {
-    let differs = |(section, key, _): &&(&str, &str, &str)| {
-        running.sections.show(section, key) != new.sections.show(section, key)
-    };
-    let (changed, mut needs_restart): (Vec<_>, Vec<_>) =
-        Sections::KEYS.iter().filter(differs).partition(|(section, ..)| RELOADABLE_SECTIONS.contains(section));
-    let name = |keys: Vec<&(&str, &str, &str)>| -> Vec<String> {
-        keys.into_iter().map(|(section, key, _)| format!("{section}.{key}")).collect()
-    };
-    let mut needs_restart = name(std::mem::take(&mut needs_restart));
-    for (what, is_same) in [
+fn differing_keys(one: &Sections, other: &Sections) -> Vec<String> {
+    let keys = Sections::KEYS.iter().filter(|(section, key, _)| one.show(section, key) != other.show(section, key));
+    keys.map(|(section, key, _)| format!("{section}.{key}")).collect()
+}
+
+fn unapplied_changes(running: &Settings, new: &Settings) -> Vec<String> {
+    let others = [
         ("[[member]]", running.members == new.members),
         ("members, partitions or keyspaces", running.founding == new.founding),
         ("the password in auth.password_file", running.password == new.password),
         ("the token in auth.admin_token_file", running.admin_token == new.admin_token),
         ("the secret in cluster.secret_file", running.secret == new.secret),
-    ] {
-        if !is_same {
-            needs_restart.push(what.to_owned());
-        }
-    }
-    (name(changed), needs_restart)
+    ];
+    let others = others.into_iter().filter(|(_, is_same)| !is_same).map(|(what, _)| what.to_owned());
+    differing_keys(&running.sections, &new.sections).into_iter().chain(others).collect()
 }

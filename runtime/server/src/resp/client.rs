@@ -1,4 +1,4 @@
-//! Per-connection client state: identity, protocol version and reply mode.
+//! Per-connection client state: name, protocol version and reply mode.
 
 use super::reply::Protocol;
 use quorate_core::types::keyspace::Consistency;
@@ -15,7 +15,6 @@ pub(super) struct ConnectionLevels {
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) protocol: Protocol,
-    pub(super) is_authenticated: bool,
     pub(super) id: u64,
     pub(super) name: String,
     pub(super) lib_name: String,
@@ -33,10 +32,9 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(id: u64, peer: String, is_authenticated: bool, connected_at: Instant) -> Self {
+    pub(super) fn new(id: u64, peer: String, connected_at: Instant) -> Self {
         Self {
             protocol: Protocol::Resp2,
-            is_authenticated,
             id,
             name: String::new(),
             lib_name: String::new(),
@@ -61,19 +59,19 @@ impl Client {
         self.skips_this || !self.wants_replies
     }
 
-    /// Resets the connection to its initial state. `is_authenticated` is true if no password is required.
-    pub(super) fn reset(&mut self, is_authenticated: bool) {
+    /// Resets the connection to its initial state.
+    pub(super) fn reset(&mut self) {
         let peer = std::mem::take(&mut self.peer);
-        *self = Self::new(self.id, peer, is_authenticated, self.connected_at);
+        *self = Self::new(self.id, peer, self.connected_at);
     }
 
     /// Returns the `CLIENT INFO` line.
-    pub(super) fn info_line(&self, now: Now) -> String {
+    pub(super) fn info_line(&self, now: Now, user: &str) -> String {
         let Self { id, peer, name, lib_name, lib_version, .. } = self;
         let age = now.monotonic.since(self.connected_at).as_micros() / 1_000_000;
         let resp = self.protocol.number();
         format!(
-            "id={id} addr={peer} name={name} age={age} idle=0 flags=N db=0 user=default \
+            "id={id} addr={peer} name={name} age={age} idle=0 flags=N db=0 user={user} \
              lib-name={lib_name} lib-ver={lib_version} resp={resp}\n"
         )
     }

@@ -19,6 +19,8 @@ pub(super) enum Action {
     ReadThenWrite(KeyHandler),
     /// Replies immediately.
     Immediate(Handler),
+    /// Like `Immediate`, but needs the admin right.
+    Admin(Handler),
     /// Changes the connection's state, and so waits until all earlier requests are answered.
     Connection(Handler),
     /// Like `Connection`, but also allowed before authentication.
@@ -32,7 +34,7 @@ impl Action {
             Self::Read(_) => Some(Access::Read),
             Self::Write(_) => Some(Access::Write),
             Self::ReadThenWrite(_) => Some(Access::ReadThenWrite),
-            Self::Immediate(_) | Self::Connection(_) | Self::Handshake(_) => None,
+            Self::Immediate(_) | Self::Admin(_) | Self::Connection(_) | Self::Handshake(_) => None,
         }
     }
 }
@@ -83,6 +85,7 @@ impl Command {
             Action::Read(_) => &["readonly", "fast"],
             Action::Write(_) | Action::ReadThenWrite(_) => &["write"],
             Action::Immediate(_) => &["loading", "stale"],
+            Action::Admin(_) => &["admin", "loading", "stale"],
             Action::Connection(_) => &["noscript", "loading", "stale"],
             Action::Handshake(_) => &["noscript", "loading", "stale", "fast", "no_auth"],
         }

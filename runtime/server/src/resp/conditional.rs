@@ -1,9 +1,9 @@
 //! Replies to atomic read-modify-write commands.
 
 use super::reply::Writer;
+use crate::service::checks;
 use bytes::Bytes;
 use quorate_core::io::effect::Outcome;
-use quorate_core::types::chain_update::parse_integer;
 
 /// The kind of reply that a command expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,13 +48,10 @@ pub(super) fn write_reply(
         ConditionalReply::OkOrNull if is_applied => writer.ok(),
         ConditionalReply::OkOrNull => writer.null(),
         ConditionalReply::Flag => writer.integer(i64::from(is_applied)),
-        ConditionalReply::Sum(by) if is_applied => {
-            let before = previous.map_or(0, |value| {
-                parse_integer(&value).expect("the increment succeeded, so the previous value was an integer")
-            });
-            writer.integer(before + by);
-        }
-        ConditionalReply::Sum(_) => writer.error("ERR value is not an integer or out of range"),
+        ConditionalReply::Sum(by) => match checks::sum(is_applied, previous.as_deref(), by) {
+            Ok(sum) => writer.integer(sum),
+            Err(error) => writer.error(error),
+        },
         ConditionalReply::Length(appended) if is_applied => {
             writer.integer((previous.map_or(0, |value| value.len()) + appended) as i64)
         }

@@ -7,7 +7,7 @@
 //! A *session* remembers the contexts of keys in all keyspaces, and its reads never return anything older than what it
 //! has seen. `Q.SESSION` returns a token with which another connection, to any node, can resume the session.
 
-use super::token::{NotAToken, Tokens};
+use crate::service::token::{NotAToken, Tokens};
 use quick_cache::unsync::Cache;
 use quorate_core::types::id::Key;
 use quorate_core::types::version::CausalContext;

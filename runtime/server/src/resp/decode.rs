@@ -104,7 +104,7 @@ impl fmt::Display for Malformed {
             Self::Quotes => f.write_str("Protocol error: unbalanced quotes in request"),
             Self::Binary { first } => write!(f, "Protocol error: a request cannot start with byte 0x{first:02x}"),
             Self::Http => f.write_str("this port speaks the Redis protocol, not HTTP; nothing was executed"),
-            Self::Tls => f.write_str("this port does not support TLS; nothing was executed"),
+            Self::Tls => f.write_str("TLS is not enabled on this node; nothing was executed"),
         }
     }
 }

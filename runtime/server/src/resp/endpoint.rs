@@ -1,7 +1,7 @@
 //! State shared by all RESP sessions of one node: the cluster view, the connection limits and the password.
 
-use super::token::Tokens;
 use crate::secret::Secret;
+use crate::service::token::Tokens;
 use crate::view::Cluster;
 use quorate_core::cluster::Change;
 use quorate_core::types::id::ClientId;
@@ -81,7 +81,7 @@ pub struct Endpoint {
     pub proposes: RefCell<Option<Change>>,
     /// The last id assigned to a client. `None` while this node has no identity.
     pub last_client: Cell<Option<ClientId>>,
-    /// The password that clients must present before any other command. `None` disables authentication.
+    /// The password of the user `default`. `None` disables authentication, unless the node has a users file.
     pub password: Option<Secret>,
     /// Encodes and verifies the `CTX` tokens that clients pass back.
     pub tokens: Tokens,

@@ -11,12 +11,14 @@ use super::client::{Client, ConnectionLevels};
 use super::contexts::ContextCache;
 use super::decode::Request;
 use super::endpoint::{Endpoint, SessionLimits};
-use super::errors::{self, ReplyContext};
+use super::login::Authentication;
 use super::output::Output;
 use super::pipeline::{self, Join, JoinKind, KeyMarks, Part, ReplyShape, Slot, State};
 use super::render;
 use super::reply::Writer;
 use crate::observe::metrics::Op;
+use crate::security::Right;
+use crate::service::outcome::{self, RequestContext};
 use bytes::Bytes;
 use bytes::BytesMut;
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
@@ -127,7 +129,7 @@ pub(super) enum Access {
 pub(super) struct PendingReply {
     op: Op,
     shape: ReplyShape,
-    reply_context: ReplyContext,
+    request_context: RequestContext,
     /// The key of a single-key call that writes, or whose context is returned or remembered.
     pub(super) key: Option<Key>,
     /// The value that such a call writes; `None` for a delete.
@@ -140,6 +142,7 @@ pub(super) struct PendingReply {
 pub(super) struct Exchange {
     pub(super) endpoint: Rc<Endpoint>,
     pub(super) client: Client,
+    pub(super) auth: Authentication,
     pub(super) output: Output,
     pub(super) close: Close,
     pub(super) contexts: ContextCache,
@@ -172,11 +175,11 @@ impl Drop for Exchange {
 }
 
 impl Exchange {
-    pub(super) fn new(endpoint: Rc<Endpoint>, connection: u64, peer: String, now: Now) -> Self {
-        let client = Client::new(connection, peer, endpoint.password.is_none(), now.monotonic);
+    pub(super) fn new(endpoint: Rc<Endpoint>, auth: Authentication, client: Client) -> Self {
         Self {
             endpoint,
             client,
+            auth,
             output: Output::default(),
             close: Close::No,
             contexts: ContextCache::default(),
@@ -195,7 +198,7 @@ impl Exchange {
 
     /// Returns whether every accepted request has been answered.
     pub(super) fn is_idle(&self) -> bool {
-        self.slots.is_empty()
+        self.slots.is_empty() && !self.auth.is_pending()
     }
 
     /// Returns the sequence numbers of the in-flight calls.
@@ -306,12 +309,12 @@ impl Exchange {
         &self,
         op: Op,
         shape: ReplyShape,
-        reply_context: ReplyContext,
+        request_context: RequestContext,
         request: &Request<'_>,
     ) -> PendingReply {
-        let answers = if reply_context.is_read { self.new_keys } else { 0 };
+        let answers = if request_context.is_read { self.new_keys } else { 0 };
         let charge = self.charge(answers, request);
-        PendingReply { op, shape, reply_context, key: None, value: None, charge }
+        PendingReply { op, shape, request_context, key: None, value: None, charge }
     }
 
     /// Sends one request to the node and opens its slot.
@@ -329,7 +332,7 @@ impl Exchange {
         requests: Vec<(Key, Command)>,
     ) {
         let join = Join::new(kind, requests.iter().map(|(key, _)| Part::InFlight(key.clone())).collect());
-        let consistency = reply.reply_context.consistency;
+        let consistency = reply.request_context.consistency;
         let number = self.open_slot(turn.now, State::Joining(Box::new(join)), reply);
         for (part, (key, command)) in requests.into_iter().enumerate() {
             let request = ClientRequest { id: None, key, timeout: None, consistency, command };
@@ -342,14 +345,14 @@ impl Exchange {
         let marks = self.new_marks.len();
         self.marks.extend(self.new_marks.drain(..));
         self.in_flight_bytes += reply.charge;
-        let PendingReply { op, shape, reply_context, key, value, charge } = reply;
+        let PendingReply { op, shape, request_context, key, value, charge } = reply;
         let started_micros = now.monotonic.as_micros();
         let is_silent = self.client.is_reply_suppressed();
         self.slots.push_back(Slot {
             state,
             op,
             shape,
-            reply_context,
+            request_context,
             key,
             value,
             started_micros,
@@ -409,7 +412,7 @@ impl Exchange {
         host_request: CallRequest,
     ) {
         let reply =
-            self.pending(Op::Get, ReplyShape::Joined, ReplyContext::new(None, Consistency::Keyspace, true), request);
+            self.pending(Op::Get, ReplyShape::Joined, RequestContext::new(None, Consistency::Keyspace, true), request);
         let number = self.open_slot(turn.now, State::Waiting, reply);
         self.calls_in_flight += 1;
         turn.calls.push(SessionCall { sequence: pipeline::sequence(number, 0), request: host_request });
@@ -422,7 +425,8 @@ impl Exchange {
         let (mut written, protocol) = (BytesMut::new(), self.client.protocol);
         let mut writer = Writer::new(&mut written, protocol);
         match listed {
-            Ok(ListingResult::Keys { cursor, keys }) => {
+            Ok(ListingResult::Keys { cursor, mut keys }) => {
+                keys.retain(|key| self.auth.user().is_some_and(|user| user.has(Right::Read(key))));
                 writer.array(2);
                 writer.bulk(cursor.to_string().as_bytes());
                 writer.array(keys.len());
@@ -454,7 +458,7 @@ impl Exchange {
         let slot = self.slots.get_mut(index).expect("a call completes only while its slot is open");
         if let Outcome::Values(_) | Outcome::Missing = response.outcome {
             self.read_bytes_estimate =
-                (errors::value_bytes(&response.outcome) + REPLY_OVERHEAD).max(self.read_bytes_estimate / 2);
+                (outcome::value_bytes(&response.outcome) + REPLY_OVERHEAD).max(self.read_bytes_estimate / 2);
         }
         if let Outcome::Values(values) = &response.outcome
             && values.count() > 1
@@ -463,9 +467,6 @@ impl Exchange {
         {
             let refusal = RequestRefusal::TooManySiblings { values: values.count() };
             response = ClientResponse::of(Outcome::Refused(refusal), response.version);
-        }
-        if response.hints > 0 {
-            self.endpoint.cluster.metrics.record_sloppy_request(&response.outcome);
         }
         let held_before = slot.held_bytes();
         let is_session = self.contexts.is_session;
@@ -480,7 +481,7 @@ impl Exchange {
             // Delete exactly the versions that the read found.
             let context = seen.as_ref().map(|(_, context)| context.clone());
             let command = Command::Delete { context, presented: None };
-            let consistency = slot.reply_context.consistency;
+            let consistency = slot.request_context.consistency;
             let request = ClientRequest { id: None, key, timeout: None, consistency, command };
             self.call(number, part + pipeline::SECOND_STEP, request, turn.calls);
         }

@@ -11,13 +11,13 @@
 //! ```
 //!
 //! All sessions of a node share one [`Endpoint`]. It holds the clients' view of the cluster (which the host keeps up to
-//! date), the limits and the password.
+//! date), the limits and the password. Rights, errors and metrics come from the `service` module.
 //!
 //! | layer       | files                                                                                    |
 //! |-------------|------------------------------------------------------------------------------------------|
-//! | bytes       | `decode`, `reply`, `output`, `token`: request parsing and reply encoding                 |
-//! | one request | `pipeline`, `errors`, `render`, `options`: the state of a request, and its reply         |
-//! | connection  | `exchange`, using `client` and `endpoint`: in-flight requests and reply ordering         |
+//! | bytes       | `decode`, `reply`, `output`: request parsing and reply encoding                          |
+//! | one request | `pipeline`, `render`, `options`: the state of a request, and its reply                   |
+//! | connection  | `exchange`, using `client`, `endpoint` and `login`: in-flight requests, reply ordering   |
 //! | helpers     | `conditional`: replies to conditional writes; `contexts`: causal contexts; `glob`        |
 //! | commands    | `commands/`: one file of handlers per kind of command; `transaction`: rejects `MULTI`    |
 //! | dispatch    | `commands`: the table of `command` rows; `unsupported`: errors for all other commands    |
@@ -43,19 +43,19 @@ mod conditional;
 mod contexts;
 mod decode;
 mod endpoint;
-mod errors;
 mod exchange;
 mod glob;
+mod login;
 mod options;
 mod output;
 mod pipeline;
 mod render;
 mod reply;
 mod session;
-pub mod token;
 mod transaction;
 mod unsupported;
 
+pub use crate::service::token;
 pub use decode::{Bounds, Decoder, Malformed, Progress, Request};
 pub use endpoint::{Endpoint, SessionLimits};
 pub use exchange::{CallRequest, Close, CloseReason, ListingResult, ScanRequest, SessionCall};

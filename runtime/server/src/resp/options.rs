@@ -2,10 +2,11 @@
 
 use super::client::ConnectionLevels;
 use super::decode::Request;
-use super::token::Tokens;
+use crate::service::token::Tokens;
+use crate::service::{ServiceError, level};
 use quorate_core::io::input::Lifetime;
 use quorate_core::types::id::OperationId;
-use quorate_core::types::keyspace::{Consistency, Regional};
+use quorate_core::types::keyspace::Consistency;
 use quorate_core::types::time::Duration;
 use quorate_core::types::version::{CausalContext, Version};
 
@@ -45,18 +46,18 @@ pub(super) fn parse(request: &Request<'_>, from: usize, is_read: bool, tokens: &
                 options.meta = true;
                 consumed = 1;
             }
-            b"level" => set_level_once(&mut level, level_or_count(arg_at(1)?)?)?,
+            b"level" => set_level_once(&mut level, level::parse(arg_at(1)?)?)?,
             b"r" if is_read => set_level_once(&mut level, parse_replica_count(arg_at(1)?)?)?,
             b"w" if !is_read => set_level_once(&mut level, parse_replica_count(arg_at(1)?)?)?,
             b"timeout" => options.timeout = Some(timeout(arg_at(1)?)?),
             b"ctx" => {
                 let context = tokens.decode(request.arg(1), arg_at(1)?);
-                options.context = Some(context.map_err(|problem| format!("ERR {problem}"))?);
+                options.context = Some(context.map_err(ServiceError::from)?);
             }
             b"version" if !is_read => {
                 let value = (from > 2).then(|| request.arg(2));
                 let version = tokens.verify_retry_token(request.arg(1), arg_at(1)?, value);
-                options.retried_version = Some(version.map_err(|problem| format!("ERR {problem}"))?);
+                options.retried_version = Some(version.map_err(ServiceError::from)?);
             }
             b"id" if !is_read => {
                 arg_at(2)?;
@@ -101,39 +102,6 @@ fn set_level_once(level: &mut Option<Consistency>, value: Consistency) -> Result
     }
 }
 
-/// The named consistency levels.
-const LEVELS: [(&str, Consistency); 8] = [
-    ("one", Consistency::One),
-    ("two", Consistency::Two),
-    ("quorum", Consistency::Quorum),
-    ("all", Consistency::All),
-    ("linearizable", Consistency::Linearizable),
-    (Regional::LocalOne.name(), Consistency::Regional(Regional::LocalOne)),
-    (Regional::LocalQuorum.name(), Consistency::Regional(Regional::LocalQuorum)),
-    (Regional::EachQuorum.name(), Consistency::Regional(Regional::EachQuorum)),
-];
-
-/// Parses the name of a consistency level.
-fn parse_level_name(word: &[u8]) -> Result<Consistency, String> {
-    let named = LEVELS.iter().find(|(name, _)| word.eq_ignore_ascii_case(name.as_bytes()));
-    named.map(|(_, level)| *level).ok_or_else(|| {
-        let (shown, known) = (word.escape_ascii(), LEVELS.map(|(name, _)| name).join(", "));
-        format!("LEVEL '{shown}' is unknown; expected one of {known}")
-    })
-}
-
-/// The level name that selects the keyspace's default.
-const KEYSPACE: &str = "keyspace";
-
-/// Formats a level in the form in which a client can specify it.
-pub(super) fn level_name(level: Consistency) -> String {
-    let named = LEVELS.iter().find(|(_, known)| *known == level).map(|(name, _)| *name);
-    match level {
-        Consistency::Homes(count) | Consistency::Nodes(count) => count.to_string(),
-        _ => named.unwrap_or(KEYSPACE).to_owned(),
-    }
-}
-
 /// Parses the arguments of `Q.CONSISTENCY`: one level for both reads and writes, or `READ` and `WRITE` with a level
 /// each. A level may also be a number of replicas.
 ///
@@ -141,8 +109,8 @@ pub(super) fn level_name(level: Consistency) -> String {
 /// Returns an error line, like [`parse`].
 pub(super) fn levels(request: &Request<'_>, current: ConnectionLevels) -> Result<ConnectionLevels, String> {
     let level = |word: &[u8]| {
-        let is_keyspace = word.eq_ignore_ascii_case(KEYSPACE.as_bytes());
-        if is_keyspace { Ok(Consistency::Keyspace) } else { level_or_count(word) }
+        let is_keyspace = word.eq_ignore_ascii_case(level::KEYSPACE.as_bytes());
+        if is_keyspace { Ok(Consistency::Keyspace) } else { level::parse(word) }
     };
     if request.len() == 2 {
         let both = level(request.arg(1))?;
@@ -165,14 +133,8 @@ pub(super) fn levels(request: &Request<'_>, current: ConnectionLevels) -> Result
     Ok(levels)
 }
 
-/// Parses a level given by name or as a number of replicas.
-fn level_or_count(word: &[u8]) -> Result<Consistency, String> {
-    if number(word).is_some() { parse_replica_count(word) } else { parse_level_name(word) }
-}
-
 fn parse_replica_count(word: &[u8]) -> Result<Consistency, String> {
-    let count = number(word).and_then(|count| u8::try_from(count).ok()).filter(|&count| count > 0);
-    count.map(Consistency::Homes).ok_or_else(|| "LEVEL R and W must be a number of replicas from 1 to 255".to_owned())
+    Ok(level::replica_count(number(word).unwrap_or(0))?)
 }
 
 pub(super) fn timeout(word: &[u8]) -> Result<Duration, String> {
@@ -189,6 +151,7 @@ pub(super) fn number(word: &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
     use crate::resp::decode::{Bounds, Decoder};
+    use quorate_core::types::keyspace::Regional;
 
     fn tokens() -> Tokens {
         Tokens::of("test", None)

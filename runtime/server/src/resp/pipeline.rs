@@ -8,11 +8,10 @@
 //! an earlier one waits.
 
 use super::conditional::ConditionalReply;
-use super::errors::{self, ReplyContext};
-use crate::observe::metrics::Op;
+use crate::observe::metrics::{Api, Op};
+use crate::service::outcome::{self, RequestContext};
 use crate::view::Cluster;
 use bytes::Bytes;
-use quorate_console::failure_counts::{FailureKind, SIBLINGS_MANY};
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::types::id::Key;
 use quorate_core::types::keyspace::Consistency;
@@ -44,7 +43,7 @@ pub(super) struct Slot {
     pub(super) op: Op,
     /// The form of its reply.
     pub(super) shape: ReplyShape,
-    pub(super) reply_context: ReplyContext,
+    pub(super) request_context: RequestContext,
     /// The key of a single-key call that writes, or whose context is returned or remembered.
     pub(super) key: Option<Key>,
     /// The value that such a call writes; `None` for a delete.
@@ -123,14 +122,14 @@ impl ReplyShape {
 impl Slot {
     /// Creates a slot for a reply that is already encoded.
     pub(super) fn encoded(reply: Bytes) -> Self {
-        let (op, shape, reply_context) =
-            (Op::Get, ReplyShape::Joined, ReplyContext::new(None, Consistency::Keyspace, true));
+        let (op, shape, request_context) =
+            (Op::Get, ReplyShape::Joined, RequestContext::new(None, Consistency::Keyspace, true));
         let state = State::Encoded(reply);
         Self {
             state,
             op,
             shape,
-            reply_context,
+            request_context,
             key: None,
             value: None,
             started_micros: 0,
@@ -150,20 +149,7 @@ impl Slot {
     ) -> Option<Key> {
         let op = if part >= SECOND_STEP { Op::Del } else { self.op };
         let micros = now.monotonic.as_micros().saturating_sub(self.started_micros);
-        let result = errors::request_result(&response.outcome);
-        cluster.metrics.request_ended(op, self.reply_context.keyspace, self.reply_context.level(), result, micros);
-        if errors::is_quorum_failure(&response.outcome) {
-            cluster.metrics.quorum_short(op);
-        }
-        if let (Outcome::Values(values), true) = (&response.outcome, self.reply_context.has_siblings()) {
-            cluster.metrics.siblings.observe(values.count() as f64);
-            if values.count() >= SIBLINGS_MANY {
-                cluster.metrics.bad_ends.count(FailureKind::Crowded);
-            }
-        }
-        if response.superseded.is_some() {
-            cluster.metrics.superseded_writes.inc();
-        }
+        self.request_context.record(&cluster.metrics, (Api::Resp, op), &response, micros);
         match &mut self.state {
             State::Waiting => {
                 self.state = State::Answered(response, now.wall);
@@ -171,14 +157,14 @@ impl Slot {
             }
             State::Joining(join) => {
                 let part = part % SECOND_STEP;
-                let reply_context = || {
+                let request_context = || {
                     let view = cluster.view();
                     let keyspace = join.key(part).and_then(|key| view.keyspace(key.bytes()));
-                    ReplyContext::new(keyspace, self.reply_context.consistency, op == Op::Get)
+                    RequestContext::new(keyspace, self.request_context.consistency, op == Op::Get)
                 };
-                let is_failure = errors::is_failure(&response.outcome);
-                let message = || errors::error_line(&response, &reply_context(), || cluster.metrics.health());
-                let failure = is_failure.then(message).flatten();
+                let is_failure = outcome::is_failure(&response.outcome);
+                let message = || outcome::error(&response, &request_context(), || cluster.metrics.health());
+                let failure = is_failure.then(message).flatten().map(String::from);
                 join.on_response(part, response.outcome, failure)
             }
             State::Answered(..) | State::Encoded(_) => panic!("a call completes only once"),
@@ -197,7 +183,9 @@ impl Slot {
                 let key = self
                     .key
                     .as_ref()
-                    .filter(|_| if self.reply_context.has_siblings() { self.shape.reveals_value() } else { is_session })
+                    .filter(
+                        |_| if self.request_context.has_siblings() { self.shape.reveals_value() } else { is_session },
+                    )
                     .filter(|_| self.shape != ReplyShape::Held);
                 key.cloned()
             }
@@ -224,7 +212,7 @@ impl Slot {
         match &self.state {
             State::Waiting => 0,
             State::Encoded(bytes) => bytes.len(),
-            State::Answered(response, _) => errors::value_bytes(&response.outcome),
+            State::Answered(response, _) => outcome::value_bytes(&response.outcome),
             State::Joining(join) => join.value_bytes,
         }
     }

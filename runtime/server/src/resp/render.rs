@@ -2,11 +2,11 @@
 
 use super::conditional;
 use super::endpoint::{Endpoint, SessionLimits};
-use super::errors;
 use super::output::Output;
 use super::pipeline::{Join, JoinKind, Part, ReplyShape, Slot, State};
 use super::reply::{Protocol, Writer};
 use crate::observe::metrics::Op;
+use crate::service::{checks, outcome};
 use bytes::Bytes;
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::types::time::{Duration, WallTime};
@@ -14,36 +14,30 @@ use quorate_core::types::version::{ClockAhead, Hlc, Values, Version};
 
 /// Writes the reply of a finished slot.
 pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output: &mut Output) {
-    let Slot { state, shape, reply_context, key, value, op, .. } = slot;
+    let Slot { state, shape, request_context, key, value, op, .. } = slot;
     match state {
         State::Waiting => panic!("only finished slots are written"),
         State::Encoded(bytes) => output.append(bytes),
-        State::Answered(response, _) if errors::is_failure(&response.outcome) => {
-            let mut text =
-                errors::error_line(&response, &reply_context, || endpoint.cluster.metrics.health()).unwrap_or_default();
-            // A client that retries passes this token back to identify the retry as the same write.
-            if response.outcome == Outcome::Unknown
-                && !response.version.is_absent()
-                && let (Some(key), Op::Put | Op::Del) = (&key, op)
-            {
-                let name = endpoint.tokens.retry_token(key.bytes(), response.version, value.as_deref());
-                text.push_str(" version=");
-                text.push_str(&name);
+        State::Answered(response, _) if outcome::is_failure(&response.outcome) => {
+            let mut error = outcome::error(&response, &request_context, || endpoint.cluster.metrics.health())
+                .expect("a failure has an error");
+            if let (Some(key), Op::Put | Op::Del) = (&key, op) {
+                error.retry_token = outcome::retry_token(&endpoint.tokens, &response, key.bytes(), value.as_deref());
             }
-            Writer::new(output.tail(), protocol).error(text);
+            Writer::new(output.tail(), protocol).error(error);
         }
         State::Answered(response, at) => {
             let token = || {
                 let key = key.as_ref().expect("a reply with a context token belongs to a single key");
                 endpoint.tokens.encode(key.bytes(), &response.context)
             };
-            let at = reply_context.has_timestamps().then_some(at);
+            let at = request_context.has_timestamps().then_some(at);
             match shape {
                 ReplyShape::ReadMeta | ReplyShape::WriteMeta => {
                     let (context, is_read) = (token(), shape == ReplyShape::ReadMeta);
                     // Report the level that was achieved. If fallback replicas were used, that is not the requested
                     // one.
-                    let level = if response.hints > 0 { "sloppy".to_owned() } else { reply_context.level_text() };
+                    let level = if response.hints > 0 { "sloppy".to_owned() } else { request_context.level_text() };
                     MetaReply { response, at, context, level }.write(is_read, protocol, endpoint, output);
                 }
                 ReplyShape::Held => write_local_summary(&response, at, &mut Writer::new(output.tail(), protocol)),
@@ -138,7 +132,7 @@ fn write_local_summary(response: &ClientResponse, at: Option<WallTime>, writer: 
     writer.bulk(b"version");
     writer.bulk(version.to_string().as_bytes());
     let numbers =
-        [("values", Some(count as i64)), ("bytes", Some(errors::value_bytes(outcome) as i64)), ("age_ms", age)];
+        [("values", Some(count as i64)), ("bytes", Some(outcome::value_bytes(outcome) as i64)), ("age_ms", age)];
     for (field, number) in numbers.into_iter().filter_map(|(field, number)| Some((field, number?))) {
         writer.bulk(field.as_bytes());
         writer.integer(number);
@@ -188,14 +182,11 @@ fn write_joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: 
     match join.kind {
         JoinKind::Store => writer.ok(),
         JoinKind::Count | JoinKind::Delete => writer.integer(join.success_count() as i64),
-        // A single reply must stay well below the output limit, so that the client has time to read it.
-        JoinKind::Values if join.value_bytes > limits.output_bytes_max / 4 * 3 => {
-            let (bytes, bytes_max) = (join.value_bytes, limits.output_bytes_max / 4 * 3);
-            writer.error(format_args!(
-                "ERR the values total {bytes} bytes, but one reply can hold at most {bytes_max}; request fewer keys"
-            ));
-        }
         JoinKind::Values => {
+            // A single reply must stay well below the output limit, so that the client has time to read it.
+            if let Err(error) = checks::batch_reply_size(join.value_bytes, limits.output_bytes_max / 4 * 3) {
+                return writer.error(error);
+            }
             writer.array(join.parts.len());
             for part in join.parts {
                 let value = match part {

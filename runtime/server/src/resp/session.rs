@@ -11,19 +11,25 @@
 //!
 //! State: the request being received and when it started. Accepted requests belong to the `Exchange`.
 
+use super::client::Client;
 use super::command::{Action, Command};
 use super::commands;
 use super::decode::{Bounds, Decoder, Malformed, Progress, Request, SLICE_SHARE};
 use super::endpoint::{Endpoint, SessionLimits};
 use super::exchange::{CallContext, Close, CloseReason, Exchange, ListingResult, SessionCall};
+use super::login::Authentication;
 use super::output::Output;
 use super::transaction;
 use super::unsupported;
+use crate::security::{Remote, Right, Security};
+use crate::service::ServiceError;
 use bytes::{Buf, BytesMut};
 use quorate_core::io::effect::ClientResponse;
 use quorate_core::types::time::{Duration, Instant, Now};
 use std::mem;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Context;
 
 /// Size of the read buffer while requests are small.
 const READ_BUFFER_BYTES: usize = 16 << 10;
@@ -57,8 +63,22 @@ impl Session {
     /// Creates the session of a newly accepted connection. `connection` is the host's id for it, and `peer` is its
     /// address as text.
     pub fn new(endpoint: Rc<Endpoint>, connection: u64, peer: String, now: Now) -> Self {
+        let security = Security::with_password(endpoint.password.clone());
+        Self::with_security(endpoint, (security, Remote::default()), connection, peer, now)
+    }
+
+    /// Like [`Self::new`], with the node's users in place of the endpoint's password. The host must also call
+    /// [`Self::poll_login`].
+    pub(crate) fn with_security(
+        endpoint: Rc<Endpoint>,
+        (security, remote): (Arc<Security>, Remote),
+        connection: u64,
+        peer: String,
+        now: Now,
+    ) -> Self {
+        let (auth, client) = (Authentication::new(security, remote), Client::new(connection, peer, now.monotonic));
         Self {
-            exchange: Exchange::new(endpoint, connection, peer, now),
+            exchange: Exchange::new(endpoint, auth, client),
             input: BytesMut::new(),
             input_allocated: 0,
             bytes_wanted: 1,
@@ -131,7 +151,13 @@ impl Session {
         let mut consumed = 0;
         let mut has_accepted = false;
         self.is_blocked = false;
+        self.exchange.auth.refresh();
         while self.exchange.close == Close::No {
+            // The result of a login determines the limits of the next request, so do not even parse it yet.
+            if self.exchange.auth.is_pending() {
+                (self.is_blocked, self.bytes_wanted) = (true, 1);
+                break;
+            }
             let progress = decoder.step(&input[consumed..], self.bounds());
             let frame_bytes = match progress {
                 Ok(Progress::Complete { frame_bytes }) => frame_bytes,
@@ -195,6 +221,17 @@ impl Session {
         self.decoder = decoder;
     }
 
+    /// Returns whether a login is waiting for [`Self::poll_login`].
+    pub(crate) fn has_pending_login(&self) -> bool {
+        self.exchange.auth.is_pending()
+    }
+
+    /// Makes progress on a pending login. Returns true once it has been answered, so that [`Self::advance`] can go on.
+    pub(crate) fn poll_login(&mut self, cx: &mut Context<'_>) -> bool {
+        let result = self.exchange.auth.poll(cx);
+        result.map(|result| commands::finish_login(&mut self.exchange, result)).is_some()
+    }
+
     /// Completes a call with the node's response, and may append follow-up calls. Must be called once per call.
     pub fn complete(&mut self, now: Now, sequence: u64, response: ClientResponse, calls: &mut Vec<SessionCall>) {
         self.exchange.complete(&mut CallContext { now, calls }, sequence, response);
@@ -215,7 +252,13 @@ impl Session {
         if self.exchange.close != Close::No {
             return self.check_closing_timeout(now);
         }
-        let Exchange { output, client, .. } = &self.exchange;
+        self.exchange.auth.refresh();
+        if let Err(error) = self.exchange.auth.check_connection() {
+            self.exchange.error(error);
+            self.exchange.close = Close::AfterOutput;
+            return;
+        }
+        let Exchange { output, auth, .. } = &self.exchange;
         let limits = self.exchange.limits();
         // Extend the timeout by the time that the bytes received so far would take at the minimum rate.
         let received = (self.input.len() + self.decoder.skipped()) as u64;
@@ -230,7 +273,7 @@ impl Session {
         let is_unread = self.stalled_since.is_some_and(|(since, _)| now.since(since) > limits.patience);
         let reason = if is_unread {
             CloseReason::OutputFull
-        } else if !client.is_authenticated && now.since(self.connected_at) > limits.patience {
+        } else if auth.user().is_none() && now.since(self.connected_at) > limits.patience {
             CloseReason::AuthenticationTimeout
         } else if is_stuck {
             CloseReason::RequestTimeout
@@ -274,7 +317,7 @@ impl Session {
 
     fn bounds(&self) -> Bounds {
         let SessionLimits { frame_bytes_max, args_max, .. } = self.exchange.limits();
-        if self.exchange.client.is_authenticated {
+        if self.exchange.auth.user().is_some() {
             return Bounds { frame_bytes_max, args_max, skip_bytes_max: SessionLimits::SKIP_BYTES_MAX };
         }
         Bounds {
@@ -303,7 +346,7 @@ impl Session {
         match command.action {
             // A command that changes the connection must wait for all earlier requests.
             Action::Connection(_) | Action::Handshake(_) => self.exchange.can_accept(true),
-            Action::Immediate(_) => self.exchange.can_accept(false),
+            Action::Immediate(_) | Action::Admin(_) => self.exchange.can_accept(false),
             Action::Read(_) | Action::Write(_) | Action::ReadThenWrite(_) => {
                 let Some(access) = command.access(request).filter(|_| command.accepts_arg_count(request.len())) else {
                     // The request is invalid and will only produce an error reply.
@@ -327,8 +370,8 @@ fn execute(
     }
     exchange.client.begin_request();
     let is_handshake = command.is_some_and(|command| matches!(command.action, Action::Handshake(_)));
-    if !exchange.client.is_authenticated && !is_handshake {
-        return exchange.error("NOAUTH Authentication required.");
+    if exchange.auth.user().is_none() && !is_handshake {
+        return exchange.error(exchange.auth.missing_login());
     }
     let concerns_transaction = exchange.client.is_in_refused_transaction || command.is_none();
     if concerns_transaction && transaction::refuse(exchange, request.arg(0)) {
@@ -338,15 +381,31 @@ fn execute(
     if !command.accepts_arg_count(request.len()) {
         return exchange.error(format_args!("ERR wrong number of arguments for '{}' command", command.name));
     }
+    if let Err(error) = authorize(exchange, command, request) {
+        return exchange.error(error);
+    }
     match command.action {
         Action::Read(handle) | Action::Write(handle) | Action::ReadThenWrite(handle) => {
             if let Err(text) = handle(exchange, turn, request) {
                 exchange.error(text);
             }
         }
-        Action::Immediate(handle) | Action::Connection(handle) | Action::Handshake(handle) => {
+        Action::Immediate(handle) | Action::Admin(handle) | Action::Connection(handle) | Action::Handshake(handle) => {
             handle(exchange, turn, request);
         }
+    }
+}
+
+/// Checks the rights that the command table demands, for all keys before any is accessed.
+fn authorize(exchange: &Exchange, command: &Command, request: &Request<'_>) -> Result<(), ServiceError> {
+    let mut keys = command.key_positions(request.len()).map(|position| request.arg(position));
+    match command.action {
+        Action::Read(_) => keys.try_for_each(|key| exchange.auth.authorize(Right::Read(key))),
+        Action::Write(_) | Action::ReadThenWrite(_) => {
+            keys.try_for_each(|key| exchange.auth.authorize(Right::Write(key)))
+        }
+        Action::Admin(_) => exchange.auth.authorize(Right::Admin),
+        Action::Immediate(_) | Action::Connection(_) | Action::Handshake(_) => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@
 //! [`Cluster::set_stats`]. Endpoints read it to find a key's replicas, the reachable members and the state of this
 //! node. It lives in an `Rc` on the node's thread, contains no protocol code and makes no decisions.
 
+mod host_names;
 mod member_changes;
 mod node_state;
 mod topology;
@@ -12,6 +13,7 @@ pub use topology::{ClusterView, KeyPlacement, MemberView};
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorate_core::IdentityStatus;
@@ -52,6 +54,8 @@ pub struct Cluster {
     standing: watch::Sender<IdentityStatus>,
     /// Signals that the operator has asked this node to rejoin as a new incarnation.
     rejoin_requested: Notify,
+    /// The addresses of the host names in the members' client addresses.
+    resolved: RefCell<BTreeMap<String, IpAddr>>,
     partitions: Cell<PartitionHealth>,
     stats: Cell<NodeStats>,
     /// Publishes the view to other threads.
@@ -73,6 +77,7 @@ impl Cluster {
             pending_joins: RefCell::default(),
             standing: watch::Sender::new(IdentityStatus::Starting),
             rejoin_requested: Notify::new(),
+            resolved: RefCell::default(),
             partitions: Cell::default(),
             stats: Cell::default(),
             metrics,

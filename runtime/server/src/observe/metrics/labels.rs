@@ -18,6 +18,26 @@ macro_rules! labelled {
     };
 }
 
+/// The protocol of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Api {
+    Resp,
+    Http,
+    Grpc,
+}
+
+impl Api {
+    pub(super) const COUNT: usize = 3;
+
+    pub(super) fn label(self) -> &'static str {
+        match self {
+            Self::Resp => "resp",
+            Self::Http => "http",
+            Self::Grpc => "grpc",
+        }
+    }
+}
+
 labelled! {
     /// The operation of a client request.
     Op {

@@ -10,13 +10,16 @@
 //! | `members` | peer state and cluster health |
 //! | `replicas` | requests sent to other replicas on behalf of clients |
 //! | `background` | gossip, hinted handoff, anti-entropy and rebalancing |
+//! | `text_format` | the Prometheus text format, for clients that do not ask for OpenMetrics |
 
 mod background;
 mod labels;
 mod members;
 mod replicas;
 mod requests;
+mod text_format;
 
+pub(crate) use labels::Api;
 pub use labels::{
     Direction, DropReason, Level, MerkleResult, NodeState, Op, PeerChange, ReplicaOp, ReplicaResult, RequestResult,
     StallCause,
@@ -27,6 +30,7 @@ pub use replicas::ReplicaStats;
 use crate::observe::epoch_history::EpochHistory;
 use crate::observe::health::{Health, ReplicationStatus};
 use crate::observe::load::Load;
+use crate::security::SecurityMetrics;
 use labels::{
     ApiLabel, CauseLabel, DirectionLabel, DurationLabels, GossipLabels, HealthLabel, KindLabel, OpLabel, PeerLabel,
     PeerStateLabels, ReasonLabel, ReplicaLabels, RequestLabels, ResultLabel, StateLabel, ToLabel,
@@ -47,8 +51,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
-
-const API: &str = "resp";
 
 /// Buckets for client requests, from 0.1 ms (an in-memory hit) to 10 s (the longest reasonable wait).
 const REQUEST_SECONDS: [f64; 16] =
@@ -82,6 +84,9 @@ macro_rules! metrics {
             not_serving: Mutex<Option<NotServing>>,
             /// The settings that should be equal on all members, for `/v1/status`. They change only with a restart.
             pub(crate) shared_settings: OnceLock<BTreeMap<String, String>>,
+            pub(crate) security: SecurityMetrics,
+            /// Why each member was last refused, or what its authentication lacks.
+            peer_auth_problems: Mutex<Vec<String>>,
             /// The active storage alarms.
             pub troubles: Alarms,
             /// The request load of the last minute.
@@ -104,6 +109,8 @@ macro_rules! metrics {
                     registry.register($name, $help, $field.clone());
                 )+
                 Self {
+                    security: SecurityMetrics::register(&mut registry),
+                    peer_auth_problems: Mutex::default(),
                     registry,
                     cells: RequestSeries::default(),
                     state_now: AtomicU8::new(NodeState::Starting as u8),
@@ -257,14 +264,19 @@ impl Metrics {
         }
     }
 
-    /// Records that a client connected.
-    pub fn on_client_connected(&self) {
-        self.clients.get_or_create(&ApiLabel { api: API }).inc();
+    /// Returns the number of open connections of one protocol.
+    pub(crate) fn connections(&self, api: Api) -> Gauge {
+        self.clients.get_or_create(&ApiLabel { api: api.label() }).clone()
     }
 
-    /// Records that a client disconnected.
+    /// Records that a RESP client connected.
+    pub fn on_client_connected(&self) {
+        self.connections(Api::Resp).inc();
+    }
+
+    /// Records that a RESP client disconnected.
     pub fn on_client_disconnected(&self) {
-        self.clients.get_or_create(&ApiLabel { api: API }).dec();
+        self.connections(Api::Resp).dec();
     }
 
     /// Sets the free and total disk space.
@@ -281,9 +293,9 @@ impl Metrics {
         Space { free_bytes, total_bytes }
     }
 
-    /// Returns the number of connected clients.
+    /// Returns the number of connected RESP clients.
     pub fn clients_connected(&self) -> i64 {
-        self.clients.get_or_create(&ApiLabel { api: API }).get()
+        self.connections(Api::Resp).get()
     }
 
     /// Sets the node's membership state.
@@ -341,6 +353,19 @@ impl Metrics {
         self.clock_doubt.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    pub(crate) fn set_peer_auth_problems(&self, problems: Vec<String>) {
+        *self.peer_auth_problems.lock().unwrap_or_else(PoisonError::into_inner) = problems;
+    }
+
+    pub(crate) fn peer_auth_problems(&self) -> Vec<String> {
+        self.peer_auth_problems.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Encodes all metrics in the Prometheus text format, version 0.0.4.
+    pub(crate) fn encode_as_prometheus_text(&self) -> String {
+        text_format::from_open_metrics(&self.encode())
+    }
+
     /// Encodes all metrics as OpenMetrics text.
     pub fn encode(&self) -> String {
         for kind in AlarmKind::ALL {
@@ -367,7 +392,7 @@ mod tests {
         let member = |name: &str| MemberHealth { name: name.to_owned(), ..MemberHealth::default() };
         metrics.set_health(Health { members: vec![member("n2"), member("n3")], ..Health::default() });
         let series = |text: String| text.lines().filter(|line| !line.starts_with('#')).count();
-        assert!(series(metrics.encode()) < 130, "too many series on an idle node");
+        assert!(series(metrics.encode()) < 135, "too many series on an idle node");
         for &op in Op::ALL {
             for &level in Level::ALL {
                 for &result in RequestResult::ALL {
@@ -376,7 +401,7 @@ mod tests {
             }
         }
         let all = series(metrics.encode());
-        assert!(all < 880, "{all} series with every label in use");
+        assert!(all < 885, "{all} series with every label in use");
     }
 
     #[test]

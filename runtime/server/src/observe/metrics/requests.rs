@@ -4,7 +4,7 @@
 //! therefore exports few series, and a busy one pays two atomic additions per request.
 
 use super::labels::{DurationLabels, OpLabel, RequestLabels};
-use super::{API, Level, Metrics, Op, RequestResult};
+use super::{Api, Level, Metrics, Op, RequestResult};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 use quorate_console::failure_counts::{FailureKind, SLOW_MICROS};
@@ -24,8 +24,8 @@ pub(super) struct RequestSeries {
 
 impl Default for RequestSeries {
     fn default() -> Self {
-        let requests_max = Op::ALL.len() * Level::ALL.len() * RequestResult::ALL.len();
-        let durations_max = Op::ALL.len() * Level::ALL.len() * (LABELLED_KEYSPACES_MAX + 2);
+        let requests_max = Api::COUNT * Op::ALL.len() * Level::ALL.len() * RequestResult::ALL.len();
+        let durations_max = Api::COUNT * Op::ALL.len() * Level::ALL.len() * (LABELLED_KEYSPACES_MAX + 2);
         Self {
             requests: std::iter::repeat_with(OnceLock::new).take(requests_max).collect(),
             durations: std::iter::repeat_with(OnceLock::new).take(durations_max).collect(),
@@ -42,9 +42,21 @@ impl Metrics {
         let _ = self.cells.keyspaces.set(keyspaces.iter().map(labels_of).collect());
     }
 
-    /// Counts one completed request. `keyspace` is the index of its keyspace, or `None` for a multi-key request.
+    /// Counts one completed RESP request. `keyspace` is the index of its keyspace, or `None` for a multi-key request.
     pub fn request_ended(&self, op: Op, keyspace: Option<usize>, level: Level, result: RequestResult, micros: u64) {
-        let row = op as usize * Level::ALL.len() + level as usize;
+        self.record_request((Api::Resp, op), keyspace, level, result, micros);
+    }
+
+    /// Like [`Self::request_ended`], for any protocol.
+    pub(crate) fn record_request(
+        &self,
+        (api, op): (Api, Op),
+        keyspace: Option<usize>,
+        level: Level,
+        result: RequestResult,
+        micros: u64,
+    ) {
+        let row = (api as usize * Op::ALL.len() + op as usize) * Level::ALL.len() + level as usize;
         let column = keyspace.map_or(0, |number| number.min(LABELLED_KEYSPACES_MAX) + 1);
         let duration_cell = &self.cells.durations[row * (LABELLED_KEYSPACES_MAX + 2) + column];
         let histogram = duration_cell.get_or_init(|| {
@@ -54,13 +66,14 @@ impl Metrics {
                 Some(_) => (String::new(), "others"),
                 None => (String::new(), "several"),
             };
-            let labels = DurationLabels { api: API, op: op.label(), keyspace, mode, level: level.label() };
+            let labels = DurationLabels { api: api.label(), op: op.label(), keyspace, mode, level: level.label() };
             self.durations.get_or_create(&labels).clone()
         });
         histogram.observe(micros as f64 / 1e6);
         let cell = &self.cells.requests[row * RequestResult::ALL.len() + result as usize];
         let counter = cell.get_or_init(|| {
-            let labels = RequestLabels { api: API, op: op.label(), level: level.label(), result: result.label() };
+            let labels =
+                RequestLabels { api: api.label(), op: op.label(), level: level.label(), result: result.label() };
             self.requests.get_or_create(&labels).clone()
         });
         counter.inc();

@@ -3,6 +3,9 @@
 //! Every node can coordinate requests for every key, so this is only advice that saves clients a hop. The first
 //! reachable replica of each slot is reported as its master. When a node fails, its clients are directed elsewhere the
 //! next time they refresh the topology.
+//!
+//! In Redis, a node is either a master or a replica of one master. Each member is therefore reported as a shard of its
+//! own, and never as a replica. `Q.EXPLAIN` lists the replicas of a key.
 
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
@@ -10,8 +13,8 @@ use crate::resp::options::number;
 use crate::resp::reply::Writer;
 use crate::view::Cluster;
 use quorate_core::cluster::placement::{SLOTS, slot};
-use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::net::IpAddr;
 use std::rc::Rc;
 
 /// Handles `CLUSTER`.
@@ -66,46 +69,47 @@ pub(super) fn cluster(exchange: &mut Exchange, _: &mut CallContext<'_>, request:
     }
 }
 
-/// Returns the runs of slots that have the same replicas in the same order, with reachable replicas first.
-fn ranges(cluster: &Cluster) -> Vec<(u16, u16, Vec<usize>)> {
-    let mut ranges: Vec<(u16, u16, Vec<usize>)> = Vec::new();
+/// Returns the runs of slots that have the same master, each with that member's index.
+fn ranges(cluster: &Cluster) -> Vec<(u16, u16, usize)> {
+    let mut ranges: Vec<(u16, u16, usize)> = Vec::new();
     let view = cluster.view();
-    for (first, last, mut replicas) in view.slot_ranges() {
-        // The sort is stable, so reachable and unreachable replicas each keep their preference order.
-        replicas.sort_by_key(|&replica| !cluster.is_reachable(view.members()[replica].id));
+    for (first, last, replicas) in view.slot_ranges() {
+        let reachable = replicas.iter().find(|&&replica| cluster.is_reachable(view.members()[replica].id));
+        let master = *reachable.unwrap_or(&replicas[0]);
         match ranges.last_mut() {
-            Some(before) if before.2 == replicas => before.1 = last,
-            Some(_) | None => ranges.push((first, last, replicas)),
+            Some(before) if before.2 == master => before.1 = last,
+            Some(_) | None => ranges.push((first, last, master)),
         }
     }
     ranges
 }
 
+/// Returns the runs of slots of each member.
+fn ranges_by_member(cluster: &Cluster) -> Vec<Vec<(u16, u16)>> {
+    let mut mastered = vec![Vec::new(); cluster.view().members().len()];
+    ranges(cluster).into_iter().for_each(|(first, last, master)| mastered[master].push((first, last)));
+    mastered
+}
+
 fn write_slots(writer: &mut Writer<'_>, cluster: &Cluster) {
     let (view, ranges) = (cluster.view(), ranges(cluster));
     writer.array(ranges.len());
-    for (first, last, replicas) in ranges {
-        writer.array(2 + replicas.len());
+    for (first, last, master) in ranges {
+        let member = &view.members()[master];
+        writer.array(3);
         writer.integer(i64::from(first));
         writer.integer(i64::from(last));
-        for replica in replicas {
-            let member = &view.members()[replica];
-            writer.array(3);
-            writer.bulk(member.host.as_bytes());
-            writer.integer(i64::from(member.port));
-            writer.bulk(view.hex_id(replica).as_bytes());
-        }
+        writer.array(3);
+        writer.bulk(member.host.as_bytes());
+        writer.integer(i64::from(member.port));
+        writer.bulk(view.hex_id(master).as_bytes());
     }
 }
 
 fn write_shards(writer: &mut Writer<'_>, cluster: &Cluster) {
     let view = cluster.view();
-    let mut shards: BTreeMap<Vec<usize>, Vec<(u16, u16)>> = BTreeMap::new();
-    for (first, last, replicas) in ranges(cluster) {
-        shards.entry(replicas).or_default().push((first, last));
-    }
-    writer.array(shards.len());
-    for (replicas, slots) in shards {
+    writer.array(view.members().len());
+    for (index, (member, slots)) in view.members().iter().zip(ranges_by_member(cluster)).enumerate() {
         writer.map(2);
         writer.bulk(b"slots");
         writer.array(slots.len() * 2);
@@ -113,40 +117,31 @@ fn write_shards(writer: &mut Writer<'_>, cluster: &Cluster) {
             writer.integer(i64::from(first));
             writer.integer(i64::from(last));
         }
+        let is_name = member.host.parse::<IpAddr>().is_err();
+        let ip = cluster.ip_of(&member.host).map(|ip| ip.to_string()).unwrap_or_default();
         writer.bulk(b"nodes");
-        writer.array(replicas.len());
-        for (rank, &replica) in replicas.iter().enumerate() {
-            let member = &view.members()[replica];
-            writer.map(7);
-            writer.bulk(b"id");
-            writer.bulk(view.hex_id(replica).as_bytes());
-            writer.bulk(b"port");
-            writer.integer(i64::from(member.port));
-            writer.bulk(b"ip");
-            writer.bulk(member.host.as_bytes());
-            writer.bulk(b"endpoint");
-            writer.bulk(member.host.as_bytes());
-            writer.bulk(b"role");
-            writer.bulk(if rank == 0 { b"master" } else { b"replica" });
-            writer.bulk(b"replication-offset");
-            writer.integer(0);
-            writer.bulk(b"health");
-            writer.bulk(if cluster.is_reachable(member.id) { b"online" } else { b"fail" });
+        writer.array(1);
+        writer.map(7 + usize::from(is_name));
+        writer.bulk(b"id");
+        writer.bulk(view.hex_id(index).as_bytes());
+        writer.bulk(b"port");
+        writer.integer(i64::from(member.port));
+        let names = [("ip", ip.as_str()), ("endpoint", &member.host)].into_iter();
+        for (field, value) in names.chain(is_name.then_some(("hostname", &*member.host))).chain([("role", "master")]) {
+            writer.bulk(field.as_bytes());
+            writer.bulk(value.as_bytes());
         }
+        writer.bulk(b"replication-offset");
+        writer.integer(0);
+        writer.bulk(b"health");
+        writer.bulk(if cluster.is_reachable(member.id) { b"online" } else { b"fail" });
     }
 }
 
-/// Returns the `CLUSTER NODES` text, one line per member. Every member is a master, of the slots for which it is the
-/// first replica.
+/// Returns the `CLUSTER NODES` text, one line per member.
 fn nodes(cluster: &Cluster) -> String {
     let view = cluster.view();
-    let mut mastered: Vec<Vec<(u16, u16)>> = vec![Vec::new(); view.members().len()];
-    for (first, last, replicas) in ranges(cluster) {
-        match mastered[replicas[0]].last_mut() {
-            Some(before) if before.1 + 1 == first => before.1 = last,
-            Some(_) | None => mastered[replicas[0]].push((first, last)),
-        }
-    }
+    let mastered = ranges_by_member(cluster);
     let mut text = String::new();
     for (index, member) in view.members().iter().enumerate() {
         let flags = match (index == view.me(), cluster.is_reachable(member.id)) {

@@ -1,16 +1,17 @@
 //! Atomic read-modify-write commands, which only chain keyspaces support: conditional `SET`, counters and
 //! compare-and-set.
 
-use super::single_key::{SingleKeyCommand, key};
+use super::single_key::SingleKeyCommand;
 use crate::observe::metrics::Op;
 use crate::resp::conditional::ConditionalReply;
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::options::{self, Options};
 use crate::resp::pipeline::ReplyShape;
+use crate::security::Right;
+use crate::service::checks::{key, version};
 use quorate_core::io::input::Command;
 use quorate_core::types::chain_update::{Attempt, Condition, Edit, parse_integer};
-use quorate_core::types::version::Version;
 
 fn send(
     exchange: &mut Exchange,
@@ -29,6 +30,8 @@ fn send_with_options(
     (when, then, reply_kind): (Condition, Edit, ConditionalReply),
     options: Options,
 ) -> Result<(), String> {
+    // The result reveals the value, so the right to write, which the caller has checked, is not enough.
+    exchange.auth.authorize(Right::Read(request.arg(1)))?;
     let op = if then == Edit::Delete { Op::Del } else { Op::Put };
     let command = Command::Attempt(Attempt { when, then, tells: reply_kind.needs_value() });
     SingleKeyCommand { op, shape: ReplyShape::Attempt(reply_kind), key: key(request.own(1))?, command }
@@ -113,11 +116,6 @@ pub(super) fn delex(exchange: &mut Exchange, turn: &mut CallContext<'_>, request
         _ => return Err("ERR syntax error: DELEX key [IFEQ value | VERSION v]".to_owned()),
     };
     send(exchange, turn, request, (when, Edit::Delete), ConditionalReply::Flag)
-}
-
-fn version(text: &[u8]) -> Result<Version, String> {
-    let version = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
-    version.ok_or_else(|| "ERR invalid VERSION; pass a version returned by Q.VERSION".to_owned())
 }
 
 /// Handles `Q.CAS`, whose arguments are the key, the expected state and the new value.

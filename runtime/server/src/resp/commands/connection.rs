@@ -4,8 +4,11 @@ use crate::resp::client::ConnectionLevels;
 use crate::resp::contexts::ContextCache;
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Close, Exchange};
+use crate::resp::login::{LoginCommand, LoginResult};
 use crate::resp::options;
 use crate::resp::reply::{Protocol, REDIS_VERSION};
+use crate::security::Credentials;
+use crate::service::level;
 
 /// Handles `HELLO`.
 pub(super) fn hello(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
@@ -15,13 +18,11 @@ pub(super) fn hello(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &
         Some(b"3") => Protocol::Resp3,
         Some(_) => return exchange.error("NOPROTO unsupported protocol version"),
     };
-    let (mut at, mut name) = (2, None);
+    let (mut at, mut name, mut credentials) = (2, None, None);
     while let Some(option) = request.arg_if(at) {
         match (&option.to_ascii_lowercase()[..], request.arg_if(at + 1), request.arg_if(at + 2)) {
             (b"auth", Some(user), Some(password)) => {
-                if let Err(text) = check_password(exchange, user, password) {
-                    return exchange.error(text);
-                }
+                credentials = Some(Credentials::new(user, password));
                 at += 3;
             }
             (b"setname", Some(requested_name), _) => {
@@ -32,7 +33,14 @@ pub(super) fn hello(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &
             _ => return exchange.error(format_args!("ERR syntax error in HELLO option '{}'", option.escape_ascii())),
         }
     }
-    if !exchange.client.is_authenticated {
+    match credentials {
+        Some(credentials) => log_in(exchange, LoginCommand::Hello { protocol, name }, credentials),
+        None => finish_hello(exchange, protocol, name),
+    }
+}
+
+fn finish_hello(exchange: &mut Exchange, protocol: Protocol, name: Option<String>) {
+    if exchange.auth.user().is_none() {
         return exchange.error(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
              <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
@@ -65,26 +73,43 @@ pub(super) fn hello(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &
 
 /// Handles `AUTH`.
 pub(super) fn auth(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    let checked = match request.len() {
-        2 => check_password(exchange, b"default", request.arg(1)),
-        3 => check_password(exchange, request.arg(1), request.arg(2)),
-        _ => Err("ERR wrong number of arguments for 'auth' command"),
-    };
-    match checked {
-        Ok(()) => exchange.reply(|writer| writer.ok()),
-        Err(text) => exchange.error(text),
+    match request.len() {
+        2 => log_in(exchange, LoginCommand::Auth, Credentials::new(b"default", request.arg(1))),
+        3 => log_in(exchange, LoginCommand::Auth, Credentials::new(request.arg(1), request.arg(2))),
+        _ => exchange.error("ERR wrong number of arguments for 'auth' command"),
     }
 }
 
-fn check_password(exchange: &mut Exchange, user: &[u8], password: &[u8]) -> Result<(), &'static str> {
-    match &exchange.endpoint.password {
-        None => Err("ERR AUTH called without any password configured for the default user: see auth.password_file"),
-        Some(secret) if user == b"default" && secret.matches(password) => {
-            exchange.client.is_authenticated = true;
-            Ok(())
-        }
-        Some(_) => Err("WRONGPASS invalid username-password pair or user is disabled."),
+fn log_in(exchange: &mut Exchange, command: LoginCommand, credentials: Credentials) {
+    if exchange.auth.is_open() {
+        return exchange
+            .error("ERR AUTH called without any password configured for the default user: see auth.password_file");
     }
+    if let Some(result) = exchange.auth.start(command, credentials) {
+        finish_login(exchange, result);
+    }
+}
+
+/// Replies to the command that started a login.
+pub(in crate::resp) fn finish_login(exchange: &mut Exchange, result: LoginResult) {
+    match result {
+        (_, Err(error)) => exchange.error(error),
+        (LoginCommand::Auth, Ok(())) => exchange.reply(|writer| writer.ok()),
+        (LoginCommand::Hello { protocol, name }, Ok(())) => finish_hello(exchange, protocol, name),
+    }
+}
+
+/// Handles `ACL`.
+pub(super) fn acl(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
+    if request.len() != 2 || !request.arg(1).eq_ignore_ascii_case(b"whoami") {
+        return exchange.error("ERR only ACL WHOAMI is supported; users are defined in auth.users_file");
+    }
+    let name = user_name(exchange);
+    exchange.reply(|writer| writer.bulk(name.as_bytes()));
+}
+
+fn user_name(exchange: &Exchange) -> String {
+    exchange.auth.user().map(|user| user.name.clone()).unwrap_or_default()
 }
 
 /// Handles `QUIT`.
@@ -95,8 +120,8 @@ pub(super) fn quit(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request
 
 /// Handles `RESET`.
 pub(super) fn reset(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
-    let has_no_password = exchange.endpoint.password.is_none();
-    exchange.client.reset(has_no_password);
+    exchange.client.reset();
+    exchange.auth.reset();
     exchange.contexts = ContextCache::default();
     exchange.reply(|writer| writer.simple("RESET"));
 }
@@ -123,7 +148,7 @@ pub(super) fn client(exchange: &mut Exchange, turn: &mut CallContext<'_>, reques
         (b"setinfo", 4) => set_info(exchange, request),
         (b"info", 2) | (b"list", _) => {
             // A session knows nothing about other connections, so the list has one line.
-            let line = exchange.client.info_line(turn.now);
+            let line = exchange.client.info_line(turn.now, &user_name(exchange));
             exchange.reply(|writer| writer.text(&line));
         }
         (b"no-evict" | b"no-touch", 3) => exchange.reply(|writer| writer.ok()),
@@ -149,7 +174,7 @@ pub(super) fn consistency(exchange: &mut Exchange, _: &mut CallContext<'_>, requ
         writer.map(2);
         for (field, level) in [("read", read), ("write", write)] {
             writer.bulk(field.as_bytes());
-            writer.bulk(options::level_name(level).as_bytes());
+            writer.bulk(level::name(level).as_bytes());
         }
     });
 }

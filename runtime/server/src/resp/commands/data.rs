@@ -1,14 +1,15 @@
 //! Handlers for the key commands: translate their arguments into requests to the node.
 
 use super::conditional;
-use super::single_key::{SingleKeyCommand, key, read};
+use super::single_key::{SingleKeyCommand, read};
 use super::ttl::{self, SetOptions};
 use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
-use crate::resp::errors::ReplyContext;
 use crate::resp::exchange::{CallContext, CallRequest, Exchange};
 use crate::resp::options::{self, Options};
 use crate::resp::pipeline::{JoinKind, ReplyShape};
+use crate::service::checks::{self, key};
+use crate::service::outcome::RequestContext;
 use quorate_core::io::input::{Command, Lifetime};
 use quorate_core::types::chain_update::Condition;
 use quorate_core::types::keyspace::Consistency;
@@ -173,10 +174,7 @@ fn send_multi_key(
 ) -> Result<(), String> {
     let step = if kind == JoinKind::Store { 2 } else { 1 };
     let mut positions: Vec<usize> = (1..request.len()).step_by(step).collect();
-    let batch_max = exchange.limits().batch_max;
-    if positions.len() > batch_max {
-        return Err(format!("ERR at most {batch_max} keys per command (limits.max_batch)"));
-    }
+    checks::batch_size(positions.len(), exchange.limits().batch_max)?;
     // Deduplicate keys, keeping the last value of an `MSET`: two concurrent writes to one key would have no defined
     // order.
     match kind {
@@ -207,8 +205,8 @@ fn send_multi_key(
     }
     let op = if kind == JoinKind::Store { Op::Put } else { Op::Get };
     // Each key's error reports its own quorum sizes. This context is used only to count the command in the metrics.
-    let reply_context = ReplyContext::new(None, Consistency::Keyspace, op == Op::Get);
-    let reply = exchange.pending(op, ReplyShape::Joined, reply_context, request);
+    let request_context = RequestContext::new(None, Consistency::Keyspace, op == Op::Get);
+    let reply = exchange.pending(op, ReplyShape::Joined, request_context, request);
     exchange.send_multi_key(turn, kind, reply, requests);
     Ok(())
 }

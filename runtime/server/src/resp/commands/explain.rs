@@ -1,9 +1,9 @@
 //! `Q.EXPLAIN`: reports a key's placement and consistency guarantees from this node's local state, without contacting
 //! other nodes.
 
-use super::single_key;
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
+use crate::service::checks;
 use crate::view::{ClusterView, KeyPlacement};
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use std::rc::Rc;
 pub(super) fn explain(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let view = cluster.view();
-    let key = single_key::key(request.own(1))?;
+    let key = checks::key(request.own(1))?;
     let placement = view.place(&key).ok_or("ERR no keyspace matches this key")?;
     let KeyPlacement { keyspace, slot, partition, epoch, homes: ref replicas, stand_ins: ref fallbacks, .. } =
         placement;

@@ -13,7 +13,9 @@ mod server;
 mod single_key;
 mod ttl;
 
-use super::command::Action::{Connection, Handshake, Immediate, Read, ReadThenWrite, Write};
+pub(super) use connection::finish_login;
+
+use super::command::Action::{Admin, Connection, Handshake, Immediate, Read, ReadThenWrite, Write};
 use super::command::{Action, Command};
 use super::decode::Request;
 use super::exchange::{CallContext, Exchange};
@@ -291,7 +293,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.repair",
         1,
-        Immediate(server::repair),
+        Admin(server::repair),
         NO_KEY,
         "quorate",
         "Starts anti-entropy between this node and every other member. `quorate cluster repair` runs this on all \
@@ -317,7 +319,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.admit",
         2,
-        Immediate(server::admit),
+        Admin(server::admit),
         NO_KEY,
         "quorate",
         "Admits the named node, which must have sent a join request. `quorate cluster add` and `replace` run this \
@@ -326,7 +328,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.recover",
         2,
-        Immediate(server::recover),
+        Admin(server::recover),
         NO_KEY,
         "quorate",
         "Forces recovery after a loss beyond the cluster's fault tolerance: ALONE|COPIES. `quorate cluster recover` \
@@ -335,7 +337,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.rejoin",
         2,
-        Immediate(server::rejoin),
+        Admin(server::rejoin),
         NO_KEY,
         "quorate",
         "Makes this node, which must have the given name and be fenced, set its data aside and request readmission. \
@@ -344,7 +346,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.remove",
         -2,
-        Immediate(server::remove),
+        Admin(server::remove),
         NO_KEY,
         "quorate",
         "Removes a member once its data has moved to other members: name [LOST]. LOST is refused for a running \
@@ -360,7 +362,15 @@ pub(super) static COMMANDS: &[Command] = &[
         "connection",
         "Selects the protocol version: [2|3 [AUTH name password] [SETNAME name]].",
     ),
-    row("auth", -2, Handshake(connection::auth), NO_KEY, "connection", "Authenticates the connection."),
+    row(
+        "auth",
+        -2,
+        Handshake(connection::auth),
+        NO_KEY,
+        "connection",
+        "Authenticates the connection: [user] password.",
+    ),
+    row("acl", -2, Immediate(connection::acl), NO_KEY, "connection", "ACL WHOAMI returns the connection's user."),
     row("quit", -1, Handshake(connection::quit), NO_KEY, "connection", "Closes the connection."),
     row("reset", 1, Handshake(connection::reset), NO_KEY, "connection", "Resets the connection to its initial state."),
     row("client", -2, Connection(connection::client), NO_KEY, "connection", "Inspects and configures this connection."),
@@ -536,7 +546,8 @@ mod tests {
             "# Commands\n\n\
              The commands that a node accepts on its client port, using the Redis protocol. `COMMAND DOCS` returns \
              the same descriptions.\n\
-             For consistency levels, sessions, regions and siblings, see [Consistency](consistency.md).\n",
+             For consistency levels, sessions, regions and siblings, see [Consistency](consistency.md).\n\
+             For the rights that they need, see [Security](security.md#users).\n",
         );
         for group in ["string", "generic", "quorate", "connection", "cluster", "server"] {
             page.push_str(&format!("\n## {group}\n\n| command | description |\n|---|---|\n"));

@@ -7,6 +7,7 @@ use crate::resp::exchange::{CallContext, CallRequest, Exchange, ScanRequest};
 use crate::resp::glob::matches;
 use crate::resp::options::number;
 use crate::resp::reply::REDIS_VERSION;
+use crate::security::Right;
 use crate::view::{Cluster, NodeStats};
 use bytes::Bytes;
 use quorate_core::IdentityStatus;
@@ -51,6 +52,9 @@ pub(super) fn epoch(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &
     match (request.len(), request.arg_if(1).map(<[u8]>::to_ascii_lowercase).as_deref()) {
         (1, _) => {}
         (2, Some(b"next")) => {
+            if let Err(error) = exchange.auth.authorize(Right::Admin) {
+                return exchange.error(error);
+            }
             // A proposal that is already pending advances the epoch too, so keep it.
             exchange.endpoint.proposes.borrow_mut().get_or_insert(Change::Nothing);
         }

@@ -2,13 +2,13 @@
 
 use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
-use crate::resp::errors::ReplyContext;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::options::Options;
 use crate::resp::pipeline::{JoinKind, ReplyShape};
-use bytes::Bytes;
+use crate::service::checks::key;
+use crate::service::outcome::RequestContext;
 use quorate_core::io::input::{ClientRequest, Command};
-use quorate_core::types::id::{Key, KeyLength};
+use quorate_core::types::id::Key;
 use quorate_core::types::keyspace::Consistency;
 
 /// A command on one key.
@@ -30,18 +30,18 @@ impl SingleKeyCommand {
         let Self { op, shape, key, mut command } = self;
         let Options { consistency, id, timeout, .. } = options;
         let consistency = exchange.level(&key, consistency, op == Op::Get);
-        let reply_context = {
+        let request_context = {
             let view = exchange.endpoint.cluster.view();
-            ReplyContext::new(view.keyspace(key.bytes()), consistency, op == Op::Get)
+            RequestContext::new(view.keyspace(key.bytes()), consistency, op == Op::Get)
         };
-        let has_siblings = reply_context.has_siblings();
+        let has_siblings = request_context.has_siblings();
         if let (Command::Put { context, .. } | Command::Delete { context, .. }, ReplyShape::Ok, true) =
             (&mut command, shape, has_siblings)
         {
             *context = exchange.contexts.get(&key);
         }
         let returns_context = matches!(shape, ReplyShape::Context | ReplyShape::WriteMeta | ReplyShape::ReadMeta);
-        let mut reply = exchange.pending(op, shape, reply_context, request);
+        let mut reply = exchange.pending(op, shape, request_context, request);
         let writes = matches!(command, Command::Put { .. } | Command::Delete { .. });
         reply.key = (returns_context || has_siblings || writes || exchange.contexts.is_session).then(|| key.clone());
         if let Command::Put { value, .. } = &command {
@@ -74,11 +74,7 @@ pub(super) fn read(
 pub(super) fn delete(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     let reads = vec![(key(request.own(1))?, Command::Get { context: None, newest_only: false })];
     let reply =
-        exchange.pending(Op::Get, ReplyShape::Joined, ReplyContext::new(None, Consistency::Keyspace, true), request);
+        exchange.pending(Op::Get, ReplyShape::Joined, RequestContext::new(None, Consistency::Keyspace, true), request);
     exchange.send_multi_key(turn, JoinKind::Delete, reply, reads);
     Ok(())
-}
-
-pub(super) fn key(bytes: Bytes) -> Result<Key, String> {
-    Key::new(bytes).map_err(|problem: KeyLength| format!("ERR {problem}"))
 }

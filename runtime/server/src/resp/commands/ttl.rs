@@ -3,12 +3,13 @@
 //! Clients give an expiry as a duration or as a Unix timestamp. The node accepts only durations, which it counts on its
 //! own clock from the moment the write is ordered. As in Redis, an expiry in the past deletes the key.
 
-use super::single_key::{SingleKeyCommand, delete, key, read};
+use super::single_key::{SingleKeyCommand, delete, read};
 use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::options::Options;
 use crate::resp::pipeline::ReplyShape;
+use crate::service::checks::key;
 use quorate_core::io::input::{Command, Lifetime};
 use quorate_core::types::chain_update::Condition;
 use quorate_core::types::time::{Duration, Now};

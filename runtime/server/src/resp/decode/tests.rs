@@ -120,7 +120,7 @@ fn malformed_input_is_rejected_with_a_reason() {
         ("set k \"a\"b\r\n", "Protocol error: unbalanced quotes in request"),
         ("\u{1}\u{2}", "Protocol error: a request cannot start with byte 0x01"),
         ("\u{7f}ELF", "Protocol error: a request cannot start with byte 0x7f"),
-        ("\u{16}\u{3}\u{1}", "this port does not support TLS; nothing was executed"),
+        ("\u{16}\u{3}\u{1}", "TLS is not enabled on this node; nothing was executed"),
         ("POST / HTTP/1.1\r\n", "this port speaks the Redis protocol, not HTTP; nothing was executed"),
         ("post /x\r\n", "this port speaks the Redis protocol, not HTTP; nothing was executed"),
         ("GET / HTTP/1.1\r\n", "this port speaks the Redis protocol, not HTTP; nothing was executed"),

@@ -1,8 +1,8 @@
 use super::*;
 use crate::observe::metrics::Metrics;
 use crate::resp::CallRequest;
-use crate::resp::token::Tokens;
 use crate::secret::Secret;
+use crate::service::token::Tokens;
 use crate::view::{Cluster, ClusterView, MemberView, NodeStats};
 use bytes::Bytes;
 use proptest::prelude::*;

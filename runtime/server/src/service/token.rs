@@ -110,7 +110,7 @@ impl Tokens {
     }
 
     /// Appends a MAC to `bytes` and encodes the result as a token.
-    pub(super) fn sign_bytes(&self, key: &[u8], mut bytes: Vec<u8>) -> String {
+    pub(crate) fn sign_bytes(&self, key: &[u8], mut bytes: Vec<u8>) -> String {
         bytes.extend(*self.mac(key, &bytes).as_bytes());
         let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
         let hex = digits.map(|digit| char::from_digit(u32::from(digit), 16).expect("a digit is below 16"));
@@ -118,7 +118,7 @@ impl Tokens {
     }
 
     /// Verifies the MAC of a token and returns its payload.
-    pub(super) fn verify_bytes(&self, key: &[u8], text: &[u8]) -> Result<Vec<u8>, NotAToken> {
+    pub(crate) fn verify_bytes(&self, key: &[u8], text: &[u8]) -> Result<Vec<u8>, NotAToken> {
         let hex = text.strip_prefix(PREFIX).ok_or(NotAToken)?;
         let (pairs, []) = hex.as_chunks::<2>() else { return Err(NotAToken) };
         let mut bytes: Vec<u8> =

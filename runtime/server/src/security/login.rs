@@ -1,0 +1,246 @@
+//! Logins: by certificate, by password, or without either if the node requires none.
+//!
+//! A password is first compared with those already known, which is fast. Only then is it hashed, on another thread.
+//! Failures are logged, counted and rate-limited by address, and give the same error for any user name.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use quorate_console::warn;
+
+use super::connections::Remote;
+use super::password::{Credentials, StoredHash};
+use super::state::{Security, lock};
+use super::users::{DEFAULT, Login, Password, Right, User};
+use crate::secret::Secret;
+
+/// How long a login waits for the rate limit and for other hashes.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The reason why a client is not logged in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum LoginError {
+    /// It presented no credentials. The text, which may be empty, says why its certificate is not enough.
+    Missing(String),
+    /// The user is unknown or the password is wrong.
+    Wrong,
+    /// The password was not checked, because of too many failed or concurrent logins.
+    Throttled,
+}
+
+pub(crate) enum LoginProgress {
+    Done(Result<Login, LoginError>),
+    Pending(PendingLogin),
+}
+
+/// A login that waits for the rate limit or for a hash.
+pub(crate) struct PendingLogin(Pin<Box<dyn Future<Output = Result<Login, LoginError>> + Send>>);
+
+impl fmt::Debug for PendingLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PendingLogin")
+    }
+}
+
+impl Future for PendingLogin {
+    type Output = Result<Login, LoginError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.as_mut().poll(cx)
+    }
+}
+
+/// The next step of a login.
+enum Step {
+    Done(Result<Login, LoginError>),
+    Wait(Duration),
+    Hash(Option<Arc<User>>, StoredHash),
+}
+
+impl Security {
+    /// Returns the login of a connection that has presented no password.
+    pub(crate) fn login_without_password(&self, remote: &Remote) -> Result<Login, LoginError> {
+        let users = &self.policy().users;
+        let certified = || users.get(&remote.identity()?.name).filter(|user| user.accepts_certificate);
+        if let Some(user) = if users.is_open { users.get(DEFAULT) } else { certified() } {
+            return Ok(Login { user: Arc::clone(user), used_password: false });
+        }
+        Err(LoginError::Missing(match remote.identity() {
+            Some(holder) => format!("auth.users_file has no user with certificate = true for {holder}"),
+            None if remote.has_certificate() => "the certificate has no quorate:// URI that names a user".to_owned(),
+            None => String::new(),
+        }))
+    }
+
+    /// Returns the login with the user's current rights. A password login ends if the user is removed or gets another
+    /// password.
+    pub(crate) fn refresh(&self, login: Option<&Login>, remote: &Remote) -> Option<Login> {
+        let Some(Login { user, used_password: true }) = login else { return self.login_without_password(remote).ok() };
+        let users = &self.policy().users;
+        let current = users.get(&user.name).filter(|current| current.password == user.password)?;
+        Some(Login { user: Arc::clone(current), used_password: true })
+    }
+
+    /// Starts a login with a password.
+    pub(crate) fn start_login(self: &Arc<Self>, remote: &Remote, credentials: Credentials) -> LoginProgress {
+        let address = remote.ip();
+        match self.step(address, &credentials) {
+            Step::Done(result) => LoginProgress::Done(result),
+            step => {
+                let login = Arc::clone(self).finish_login(address, credentials, step);
+                LoginProgress::Pending(PendingLogin(Box::pin(login)))
+            }
+        }
+    }
+
+    /// Authenticates one request of a protocol that sends the credentials with each. A connection that repeats the
+    /// right ones is not delayed by failures of other clients at its address.
+    pub(crate) async fn authenticate(
+        self: &Arc<Self>,
+        remote: &Remote,
+        credentials: Option<Credentials>,
+    ) -> Result<Login, LoginError> {
+        let Some(credentials) = credentials.filter(|_| self.requires_client_authentication()) else {
+            return self.login_without_password(remote);
+        };
+        let generation = self.generation();
+        if let Some((last, at, login)) = &*lock(&remote.last_login)
+            && (last, *at) == (&credentials, generation)
+        {
+            return Ok(login.clone());
+        }
+        let login = match self.start_login(remote, credentials.clone()) {
+            LoginProgress::Done(result) => result,
+            LoginProgress::Pending(login) => login.await,
+        };
+        *lock(&remote.last_login) = login.as_ref().ok().map(|login| (credentials, generation, login.clone()));
+        login
+    }
+
+    /// Checks a token that belongs to no user, under the same rate limit as passwords.
+    pub(crate) async fn check_token(
+        &self,
+        remote: &Remote,
+        token: &Secret,
+        presented: &Secret,
+    ) -> Result<(), LoginError> {
+        let (address, deadline) = (remote.ip(), Instant::now() + WAIT_MAX);
+        loop {
+            match self.guess(address, || token.matches(presented.bytes())) {
+                Ok(true) => return Ok(()),
+                Ok(false) => return Err(self.report_failure(address, "the admin token")),
+                Err(delay) => wait(delay, deadline).await?,
+            }
+        }
+    }
+
+    /// Returns whether `credentials` name a user in the users file other than `default`.
+    pub(crate) fn names_listed_user(&self, credentials: &Credentials) -> bool {
+        self.policy().users.named_by(credentials).is_some_and(|user| user.name != DEFAULT)
+    }
+
+    /// Counts and logs a request that `user` may not make. The key is never logged.
+    pub(crate) fn report_denied(&self, user: &User, right: Right<'_>) {
+        self.metrics.denied_requests.inc();
+        let right = match right {
+            Right::Read(_) => "read",
+            Right::Write(_) => "write",
+            Right::Admin => "admin",
+        };
+        if self.should_log(&format!("{} {right}", user.name)) {
+            warn!(ev = "auth.denied", user = user.name, right, "refused a request for which the user has no right");
+        }
+    }
+
+    /// Evaluates `is_right` unless the address must wait, and charges the address if it is false. A guess is charged
+    /// before any hash is computed, so that parallel connections gain nothing.
+    fn guess(&self, address: Option<IpAddr>, is_right: impl FnOnce() -> bool) -> Result<bool, Duration> {
+        let Some(address) = address else { return Ok(is_right()) };
+        let (mut throttle, now) = (lock(&self.throttle), Instant::now());
+        match throttle.delay(address, now) {
+            Duration::ZERO if is_right() => Ok(true),
+            Duration::ZERO => {
+                throttle.charge(address, now);
+                Ok(false)
+            }
+            delay => Err(delay),
+        }
+    }
+
+    fn step(&self, address: Option<IpAddr>, credentials: &Credentials) -> Step {
+        let users = &self.policy().users;
+        let user = users.named_by(credentials);
+        match (self.guess(address, || user.is_some_and(|user| user.recognizes(&credentials.password))), user) {
+            (Err(delay), _) => Step::Wait(delay),
+            (Ok(true), Some(user)) => Step::Done(Ok(Login { user: Arc::clone(user), used_password: true })),
+            (Ok(_), _) => match users.hash_for(user) {
+                Some(hash) => Step::Hash(user.cloned(), hash),
+                None => Step::Done(Err(self.report_failure(address, &describe(user)))),
+            },
+        }
+    }
+
+    async fn finish_login(
+        self: Arc<Self>,
+        address: Option<IpAddr>,
+        credentials: Credentials,
+        mut step: Step,
+    ) -> Result<Login, LoginError> {
+        let deadline = Instant::now() + WAIT_MAX;
+        let (user, hash) = loop {
+            match step {
+                Step::Done(result) => return result,
+                Step::Hash(user, hash) => break (user, hash),
+                Step::Wait(delay) => wait(delay, deadline).await?,
+            }
+            step = self.step(address, &credentials);
+        };
+        let permit = tokio::time::timeout_at(deadline.into(), Arc::clone(&self.hashing).acquire_owned()).await;
+        let permit = permit.map_err(|_| LoginError::Throttled)?;
+        let candidate = user.clone();
+        let verify = move || {
+            let _permit = permit;
+            let password = &credentials.password;
+            // Another connection may have verified the same password in the meantime.
+            let is_known = candidate.as_ref().is_some_and(|user| user.recognizes(password));
+            let is_right = is_known || hash.matches(password);
+            let user = candidate.filter(|user| is_right && user.password == Password::Hashed(hash))?;
+            user.verified.get_or_init(|| blake3::hash(password.bytes()));
+            Some(user)
+        };
+        match tokio::task::spawn_blocking(verify).await {
+            Ok(Some(user)) => {
+                address.inspect(|address| lock(&self.throttle).refund(*address));
+                Ok(Login { user, used_password: true })
+            }
+            Ok(None) => Err(self.report_failure(address, &describe(user.as_ref()))),
+            // The runtime is shutting down.
+            Err(_) => Err(LoginError::Throttled),
+        }
+    }
+
+    fn report_failure(&self, address: Option<IpAddr>, target: &str) -> LoginError {
+        self.metrics.failed_logins.inc();
+        let caller = address.map(|address| address.to_string());
+        if self.should_log(&format!("{caller:?} {target}")) {
+            warn!(ev = "auth.failed", caller, "failed login for {target}");
+        }
+        LoginError::Wrong
+    }
+}
+
+fn describe(user: Option<&Arc<User>>) -> String {
+    user.map_or_else(|| "an unknown user".to_owned(), |user| format!("user {}", user.name))
+}
+
+async fn wait(delay: Duration, deadline: Instant) -> Result<(), LoginError> {
+    if Instant::now() + delay > deadline {
+        return Err(LoginError::Throttled);
+    }
+    tokio::time::sleep(delay).await;
+    Ok(())
+}

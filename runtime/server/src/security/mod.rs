@@ -1,0 +1,39 @@
+//! Authentication of connections, clients and peers, shared by all ports and threads of a node.
+//!
+//! [`Security`] holds the current TLS configuration, users and peer policy. Each can be replaced while the node runs.
+//! The owners of connections check them again every second, so a revocation also ends established connections.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `sources` | the settings and files from which the state is loaded |
+//! | `state` | [`Security`] itself, and reloading |
+//! | `connections` | accepts and dials connections, and checks their certificates |
+//! | `users` | users and their rights |
+//! | `users_file` | parses `auth.users_file` |
+//! | `password` | Argon2 password hashes, and the credentials that a client presents |
+//! | `login` | verifies credentials |
+//! | `throttle` | the rate limit for failed logins |
+//! | `metrics` | counters of refusals, and certificate expiry |
+
+mod connections;
+mod login;
+mod metrics;
+mod password;
+mod sources;
+mod state;
+mod throttle;
+mod users;
+mod users_file;
+
+pub(crate) use connections::Remote;
+pub(crate) use login::{LoginError, LoginProgress, PendingLogin};
+pub(crate) use metrics::SecurityMetrics;
+pub(crate) use password::Credentials;
+pub use password::hash_password;
+pub(crate) use sources::{PeerAuth, Sources, TlsMode, read_private_file};
+pub(crate) use state::Security;
+pub(crate) use users::{Login, Right, User};
+pub use users_file::check_users_file;
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,129 @@
+//! Users and their rights. Whatever is not granted is denied.
+//!
+//! Without a password and a users file, every client is the user `default`, which has all rights. With
+//! `auth.password_file`, `default` needs that password. The users file adds users, and may restrict `default`.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use super::password::{Credentials, StoredHash};
+use crate::secret::Secret;
+
+pub(super) const DEFAULT: &str = "default";
+
+/// Something that a user may be allowed to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Right<'a> {
+    Read(&'a [u8]),
+    Write(&'a [u8]),
+    /// Change the cluster. It gives no access to keys.
+    Admin,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Password {
+    #[default]
+    None,
+    Plain(Secret),
+    Hashed(StoredHash),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct User {
+    pub(crate) name: String,
+    pub(super) password: Password,
+    pub(super) accepts_certificate: bool,
+    /// The prefixes of the keys that the user may read.
+    pub(super) read: Vec<String>,
+    pub(super) write: Vec<String>,
+    pub(super) is_admin: bool,
+    /// A fast hash of the password once it has been verified. HTTP and gRPC clients send it with every request.
+    pub(super) verified: OnceLock<blake3::Hash>,
+}
+
+impl User {
+    pub(crate) fn has(&self, right: Right<'_>) -> bool {
+        let covers = |prefixes: &[String], key: &[u8]| prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
+        match right {
+            Right::Read(key) => covers(&self.read, key),
+            Right::Write(key) => covers(&self.write, key),
+            Right::Admin => self.is_admin,
+        }
+    }
+
+    /// Returns whether `password` is right, as far as that is known without computing a slow hash.
+    pub(super) fn recognizes(&self, password: &Secret) -> bool {
+        match &self.password {
+            Password::None => false,
+            Password::Plain(secret) => secret.matches(password.bytes()),
+            // `blake3::Hash` compares in constant time.
+            Password::Hashed(_) => self.verified.get() == Some(&blake3::hash(password.bytes())),
+        }
+    }
+}
+
+/// An authenticated user.
+#[derive(Clone, Debug)]
+pub(crate) struct Login {
+    pub(crate) user: Arc<User>,
+    /// False if a certificate identified the user, or if no authentication is required.
+    pub(super) used_password: bool,
+}
+
+/// All users of a node.
+#[derive(Debug)]
+pub(super) struct Users {
+    by_name: BTreeMap<Vec<u8>, Arc<User>>,
+    /// Whether clients need no authentication.
+    pub(super) is_open: bool,
+}
+
+impl Users {
+    /// Combines the entries of the users file, if there is one, with the password of `default`.
+    pub(super) fn new(listed: Option<Vec<User>>, password: Option<&Secret>) -> Result<Self, String> {
+        let is_open = listed.is_none() && password.is_none();
+        let mut users = listed.unwrap_or_default();
+        if (is_open || password.is_some()) && users.iter().all(|user| user.name != DEFAULT) {
+            let (name, all) = (DEFAULT.to_owned(), vec![String::new()]);
+            users.push(User { name, read: all.clone(), write: all, is_admin: true, ..User::default() });
+        }
+        for user in &mut users {
+            match (&user.password, password.filter(|_| user.name == DEFAULT)) {
+                (Password::None, Some(password)) => user.password = Password::Plain(password.clone()),
+                (_, Some(_)) => {
+                    return Err("gives the user default a password_hash, but auth.password_file is its password; \
+                                remove one of the two"
+                        .to_owned());
+                }
+                (Password::None, None) if !is_open && !user.accepts_certificate => {
+                    return Err(format!(
+                        "has no way for {} to log in; set password_hash or certificate = true",
+                        user.name
+                    ));
+                }
+                (_, None) => {}
+            }
+        }
+        let by_name = users.into_iter().map(|user| (user.name.clone().into_bytes(), Arc::new(user))).collect();
+        Ok(Self { by_name, is_open })
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Arc<User>> {
+        self.by_name.get(name.as_bytes())
+    }
+
+    /// Returns the user that `credentials` name.
+    pub(super) fn named_by(&self, credentials: &Credentials) -> Option<&Arc<User>> {
+        let fallback = || self.get(DEFAULT).filter(|_| credentials.is_name_optional);
+        self.by_name.get(credentials.user.bytes()).or_else(fallback)
+    }
+
+    /// Returns the hash against which a password for `user` is checked. A user without one gets another user's, so
+    /// that the duration of a failed login does not reveal which users exist.
+    pub(super) fn hash_for(&self, user: Option<&Arc<User>>) -> Option<StoredHash> {
+        user.into_iter().chain(self.by_name.values()).find_map(|user| match &user.password {
+            Password::Hashed(hash) => Some(hash.clone()),
+            Password::None | Password::Plain(_) => None,
+        })
+    }
+}

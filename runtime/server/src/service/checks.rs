@@ -1,0 +1,58 @@
+//! The checks that every request passes before it reaches the node, and the parsing of its typed arguments.
+
+use bytes::Bytes;
+use quorate_core::types::chain_update::parse_integer;
+use quorate_core::types::id::Key;
+use quorate_core::types::version::Version;
+
+use super::error::{ErrorKind, ServiceError};
+use crate::security::{Right, Security, User};
+
+/// Fails unless `user` has `right`. A refusal is counted and logged.
+pub(crate) fn authorize(security: &Security, user: &User, right: Right<'_>) -> Result<(), ServiceError> {
+    if user.has(right) {
+        return Ok(());
+    }
+    security.report_denied(user, right);
+    let what = match right {
+        Right::Read(_) => "may not read this key",
+        Right::Write(_) => "may not write this key",
+        Right::Admin => "does not have the admin right",
+    };
+    Err(ServiceError::new(ErrorKind::Denied, "NOPERM", format!("user {} {what}; nothing was done", user.name)))
+}
+
+pub(crate) fn key(bytes: Bytes) -> Result<Key, ServiceError> {
+    Key::new(bytes).map_err(|problem| ServiceError::invalid(problem.to_string()))
+}
+
+pub(crate) fn version(text: &[u8]) -> Result<Version, ServiceError> {
+    let version = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
+    version.ok_or_else(|| ServiceError::invalid("invalid VERSION; pass a version returned by Q.VERSION"))
+}
+
+pub(crate) fn batch_size(keys: usize, batch_max: usize) -> Result<(), ServiceError> {
+    if keys > batch_max {
+        return Err(ServiceError::invalid(format!("at most {batch_max} keys per command (limits.max_batch)")));
+    }
+    Ok(())
+}
+
+/// Limits the values in the reply to a batch.
+pub(crate) fn batch_reply_size(bytes: usize, bytes_max: usize) -> Result<(), ServiceError> {
+    if bytes > bytes_max {
+        let message =
+            format!("the values total {bytes} bytes, but one reply can hold at most {bytes_max}; request fewer keys");
+        return Err(ServiceError::invalid(message));
+    }
+    Ok(())
+}
+
+/// Returns the result of an increment, given whether it was applied and the value that it found.
+pub(crate) fn sum(is_applied: bool, previous: Option<&[u8]>, increment: i64) -> Result<i64, ServiceError> {
+    if !is_applied {
+        return Err(ServiceError::new(ErrorKind::Unsupported, "ERR", "value is not an integer or out of range"));
+    }
+    let before = previous.map_or(Some(0), parse_integer);
+    Ok(before.expect("the increment succeeded, so the previous value was an integer") + increment)
+}

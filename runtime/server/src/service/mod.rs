@@ -1,0 +1,36 @@
+//! The request path that RESP, HTTP and gRPC share: authorization, limits, context tokens, errors and metrics.
+//!
+//! ```text
+//! RESP session (event loop) -> checks ------------------> node -> RequestContext -> reply
+//! HTTP, gRPC (own threads)  -> Client -> checks -> queue -> node -> RequestContext -> response
+//! ```
+//!
+//! A RESP session pipelines its requests on the event loop, so it calls `checks` and `outcome` directly. The other
+//! protocols use a [`Client`], which calls the same functions around a bounded queue to the event loop.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `error` | the typed error, whose kind each protocol maps to its status codes |
+//! | `checks` | rights, and limits on keys and batches |
+//! | `level` | the names of consistency levels |
+//! | `token` | causal contexts and retry tokens as authenticated text |
+//! | `outcome` | turns the node's response into metrics and an error |
+//! | `slots` | the limit on clients, across protocols |
+//! | `queue` | hands requests from other threads to the event loop |
+//! | `client` | typed operations on behalf of one user |
+//! | `handoff` | finds a node's service through a socket, for the interface of release 0.1.0 |
+
+pub(crate) mod checks;
+mod client;
+mod error;
+pub(crate) mod handoff;
+pub(crate) mod level;
+pub(crate) mod outcome;
+mod queue;
+mod slots;
+pub mod token;
+
+pub(crate) use client::{Client, Entry, Options, Written};
+pub(crate) use error::{ErrorKind, ServiceError};
+pub(crate) use queue::{Call, Service};
+pub(crate) use slots::ClientSlot;

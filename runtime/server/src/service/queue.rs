@@ -1,0 +1,132 @@
+//! The handle through which other threads send requests to the node.
+//!
+//! Requests wait in a queue that is bounded in number and bytes. The event loop takes them as its admission control
+//! allows. A request that does not fit is refused and has no effect.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::io::input::{ClientRequest, Command};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+
+use super::error::{ErrorKind, ServiceError};
+use super::slots::{ClientSlot, ClientSlots};
+use super::token::Tokens;
+use crate::observe::metrics::Metrics;
+use crate::security::Security;
+use crate::view::{Cluster, ClusterView};
+
+const QUEUED_MAX: usize = 8_192;
+
+/// A request on its way to the node.
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) request: ClientRequest,
+    /// When the client needs the response.
+    pub(crate) deadline: Option<Instant>,
+    pub(crate) reply: oneshot::Sender<ClientResponse>,
+}
+
+/// A node's request path, for use from any thread.
+#[derive(Debug)]
+pub(crate) struct Service {
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) slots: Arc<ClientSlots>,
+    pub(super) tokens: Tokens,
+    pub(super) view: watch::Receiver<Arc<ClusterView>>,
+    pub(super) batch_max: AtomicUsize,
+    /// The bytes of the requests that are queued or in flight, and their limit.
+    bytes: AtomicUsize,
+    bytes_max: AtomicUsize,
+    calls: mpsc::Sender<Call>,
+    wakeup: Arc<Notify>,
+}
+
+/// Counts bytes against the limit until it is dropped.
+struct Reservation<'a>(&'a AtomicUsize, usize);
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+impl Service {
+    /// Creates the service, and the queue that the event loop must read whenever `wakeup` is notified.
+    pub(crate) fn new(
+        cluster: &Cluster,
+        tokens: Tokens,
+        security: Arc<Security>,
+        wakeup: Arc<Notify>,
+    ) -> (Arc<Self>, mpsc::Receiver<Call>) {
+        let (calls, queue) = mpsc::channel(QUEUED_MAX);
+        let service = Self {
+            metrics: Arc::clone(&cluster.metrics),
+            security,
+            slots: ClientSlots::unlimited(),
+            tokens,
+            view: cluster.watch(),
+            batch_max: AtomicUsize::new(usize::MAX),
+            bytes: AtomicUsize::new(0),
+            bytes_max: AtomicUsize::new(usize::MAX),
+            calls,
+            wakeup,
+        };
+        (Arc::new(service), queue)
+    }
+
+    /// Sets the maximum number of keys in a batch, and of bytes in all requests together.
+    pub(crate) fn set_limits(&self, batch_max: usize, bytes_max: usize) {
+        self.batch_max.store(batch_max, Ordering::Relaxed);
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
+    }
+
+    /// Takes a slot for a new client.
+    pub(crate) fn admit(&self) -> Result<ClientSlot, ServiceError> {
+        if self.slots.is_draining() {
+            return Err(stopping());
+        }
+        self.slots.take().ok_or_else(|| {
+            self.metrics.connections_refused.inc();
+            ServiceError::too_many_clients()
+        })
+    }
+
+    /// Sends a request that carries `bytes` of values to the node, and waits for the response.
+    pub(super) async fn call(
+        &self,
+        request: ClientRequest,
+        bytes: usize,
+        deadline: Option<Instant>,
+    ) -> Result<ClientResponse, ServiceError> {
+        let overloaded = || ServiceError::new(ErrorKind::Overloaded, "TRYAGAIN", "overloaded, nothing was done");
+        let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let _reservation = Reservation(&self.bytes, bytes);
+        if before + bytes > self.bytes_max.load(Ordering::Relaxed) {
+            return Err(overloaded());
+        }
+        let is_read = matches!(request.command, Command::Get { .. });
+        let (reply, response) = oneshot::channel();
+        match self.calls.try_send(Call { request, deadline, reply }) {
+            Ok(()) => self.wakeup.notify_one(),
+            Err(TrySendError::Full(_)) => return Err(overloaded()),
+            Err(TrySendError::Closed(_)) => return Err(stopping()),
+        }
+        response.await.map_err(|_| match is_read {
+            true => stopping(),
+            false => ServiceError::new(
+                ErrorKind::Indeterminate,
+                "ERR",
+                "this node stopped before it answered (indeterminate)",
+            ),
+        })
+    }
+}
+
+fn stopping() -> ServiceError {
+    ServiceError::new(ErrorKind::Unavailable, "TRYAGAIN", "this node is stopping; nothing was done, use another node")
+}

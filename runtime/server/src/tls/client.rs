@@ -1,0 +1,55 @@
+//! The TLS configuration of a client.
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
+use rustls::version::TLS13;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use super::errors::{TlsError, explain_connect};
+use super::{Socket, pem, provider};
+
+/// The CAs that a client trusts, and its own certificate if it has one.
+#[derive(Clone, Debug)]
+pub struct ClientTls(Arc<ClientConfig>);
+
+impl ClientTls {
+    /// Creates the configuration from PEM text: a CA bundle, and optionally a certificate chain with its key.
+    ///
+    /// # Errors
+    /// Names the file that is invalid.
+    pub fn new(ca: &[u8], certificate_and_key: Option<(&[u8], &[u8])>) -> Result<Self, TlsError> {
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])
+            .expect("the provider supports TLS 1.3")
+            .with_root_certificates(pem::roots(ca).map_err(|error| error.of("the CA file"))?);
+        let Some((certificate, key)) = certificate_and_key else {
+            return Ok(Self(Arc::new(builder.with_no_client_auth())));
+        };
+        let chain = pem::certificates(certificate).map_err(|error| error.of("the certificate file"))?;
+        let key = pem::certified_key(chain, key).map_err(|error| error.of("the key file"))?;
+        Ok(Self(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))))))
+    }
+
+    /// Returns a configuration that offers this application protocol, such as `h2`.
+    pub(crate) fn with_protocol(&self, protocol: &[u8]) -> Self {
+        let mut config = ClientConfig::clone(&self.0);
+        config.alpn_protocols = vec![protocol.to_vec()];
+        Self(Arc::new(config))
+    }
+
+    /// Performs the handshake with the server at `address`, whose certificate must be valid for its host.
+    pub(crate) async fn handshake(&self, socket: TcpStream, address: &str) -> io::Result<Socket> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_owned())
+            .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{host:?} is not a valid host name")))?;
+        match TlsConnector::from(Arc::clone(&self.0)).connect(name, socket).await {
+            Ok(stream) => Ok(Socket::Right(Box::new(stream.into()))),
+            Err(error) => Err(explain_connect(error)),
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The errors of this module, and explanations of failed handshakes.
+
+use std::io;
+
+use rustls::{AlertDescription, CertificateError, Error};
+
+/// An unusable certificate, key or deny list. The text names the cause and contains no key material.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct TlsError(pub(super) String);
+
+impl TlsError {
+    /// Prefixes the message with the name of the file or setting that it concerns.
+    pub(super) fn of(self, source: &str) -> Self {
+        Self(format!("{source} {}", self.0))
+    }
+}
+
+/// Replaces a rustls error inside `error` with an explanation of its cause. Returns any other error unchanged.
+pub(crate) fn explain(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+        Some(inner) => io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS failed: {}", describe(inner))),
+        None => error,
+    }
+}
+
+/// Like [`explain`], for the side that starts the handshake. A server without TLS may just close the connection.
+pub(super) fn explain_connect(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::new(
+            error.kind(),
+            "the other side closed the connection during the TLS handshake; is TLS enabled there?",
+        ),
+        _ => explain(error),
+    }
+}
+
+/// The text has no timestamps, so that a repeated failure is logged only once.
+fn describe(error: &Error) -> String {
+    let text = match error {
+        Error::InvalidCertificate(problem) => {
+            return format!("the other side's certificate {}", describe_certificate(problem));
+        }
+        Error::NoCertificatesPresented => "the other side presented no certificate",
+        Error::PeerIncompatible(_) | Error::AlertReceived(AlertDescription::ProtocolVersion) => {
+            "the other side does not support TLS 1.3"
+        }
+        Error::InvalidMessage(_) => "the other side does not speak TLS on this port",
+        Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
+            "the other side does not trust the CA that signed this side's certificate"
+        }
+        Error::AlertReceived(AlertDescription::CertificateExpired) => {
+            "the other side finds this side's certificate expired or not yet valid"
+        }
+        Error::AlertReceived(AlertDescription::CertificateRequired) => "the other side requires a certificate",
+        Error::AlertReceived(AlertDescription::BadCertificate | AlertDescription::UnsupportedCertificate) => {
+            "the other side rejected this side's certificate, for its name or its key usage"
+        }
+        other => return other.to_string(),
+    };
+    text.to_owned()
+}
+
+/// Completes the sentence "the certificate ...".
+pub(super) fn describe_certificate(problem: &CertificateError) -> String {
+    use CertificateError as Problem;
+    let text = match problem {
+        Problem::UnknownIssuer | Problem::BadSignature => "is not signed by a trusted CA",
+        Problem::Expired | Problem::ExpiredContext { .. } => "has expired",
+        Problem::NotValidYet | Problem::NotValidYetContext { .. } => "is not yet valid; check the clocks",
+        Problem::InvalidPurpose | Problem::InvalidPurposeContext { .. } => {
+            "has the wrong role: a node needs the extended key usages serverAuth and clientAuth, and a user clientAuth"
+        }
+        Problem::NotValidForNameContext { expected, .. } => {
+            return format!("is not valid for the host name {}", expected.to_str());
+        }
+        other => return format!("is invalid: {other}"),
+    };
+    text.to_owned()
+}
