@@ -106,3 +106,9 @@ fn extension_round_trips_and_is_optional() {
     assert_eq!(take(&hello.encode()), Ok(Some((hello, names, Vec::new()))));
     assert_eq!(Hello::take(&mut BytesMut::from(&extended[..])), Ok(Some(hello)));
 }
+
+#[test]
+fn hello_with_only_default_fields_round_trips() {
+    let hello = Hello::anonymous(CLUSTER);
+    assert_eq!(Hello::take(&mut BytesMut::from(&hello.encode()[..])), Ok(Some(hello)));
+}

@@ -31,7 +31,8 @@ const NAME_BYTES_MAX: usize = 64;
 /// The protobuf form of a hello.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Meta {
-    #[prost(uint32, tag = "1")]
+    /// Encoded even if it is 0. An anonymous hello could otherwise be empty, and a frame must have a payload.
+    #[prost(uint32, required, tag = "1")]
     from: u32,
     #[prost(uint32, tag = "2")]
     to: u32,

@@ -302,7 +302,8 @@ fn apply_chain_updates<T: Tree + ?Sized>(
     up_to: u64,
 ) -> Result<StepOutcome, StoreError> {
     let data = RowRange { kind: RowKind::Data, ..range };
-    for position in after + 1..=up_to {
+    // `after` may come from a disk, so `after + 1` could overflow.
+    for position in (after..up_to).map(|before| before + 1) {
         let row = row_at(range, position);
         let Some(RowValue::Bytes(bytes)) = changes.get(tree, &row)? else { return Err(StoreError::Corrupt) };
         let update = Update::decode(&bytes).ok_or(StoreError::Corrupt)?;
@@ -375,4 +376,18 @@ fn merge<T: Tree + ?Sized>(
         sometimes!(changes.reached, "store: a merge changes nothing");
     }
     Ok(StepOutcome::Merged { old, new })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::store::MapTree;
+
+    #[test]
+    fn settling_after_the_maximum_position_changes_nothing() {
+        let step = Step::Settle { range: RowRange::own(RowKind::Chain), after: u64::MAX, up_to: u64::MAX };
+        let mut changes = Changes::default();
+        assert!(apply(&MapTree::default(), &mut changes, NonEmpty::one(step)).is_ok());
+        assert!(changes.rows.is_empty());
+    }
 }

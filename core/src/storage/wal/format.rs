@@ -41,6 +41,9 @@ pub(super) const INDEX_BYTES: u32 = 12;
 pub(super) const BATCH_BYTES_LIMIT: u32 = 64 << 20;
 /// Maximum number of records per batch under any configuration.
 pub(super) const BATCH_RECORDS_LIMIT: u32 = 65_536;
+/// Maximum position, batch number and segment sequence number that is accepted from a disk. No real log gets near it,
+/// and the margin above it keeps the counters from overflowing once the log continues.
+pub(super) const COUNTER_LIMIT: u64 = 3 << 62;
 
 /// The current format version.
 pub const FORMAT: u8 = 2;
@@ -149,7 +152,7 @@ pub(super) fn claimed_bytes(fixed: &[u8], segment: SegmentId, offset: u32, avail
     // A first position of 0 would underflow the durable position. The last position and the next batch number must not
     // overflow.
     let first = u64_at(fixed, 32);
-    let is_in_range = first > 0 && first.checked_add(u64::from(records)).is_some() && u64_at(fixed, 24) < u64::MAX;
+    let is_in_range = (1..=COUNTER_LIMIT).contains(&first) && u64_at(fixed, 24) <= COUNTER_LIMIT;
     (length <= bytes && is_in_range).then_some(length)
 }
 
@@ -294,6 +297,14 @@ mod tests {
                 None,
                 "truncated to {length} bytes"
             );
+        }
+    }
+
+    #[test]
+    fn position_and_batch_number_near_the_maximum_are_rejected() {
+        // Set only the high word of each field.
+        for at in [28, 36] {
+            assert_eq!(decode(MAGIC, &forged(at, u32::MAX), SEGMENT, 512, 512), None, "field at offset {at}");
         }
     }
 

@@ -194,8 +194,10 @@ fn list_segments<D: Disk + ?Sized>(disk: &mut D) -> Result<Vec<SegmentFile>, Ope
     ids.sort_unstable();
     let mut segments: Vec<SegmentFile> = Vec::with_capacity(ids.len());
     for id in ids {
-        // The maximum sequence number has no successor, and no real log reaches it.
-        if id.sequence == u64::MAX || segments.last().is_some_and(|before| before.id.sequence == id.sequence) {
+        // No real log reaches the limit, and the numbers of later segments could overflow.
+        if id.sequence > format::COUNTER_LIMIT
+            || segments.last().is_some_and(|before| before.id.sequence == id.sequence)
+        {
             return Err(OpenError::Mixed { sequence: id.sequence });
         }
         let bytes = disk.len(id)?.min(u64::from(id.bytes));

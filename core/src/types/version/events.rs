@@ -126,8 +126,10 @@ impl EventSet {
             let contains_event = |run: &Run| run.actor == actor && run.first <= sequence && sequence <= run.last;
             let Some(at) = runs.iter().position(contains_event) else { continue };
             let run = runs[at];
-            let parts = [Run { last: sequence - 1, ..run }, Run { first: sequence + 1, ..run }];
-            runs.splice(at..=at, parts.into_iter().filter(|part| part.first <= part.last));
+            // A dot from a peer or a disk may have any sequence number, so compute only the parts that exist.
+            let before = (run.first < sequence).then(|| Run { last: sequence - 1, ..run });
+            let after = (sequence < run.last).then(|| Run { first: sequence + 1, ..run });
+            runs.splice(at..=at, before.into_iter().chain(after));
         }
         Self(runs)
     }
@@ -218,6 +220,13 @@ mod tests {
             joined.encode_into(&mut bytes);
             prop_assert_eq!(bytes.len(), joined.encoded_bytes());
             prop_assert_eq!(EventSet::decode_from(&mut bytes.into()), Some(joined));
+        }
+    }
+
+    #[test]
+    fn events_with_extreme_sequence_numbers_can_be_removed() {
+        for event in [dot(1, 0), dot(1, u64::MAX)] {
+            assert!(EventSet::single(event).without([event]).is_empty());
         }
     }
 
