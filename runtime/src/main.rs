@@ -53,6 +53,10 @@ enum Command {
     #[cfg(feature = "store")]
     Config(cli::config::Config),
     #[cfg(feature = "store")]
+    Cert(cli::cert::Cert),
+    #[cfg(feature = "store")]
+    User(cli::user::User),
+    #[cfg(feature = "store")]
     Serve(cli::serve::Serve),
     #[cfg(feature = "store")]
     Cluster(cli::cluster::Cluster),
@@ -108,6 +112,10 @@ fn dispatch(command: Command, console: &Console) -> CommandResult {
         Command::Check(check) => check.run(console),
         #[cfg(feature = "store")]
         Command::Config(config) => config.run(console),
+        #[cfg(feature = "store")]
+        Command::Cert(cert) => cert.run(console),
+        #[cfg(feature = "store")]
+        Command::User(user) => user.run(console),
         #[cfg(feature = "store")]
         Command::Serve(serve) => serve.run(console),
         #[cfg(feature = "store")]

@@ -4,7 +4,7 @@
 use assert_cmd::Command;
 
 /// All commands and subcommands.
-const COMMANDS: [&str; 43] = [
+const COMMANDS: [&str; 49] = [
     "",
     "sim",
     "sim list",
@@ -22,6 +22,12 @@ const COMMANDS: [&str; 43] = [
     "check",
     "config",
     "config new",
+    "cert",
+    "cert ca",
+    "cert node",
+    "cert client",
+    "user",
+    "user hash",
     "serve",
     "cluster",
     "cluster status",

@@ -65,7 +65,25 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         &[
             ("quorate config new --members n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3", "three machines"),
             ("quorate config new --members 127.0.0.1,127.0.0.1,127.0.0.1 --out try", "a test cluster on one machine"),
+            ("quorate config new --members 10.0.0.1,10.0.0.2,10.0.0.3 --tls", "with mutual TLS"),
         ],
+    ),
+    #[cfg(feature = "store")]
+    ("cert ca", &[("quorate cert ca --cluster shop", "write tls/ca.crt and tls/ca.key")]),
+    #[cfg(feature = "store")]
+    (
+        "cert node",
+        &[
+            ("quorate cert node n4 --host 10.0.0.4,db4.example.com", "for a new member"),
+            ("quorate cert node n1 --host 10.0.0.1 --force", "renew a certificate"),
+        ],
+    ),
+    #[cfg(feature = "store")]
+    ("cert client", &[("quorate cert client app --days 90", "")]),
+    #[cfg(feature = "store")]
+    (
+        "user hash",
+        &[("quorate user hash", "prompt for the password"), ("quorate user hash --password-file app.password", "")],
     ),
     #[cfg(feature = "store")]
     (
@@ -82,6 +100,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         &[
             ("quorate cluster status", "query the node on this machine"),
             ("quorate cluster status --admin 10.0.0.1:7401 --token-file admin.token", "query a remote node"),
+            ("quorate cluster status --tls-ca tls/ca.crt", "query a node over TLS"),
         ],
     ),
     #[cfg(feature = "store")]
@@ -95,7 +114,14 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     #[cfg(feature = "store")]
-    ("get", &[("quorate get cart --addr 127.0.0.1:7001", ""), ("quorate get cart --level all", "")]),
+    (
+        "get",
+        &[
+            ("quorate get cart --addr 127.0.0.1:7001", ""),
+            ("quorate get cart --level all", ""),
+            ("quorate get cart --tls-ca tls/ca.crt --user app --password-file app.password", ""),
+        ],
+    ),
     #[cfg(feature = "store")]
     ("siblings", &[("quorate siblings sib:cart", "list concurrently written values")]),
     #[cfg(feature = "store")]

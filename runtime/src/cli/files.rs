@@ -32,8 +32,7 @@ impl Files {
         // An error means that this command has no such flag.
         let path = |id| matches.try_get_one::<PathBuf>(id).ok().flatten();
         Files::default()
-            .reads(path("password_file"))
-            .reads(path("token_file"))
+            .reads(["password_file", "token_file", "tls_ca", "tls_cert", "tls_key"].into_iter().filter_map(path))
             .writes("--record", path("record"))
             .writes("--output", path("output"))
     }

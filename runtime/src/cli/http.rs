@@ -9,8 +9,11 @@ use hyper::body::Bytes;
 use hyper::client::conn::http1;
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
-use quorate_server::client::dial;
+use quorate_server::client::explain_error;
 use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::access::Access;
+use super::error_reply::{is_tls_refusal, printable};
 
 /// Maximum size of a response body. The admin endpoint never sends more.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -22,19 +25,54 @@ pub(crate) struct HttpResponse {
     pub(crate) body: Vec<u8>,
 }
 
-/// Sends a GET request, with the admin token if one is given. Fails after `timeout`.
-pub(crate) async fn get(address: &str, path: &str, token: Option<&str>, timeout: Duration) -> io::Result<HttpResponse> {
+impl HttpResponse {
+    /// Returns the body of an error response, safe to print.
+    pub(crate) fn message(&self) -> String {
+        printable(String::from_utf8_lossy(&self.body).trim_end())
+    }
+}
+
+/// Sends a GET request. Fails after `timeout`.
+///
+/// It authenticates with the admin token if one is given, otherwise with the password if `access` names a user, and
+/// otherwise with the client certificate.
+pub(crate) async fn get(
+    access: &Access,
+    address: &str,
+    path: &str,
+    token: Option<&str>,
+    timeout: Duration,
+) -> io::Result<HttpResponse> {
     let response = async {
-        let stream = dial(address, timeout).await?;
-        exchange(stream, request(address, path, token)?).await
+        let stream = access.connector.connect(address, timeout).await?;
+        exchange(stream, request(address, path, authorization(access, token))?).await
     };
     tokio::time::timeout(timeout, response).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
-fn request(address: &str, path: &str, token: Option<&str>) -> io::Result<Request<Empty<Bytes>>> {
-    let mut request = Request::get(path).header(header::HOST, address);
+/// Returns the value of the `Authorization` header.
+fn authorization(access: &Access, token: Option<&str>) -> Option<String> {
     if let Some(token) = token {
-        request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        return Some(format!("Bearer {token}"));
+    }
+    let (user, password) = (access.user.as_ref()?, access.password.as_ref()?);
+    Some(format!("Basic {}", base64(&[user.as_bytes(), b":", password.bytes()].concat())))
+}
+
+/// Encodes bytes as padded base64 (RFC 4648, section 4).
+fn base64(bytes: &[u8]) -> String {
+    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let encode = |chunk: &[u8]| {
+        let bits = (0..3).fold(0, |bits, at| (bits << 8) | usize::from(chunk.get(at).copied().unwrap_or(0)));
+        [0, 1, 2, 3].map(|at| if at <= chunk.len() { char::from(ALPHABET[(bits >> (18 - 6 * at)) & 63]) } else { '=' })
+    };
+    bytes.chunks(3).flat_map(encode).collect()
+}
+
+fn request(address: &str, path: &str, authorization: Option<String>) -> io::Result<Request<Empty<Bytes>>> {
+    let mut request = Request::get(path).header(header::HOST, address);
+    if let Some(authorization) = authorization {
+        request = request.header(header::AUTHORIZATION, authorization);
     }
     request.header(header::CONNECTION, "close").body(Empty::new()).map_err(|_| {
         io::Error::new(
@@ -58,15 +96,16 @@ async fn exchange(
         let body = body.map_err(|error| io::Error::other(format!("cannot read the response: {error}")))?;
         Ok(HttpResponse { code, body: body.to_bytes().into() })
     };
-    // The connection does the I/O, and ends when `sender` is dropped. Its errors also reach the response.
-    let (response, _) = tokio::join!(response, connection);
-    response
+    // The connection does the I/O, and ends when `sender` is dropped.
+    let (response, ended) = tokio::join!(response, connection);
+    // If the connection fails before the request is sent, as after a refused certificate, only it has the cause.
+    response.map_err(|error| ended.err().map(to_io_error).filter(is_tls_refusal).unwrap_or(error))
 }
 
 /// Returns the I/O error behind `error`. Any other cause means that the peer does not speak HTTP.
 fn to_io_error(error: hyper::Error) -> io::Error {
     match error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
-        Some(cause) => io::Error::new(cause.kind(), cause.to_string()),
+        Some(cause) => explain_error(cause),
         None => {
             io::Error::new(io::ErrorKind::InvalidData, "the response is not HTTP; check that this is an admin port")
         }
@@ -76,6 +115,7 @@ fn to_io_error(error: hyper::Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_server::secret::Secret;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     /// Runs one request against an in-memory server that checks it, sends `reply` and closes the connection.
@@ -90,7 +130,8 @@ mod tests {
             // The client may close the connection before it has read everything.
             let _ = server.write_all(reply).await;
         };
-        tokio::join!(exchange(client, request("n1:7401", "/v1/ring", Some("secret")).unwrap()), serve).0
+        tokio::join!(exchange(client, request("n1:7401", "/v1/ring", Some("Bearer secret".to_owned())).unwrap()), serve)
+            .0
     }
 
     #[tokio::test]
@@ -121,6 +162,16 @@ mod tests {
 
     #[test]
     fn token_with_a_line_break_is_rejected() {
-        assert!(request("n1:7401", "/v1/ring", Some("two\nlines")).is_err());
+        assert!(request("n1:7401", "/v1/ring", Some("Bearer two\nlines".to_owned())).is_err());
+    }
+
+    #[test]
+    fn token_takes_precedence_over_the_password_of_a_user() {
+        let password = Some(Secret::new("open sesame"));
+        let access = Access { user: Some("Aladdin".to_owned()), password, ..Access::default() };
+        assert_eq!(authorization(&access, Some("t")).unwrap(), "Bearer t");
+        assert_eq!(authorization(&access, None).unwrap(), "Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==");
+        assert_eq!(authorization(&Access { user: None, ..access }, None), None);
+        assert_eq!([&b"\xfb\xff"[..], b"\xff\0\x01"].map(base64), ["+/8=", "/wAB"]);
     }
 }

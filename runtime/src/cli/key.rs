@@ -14,10 +14,10 @@ use quorate_console::format::{format_duration, format_elapsed};
 use quorate_core::types::version::Version;
 use serde_json::{Value, json};
 
-use super::error_reply::error_reply_exit;
+use super::error_reply::{printable, reply_failure};
 use super::kv::NodeArgs;
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{CommandResult, Exit, Failure};
+use crate::cli::exit::{CommandResult, Exit};
 use quorate_server::client::{Reply, map_entries, reply_text};
 
 /// Inspect individual keys
@@ -67,7 +67,7 @@ struct LocalCopy {
 impl LocalCopy {
     fn read(reply: Reply) -> Result<Self, String> {
         if let Reply::Error(message) = reply {
-            return Err(message);
+            return Err(printable(&message));
         }
         let fields = map_entries(reply);
         let lookup = |name: &str| fields.iter().find(|(field, _)| field == name).map(|(_, value)| value);
@@ -92,9 +92,7 @@ impl Explain {
     fn run(&self, console: &Console) -> CommandResult {
         let reply = self.nodes.call(&[b"Q.EXPLAIN", self.key.as_bytes()])?;
         let fields = match reply {
-            Reply::Error(message) => {
-                return Err(Failure { exit: error_reply_exit(&message), error: anyhow::anyhow!(message) });
-            }
+            Reply::Error(message) => return Err(reply_failure(&message)),
             reply => map_entries(reply),
         };
         let lookup = |name: &str| fields.iter().find(|(field, _)| field == name).map(|(_, value)| value);

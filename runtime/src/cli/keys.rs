@@ -11,7 +11,7 @@ use anyhow::anyhow;
 use clap::Args;
 use serde_json::json;
 
-use super::error_reply::error_reply_exit;
+use super::error_reply::reply_failure;
 use super::kv::NodeArgs;
 use crate::cli::console::{Console, Format, ResultFile, ignore_broken_pipe};
 use crate::cli::exit::{CommandResult, Exit, Failure};
@@ -147,7 +147,7 @@ fn partition(cursor: u64) -> u64 {
 
 fn call(node: &NodeArgs, words: &[&[u8]]) -> Result<Reply, Failure> {
     match node.call(words)? {
-        Reply::Error(words) => Err(Failure { exit: error_reply_exit(&words), error: anyhow!(words) }),
+        Reply::Error(words) => Err(reply_failure(&words)),
         reply => Ok(reply),
     }
 }

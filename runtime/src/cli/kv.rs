@@ -4,35 +4,18 @@
 //! sent, only the user may retry it.
 
 use std::io::{IsTerminal, Write};
-use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context;
 use clap::Args;
 use serde_json::json;
 
-use super::error_reply::{authenticate, error_reply_exit};
+use super::access::{Access, AccessArgs};
+use super::error_reply::{advice, connection_failure, is_tls_refusal, printable, reply_failure};
 use crate::cli::console::{Console, Format, ResultFile, ignore_broken_pipe};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::units;
 use quorate_server::client::{Answer, Connection, KeyRequest, KeyResponse, Reply, Verb, send_request, text_or_base64};
-
-/// The flag for the client password.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct PasswordFile {
-    /// File that contains the client password
-    #[arg(long, value_name = "FILE")]
-    password_file: Option<PathBuf>,
-}
-
-impl PasswordFile {
-    /// Reads the password, if a file was given.
-    pub(crate) fn read(&self) -> Result<Option<Vec<u8>>, Failure> {
-        let Some(file) = &self.password_file else { return Ok(None) };
-        let password = std::fs::read(file).with_context(|| file.display().to_string()).or_exit(Exit::Io)?;
-        Ok(Some(password.trim_ascii_end().to_vec()))
-    }
-}
+use quorate_server::tls::Socket;
 
 /// The flags that select the node to connect to.
 #[derive(Args, Clone, Debug)]
@@ -44,7 +27,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, default_value = "5s", value_parser = units::duration, value_name = "TIME")]
     timeout: Duration,
     #[command(flatten)]
-    password: PasswordFile,
+    access: AccessArgs,
 }
 
 /// The node to connect to, and the consistency level.
@@ -300,13 +283,13 @@ fn exit(console: &Console, response: &KeyResponse) -> Exit {
             let retry = response.version.as_ref();
             let retry =
                 retry.map_or(String::new(), |version| format!("; to retry the same write, add --present {version}"));
-            console.print_diagnostic("indeterminate", format!("{message}{retry}"));
+            console.print_diagnostic("indeterminate", printable(&format!("{message}{retry}")));
             Exit::Temporary
         }
         Answer::Failed(message) => {
-            let advice = if message.starts_with("NOAUTH") { " Pass the password with --password-file" } else { "" };
-            console.print_diagnostic("failed", format!("{message}{advice}"));
-            error_reply_exit(message)
+            let Failure { exit, error } = reply_failure(message);
+            console.print_diagnostic("failed", error);
+            exit
         }
     }
 }
@@ -320,13 +303,26 @@ impl NodeArgs {
     /// Sends any command and returns the raw reply.
     pub(crate) fn call(&self, arguments: &[&[u8]]) -> Result<Reply, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
-        runtime.block_on(async { self.connect().await?.call(arguments, self.timeout).await.or_exit(Exit::Unreachable) })
+        runtime.block_on(async {
+            let mut connection = self.connect(&self.access.load()?).await?;
+            connection.call(arguments, self.timeout).await.map_err(connection_failure)
+        })
     }
 
     pub(crate) fn send(&self, verb: Verb, request: &KeyRequest<'_>) -> Result<KeyResponse, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
         runtime.block_on(async {
-            let mut connection = self.connect().await?;
+            let access = self.access.load()?;
+            let mut connection = self.connect(&access).await?;
+            // In TLS 1.3, a refused client certificate shows only at the first read. Read once before the request is
+            // sent, so that a refusal is never taken for a write with an unknown outcome.
+            if access.connector.uses_tls()
+                && access.password.is_none()
+                && let Reply::Error(message) =
+                    connection.call(&[b"PING"], self.timeout).await.map_err(connection_failure)?
+            {
+                return Ok(KeyResponse::without_metadata(Answer::Failed(message)));
+            }
             let response = send_request(&mut connection, verb, request, self.timeout).await;
             Ok(response.unwrap_or_else(|error| {
                 let message = format!("no reply received: {error}");
@@ -336,25 +332,22 @@ impl NodeArgs {
         })
     }
 
-    async fn connect(&self) -> Result<Connection, Failure> {
-        let mut errors = Vec::new();
+    async fn connect(&self, access: &Access) -> Result<Connection<Socket>, Failure> {
+        let (mut errors, mut is_refused) = (Vec::new(), false);
         for address in &self.addr {
-            match Connection::open(address, self.timeout).await {
-                Ok(mut connection) => {
-                    if let Some(password) = self.password.read()? {
-                        authenticate(&mut connection, &password, self.timeout).await?;
-                    }
-                    return Ok(connection);
+            match access.open(address, self.timeout).await {
+                Ok(mut connection) => return access.log_in(&mut connection, self.timeout).await.map(|()| connection),
+                Err(error) => {
+                    is_refused |= is_tls_refusal(&error);
+                    errors.push(format!("{address}: {error}"));
                 }
-                Err(error) => errors.push(format!("{address}: {error}")),
             }
         }
-        Err(Failure {
-            exit: Exit::Unreachable,
-            error: anyhow::anyhow!(
-                "no node could be reached; {}\nStart the node, or name a running one with --addr HOST:PORT",
-                errors.join("; ")
-            ),
-        })
+        let errors = printable(&errors.join("; "));
+        let (exit, advice) = match advice(&errors) {
+            Some(advice) if is_refused => (Exit::Permission, advice),
+            Some(_) | None => (Exit::Unreachable, "Start the node, or name a running one with --addr HOST:PORT"),
+        };
+        Err(Failure { exit, error: anyhow::anyhow!("no node could be reached; {errors}\n{advice}") })
     }
 }

@@ -3,6 +3,10 @@
 //! Each command parses its flags, calls one of the libraries, prints the result and returns an exit code. Verdicts are
 //! computed only in the libraries. `quorate bench`, `quorate demo` and the HTML reports are top-level modules.
 
+#[cfg(feature = "store")]
+pub(crate) mod access;
+#[cfg(feature = "store")]
+pub(crate) mod cert;
 pub(crate) mod check;
 #[cfg(feature = "store")]
 pub(crate) mod cluster;
@@ -32,6 +36,8 @@ pub(crate) mod key;
 pub(crate) mod keys;
 #[cfg(feature = "store")]
 pub(crate) mod kv;
+#[cfg(feature = "store")]
+mod new_file;
 mod panics;
 mod recording;
 pub(crate) mod replay;
@@ -42,5 +48,7 @@ mod snapshot;
 mod terms;
 pub(crate) mod trace;
 pub(crate) mod units;
+#[cfg(feature = "store")]
+pub(crate) mod user;
 pub(crate) mod version;
 mod why;

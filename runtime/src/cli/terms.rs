@@ -42,6 +42,10 @@ const TERMS: &[(&str, &str)] = &[
         "A measure of staleness: how far reads would have to be moved back in time to make every key linearizable \
          (Golab, Li, Shah, PODC 2011).",
     ),
+    (
+        "deny-list",
+        "The file of revoked certificates (`tls.deny_file`). A node refuses them although a trusted CA signed them.",
+    ),
     ("digest", "A hash of everything that happened in a simulated run. Runs with equal digests are identical."),
     ("dot", "The unique identifier of a write, assigned by its coordinator."),
     (

@@ -25,6 +25,7 @@ const REPLICATION_FACTOR: usize = 3;
 pub struct NewCluster {
     name: String,
     members: Vec<Member>,
+    uses_tls: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -36,6 +37,13 @@ struct Member {
 }
 
 impl NewCluster {
+    /// Name of the users file of a cluster with TLS.
+    pub const USERS_FILE: &str = "users.toml";
+    /// Name of the directory with `ca.crt`, and with `node-NAME.crt` and `node-NAME.key` for each member.
+    pub const TLS_DIR: &str = "tls";
+    /// Path of the deny list of a cluster with TLS.
+    pub const DENY_FILE: &str = "tls/deny.txt";
+
     /// Describes a cluster of `members`, each given as its name and the host at which the others reach it.
     ///
     /// # Errors
@@ -48,9 +56,15 @@ impl NewCluster {
             let ports = PORTS.map(|port| port.saturating_add(step));
             placed.push(Member { name: name.clone(), host: host.clone(), ports });
         }
-        let cluster = Self { name: name.to_owned(), members: placed };
+        let cluster = Self { name: name.to_owned(), members: placed, uses_tls: false };
         cluster.check()?;
         Ok(cluster)
+    }
+
+    /// Makes the members require TLS on all ports. Their files then also refer to certificates and a users file.
+    #[must_use]
+    pub fn with_tls(self) -> Self {
+        Self { uses_tls: true, ..self }
     }
 
     /// Runs the validation that a node runs at startup, except for the checks on files that have not been written yet.
@@ -62,12 +76,13 @@ impl NewCluster {
         config.sections.listen = Default::default();
         config.sections.auth = Default::default();
         config.sections.cluster.secret_file = String::new();
+        config.sections.cluster.peer_auth = "auto".to_owned();
         config.check().map(|_| ())
     }
 
-    /// Returns whether any member is reachable from other machines, in which case all members require secrets.
+    /// Returns whether the members require secrets: with TLS, or if any of them is reachable from other machines.
     pub fn needs_secrets(&self) -> bool {
-        self.members.iter().any(|member| !is_loopback(&member.host))
+        self.uses_tls || self.members.iter().any(|member| !is_loopback(&member.host))
     }
 
     /// Returns how many arbitrary members may fail while every key stays readable and writable.
@@ -84,14 +99,32 @@ impl NewCluster {
         self.members.iter().map(|member| (member.name.as_str(), member.host.as_str()))
     }
 
+    /// Returns the advertised admin address of the member at index `member`.
+    pub fn admin_address(&self, member: usize) -> String {
+        let Member { host, ports: [_, _, admin], .. } = &self.members[member];
+        format!("{}:{admin}", bracketed(host))
+    }
+
     /// Returns the configuration file for the member at index `member`.
     pub fn file(&self, member: usize) -> String {
         let Member { name, host, ports: [client, peer, admin] } = &self.members[member];
         let listen = listening_host(host);
-        let auth = if self.needs_secrets() {
+        let mut auth = if self.needs_secrets() {
             AUTH_TEMPLATE.replace("{password_file}", PASSWORD_FILE).replace("{token_file}", TOKEN_FILE)
         } else {
             String::new()
+        };
+        if self.uses_tls {
+            auth += &TLS_TEMPLATE
+                .replace("{users_file}", Self::USERS_FILE)
+                .replace("{deny_file}", Self::DENY_FILE)
+                .replace("{dir}", Self::TLS_DIR)
+                .replace("{me}", name);
+        }
+        let peer_authentication = match (self.uses_tls, self.needs_secrets()) {
+            (true, _) => "Both sides present a node certificate.",
+            (false, true) => "They prove the cluster secret, but are not encrypted.",
+            (false, false) => "They are not authenticated: expose this port only to members.",
         };
         let secret =
             if self.needs_secrets() { SECRET_TEMPLATE.replace("{secret_file}", SECRET_FILE) } else { String::new() };
@@ -102,6 +135,9 @@ impl NewCluster {
             ("{client}", format!("{listen}:{client}")),
             ("{peer}", format!("{listen}:{peer}")),
             ("{admin}", format!("{listen}:{admin}")),
+            ("{grpc}", format!("{listen}:{}", admin.saturating_add(1))),
+            ("{scheme}", if self.uses_tls { "https" } else { "http" }.to_owned()),
+            ("{peer_authentication}", peer_authentication.to_owned()),
             ("{auth}", auth),
             ("{secret}", secret),
             ("{rf}", self.replication_factor().to_string()),
@@ -138,7 +174,7 @@ const HEADER_TEMPLATE: &str = r#"# Configuration of {me}. Run `quorate serve --e
 #   quorate serve --config {me}.toml
 
 [node]
-# This node's [[member]] entry. Only [node] and [listen] differ between the files of a cluster.
+# This node's [[member]] entry. Only [node], [listen] and its own certificate differ between the members.
 id = {id}
 # Holds all durable state; a relative path is relative to this file. A member that loses this directory is fenced.
 data_dir = "{me}.data"
@@ -146,10 +182,12 @@ data_dir = "{me}.data"
 [listen]
 # Client connections (Redis protocol).
 client = "{client}"
-# Connections from other members. They are not authenticated: expose this port only to members.
+# Connections from other members. {peer_authentication}
 peer = "{peer}"
-# Health checks, metrics and the status page, http://{admin}/ui/.
+# Health checks, metrics and the status page, {scheme}://{admin}/ui/.
 admin = "{admin}"
+# gRPC clients; off unless set. Other machines may connect only with TLS, unless tls.mode is "off".
+# grpc = "{grpc}"
 {auth}
 [cluster]
 # Nodes with different cluster names never communicate.
@@ -165,14 +203,30 @@ rf = {rf}
 
 const AUTH_TEMPLATE: &str = r#"
 [auth]
-# Password for clients, required because they connect from other machines. Same on all members; readable only by its owner.
+# Password for clients (the user `default`). Same on all members; readable only by its owner.
 password_file = "{password_file}"
 # Token that a browser or tool on another machine must present to see the status page.
 admin_token_file = "{token_file}"
 "#;
 
-const SECRET_TEMPLATE: &str = r#"# Authenticates the CTX tokens that clients pass back. Same on all members.
+/// Continues `[auth]`.
+const TLS_TEMPLATE: &str = r#"# Users and their rights. Same on all members; readable only by its owner.
+users_file = "{users_file}"
+
+[tls]
+# All ports require TLS. The node loads changes to these files within seconds.
+cert_file = "{dir}/node-{me}.crt"
+key_file = "{dir}/node-{me}.key"
+# The CAs that sign the certificates of members and users.
+ca_file = "{dir}/ca.crt"
+# Revoked certificates. Same on all members.
+deny_file = "{deny_file}"
+"#;
+
+const SECRET_TEMPLATE: &str = r#"# Authenticates peers without TLS, and the CTX tokens that clients pass back. Same on all members.
 secret_file = "{secret_file}"
+# Refuse every peer without TLS that does not prove the secret.
+peer_auth = "require"
 "#;
 
 /// Returns the address to listen on for a node advertised at `host`. A host name often resolves to loopback on the

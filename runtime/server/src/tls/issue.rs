@@ -15,6 +15,8 @@ use super::pem;
 
 /// A certificate is valid from this long before it is issued, so that a machine with a slow clock accepts it.
 const BACKDATING: Duration = Duration::from_secs(3_600);
+/// The start of the common name of a CA from [`Authority::create`].
+const CA_NAME: &str = "Quorate CA";
 const VALIDITY_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// A new certificate and its private key, both in PEM format. `Debug` omits the key.
@@ -34,7 +36,10 @@ impl fmt::Debug for Issued {
 }
 
 /// A CA certificate with its private key.
-pub struct Authority(Issuer<'static, KeyPair>);
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    cluster: Option<String>,
+}
 
 impl fmt::Debug for Authority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,7 +55,7 @@ impl Authority {
     pub fn create(cluster: &str, valid_for: Duration) -> Result<Issued, TlsError> {
         // Clients select a CA by its name, so the old and the new one must differ during a rotation.
         let suffix = u32::from_le_bytes(random()?);
-        let mut params = params(&format!("Quorate CA {suffix:08x}"), cluster, valid_for)?;
+        let mut params = params(&format!("{CA_NAME} {suffix:08x}"), cluster, valid_for)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().map_err(failed)?;
@@ -71,7 +76,12 @@ impl Authority {
             .ok_or_else(|| TlsError("the CA certificate file has no CA certificate for this key".to_owned()))?;
         let key = KeyPair::try_from(&der)
             .map_err(|_| TlsError("the CA key is not in PKCS #8 format; convert it with openssl pkey".to_owned()))?;
-        Issuer::from_ca_cert_der(&own, key).map(Self).map_err(failed)
+        Ok(Self { issuer: Issuer::from_ca_cert_der(&own, key).map_err(failed)?, cluster: cluster_of_ca(&own) })
+    }
+
+    /// Returns the cluster for which [`Self::create`] made this CA, or `None` for any other CA.
+    pub fn cluster(&self) -> Option<&str> {
+        self.cluster.as_deref()
     }
 
     /// Issues a certificate for a node or user. `hosts` are the host names and IP addresses at which clients reach a
@@ -91,8 +101,20 @@ impl Authority {
             Role::User => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
         let key = KeyPair::generate().map_err(failed)?;
-        Ok(Issued { certificate: params.signed_by(&key, &self.0).map_err(failed)?.pem(), key: key.serialize_pem() })
+        Ok(Issued {
+            certificate: params.signed_by(&key, &self.issuer).map_err(failed)?.pem(),
+            key: key.serialize_pem(),
+        })
     }
+}
+
+fn cluster_of_ca(der: &[u8]) -> Option<String> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    let subject = certificate.subject();
+    let name = subject.iter_common_name().next()?.as_str().ok()?;
+    let organization = subject.iter_organization().next()?.as_str().ok()?;
+    // In any other CA, the organization is not the name of a cluster.
+    name.starts_with(CA_NAME).then(|| organization.to_owned())
 }
 
 fn params(name: &str, cluster: &str, valid_for: Duration) -> Result<CertificateParams, TlsError> {

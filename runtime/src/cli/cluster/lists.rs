@@ -3,11 +3,10 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::super::http;
 use super::query::AdminArgs;
 use super::replica_status::{str_field, u64_field};
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
+use crate::cli::exit::{CommandResult, Exit, OrExit};
 
 /// List the members with their addresses and partition counts
 ///
@@ -106,7 +105,7 @@ impl Members {
 impl Ring {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
-        let ring: Value = runtime.block_on(self.fetch_ring())?;
+        let ring: Value = runtime.block_on(self.admins.client()?.fetch_document("/v1/ring"))?;
         let output = match console.format {
             Format::Text => {
                 let replicas: Vec<String> = ring["homes"].as_array().into_iter().flatten().map(names).collect();
@@ -125,24 +124,6 @@ impl Ring {
         };
         console.print(&self.file, &output)?;
         Ok(Exit::Ok)
-    }
-
-    /// Fetches the ring from the first node that responds.
-    async fn fetch_ring(&self) -> Result<Value, Failure> {
-        let token = self.admins.token()?;
-        let mut errors = Vec::new();
-        for address in &self.admins.admin {
-            match http::get(address, "/v1/ring", token.as_deref(), self.admins.timeout).await {
-                Ok(response) if response.code == 200 => {
-                    return serde_json::from_slice(&response.body).or_exit(Exit::Io);
-                }
-                Ok(response) => {
-                    errors.push(format!("{address}: {}", String::from_utf8_lossy(&response.body).trim_end()))
-                }
-                Err(error) => errors.push(format!("{address}: {error}")),
-            }
-        }
-        Err(Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no node is reachable; {}", errors.join("; ")) })
     }
 }
 

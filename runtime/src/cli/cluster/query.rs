@@ -11,15 +11,15 @@ use clap::Args;
 use futures::future::join_all;
 use serde_json::Value;
 
-use super::super::error_reply::authenticate;
+use super::super::access::{Access, AccessArgs};
+use super::super::error_reply::{advice, connection_failure, is_tls_refusal, reply_failure};
 use super::super::http;
-use super::super::kv::PasswordFile;
 use super::replica_status::str_field;
 use super::report::{Report, merge};
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::units;
-use quorate_server::client::{Connection, Reply};
+use quorate_server::client::Reply;
 
 /// The flags that select the admin endpoints to query.
 #[derive(Args, Clone, Debug)]
@@ -28,11 +28,22 @@ pub(super) struct AdminArgs {
     /// others are discovered through it
     #[arg(long, default_value = "127.0.0.1:7401", value_delimiter = ',', value_name = "HOST:PORT")]
     pub(super) admin: Vec<String>,
-    /// File that contains the admin token; required for nodes on other machines
+    /// File that contains the admin token; nodes on other machines require it, or a user with the admin right
     #[arg(long, value_name = "FILE")]
-    pub(super) token_file: Option<PathBuf>,
+    token_file: Option<PathBuf>,
     /// Timeout for each node
     #[arg(long, default_value = "2s", value_parser = units::duration, value_name = "TIME")]
+    pub(super) timeout: Duration,
+    #[command(flatten)]
+    access: AccessArgs,
+}
+
+/// A client of the admin endpoints, with its credentials loaded.
+pub(super) struct AdminClient {
+    /// The addresses to query first.
+    pub(super) admin: Vec<String>,
+    pub(super) access: Access,
+    pub(super) token: Option<String>,
     pub(super) timeout: Duration,
 }
 
@@ -44,8 +55,6 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct ControlArgs {
     #[command(flatten)]
     pub(super) admins: AdminArgs,
-    #[command(flatten)]
-    password: PasswordFile,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -70,7 +79,7 @@ impl ControlArgs {
 
     /// Sends a command to a member.
     pub(super) async fn send_command(&self, member: &Value, command: &[&[u8]]) -> Result<(), Failure> {
-        send_command(member, command, self.password.read()?.as_deref(), self.admins.timeout).await
+        send_command(member, command, &self.admins.access.load()?, self.admins.timeout).await
     }
 }
 
@@ -83,10 +92,12 @@ enum QueryError {
 }
 
 impl AdminArgs {
-    pub(super) fn token(&self) -> Result<Option<String>, Failure> {
-        let Some(file) = &self.token_file else { return Ok(None) };
-        let token = std::fs::read_to_string(file).with_context(|| file.display().to_string());
-        Ok(Some(token.or_exit(Exit::Io)?.trim_end().to_owned()))
+    /// Reads the files that the flags name.
+    pub(super) fn client(&self) -> Result<AdminClient, Failure> {
+        let read = |file: &PathBuf| std::fs::read_to_string(file).with_context(|| file.display().to_string());
+        let token = self.token_file.as_ref().map(read).transpose().or_exit(Exit::Io)?;
+        let token = token.map(|token| token.trim_end().to_owned());
+        Ok(AdminClient { admin: self.admin.clone(), access: self.access.load()?, token, timeout: self.timeout })
     }
 
     /// Fetches and merges the reports of all nodes, blocking until done.
@@ -97,9 +108,26 @@ impl AdminArgs {
 
     /// Fetches the reports of all nodes that respond, starting from the addresses in `--admin`.
     pub(super) async fn fetch_reports(&self) -> Result<Vec<Report>, Failure> {
-        let token = self.token()?;
-        let token = token.as_deref();
-        let queried = self.admin.iter().map(|address| self.fetch_report(address, token));
+        self.client()?.fetch_reports().await
+    }
+}
+
+impl AdminClient {
+    /// Fetches a JSON document from the first node that returns it.
+    pub(super) async fn fetch_document(&self, path: &str) -> Result<Value, Failure> {
+        let mut failures = Vec::new();
+        for address in &self.admin {
+            match self.get(address, path).await {
+                Ok(body) => return serde_json::from_slice(&body).or_exit(Exit::Io),
+                Err(cause) => failures.push((address, cause)),
+            }
+        }
+        Err(no_report_error(&failures, self.token.is_some()))
+    }
+
+    /// Fetches the reports of all nodes that respond, including those that only the first reports name.
+    pub(super) async fn fetch_reports(&self) -> Result<Vec<Report>, Failure> {
+        let queried = self.admin.iter().map(|address| self.fetch_report(address));
         let responses = join_all(queried).await;
         let mut failures = Vec::new();
         let mut reports = BTreeMap::new();
@@ -110,7 +138,7 @@ impl AdminArgs {
             }
         }
         if reports.is_empty() {
-            return Err(no_report_error(&failures, token.is_some()));
+            return Err(no_report_error(&failures, self.token.is_some()));
         }
         // Keep looking if a report comes from a permanently fenced node. It may be a duplicate or an earlier
         // incarnation of a healthy member, and may not know that member's address.
@@ -127,8 +155,7 @@ impl AdminArgs {
                 return Ok(reports.into_values().collect());
             }
             // A node that does not respond is shown as such in the table.
-            for report in
-                join_all(others.iter().map(|address| self.fetch_report(address, token))).await.into_iter().flatten()
+            for report in join_all(others.iter().map(|address| self.fetch_report(address))).await.into_iter().flatten()
             {
                 if !has_report(&reports, report.text("seen_by")) {
                     reports.insert(report.text("seen_by").to_owned(), report);
@@ -137,15 +164,21 @@ impl AdminArgs {
         }
     }
 
-    async fn fetch_report(&self, address: &str, token: Option<&str>) -> Result<Report, QueryError> {
-        let response = http::get(address, "/v1/status", token, self.timeout).await;
-        let response = response.map_err(|error| QueryError::Unreachable(error.to_string()))?;
-        let message = || String::from_utf8_lossy(&response.body).trim_end().to_owned();
-        match response.code {
-            200 => Report::read(&response.body)
-                .ok_or_else(|| QueryError::Unreachable("the response is not a Quorate status report".to_owned())),
-            401 | 403 => Err(QueryError::Refused(message())),
-            _ => Err(QueryError::Unreachable(format!("unexpected response to /v1/status: {}", message()))),
+    async fn fetch_report(&self, address: &str) -> Result<Report, QueryError> {
+        Report::read(&self.get(address, "/v1/status").await?)
+            .ok_or_else(|| QueryError::Unreachable("the response is not a Quorate status report".to_owned()))
+    }
+
+    /// Returns the body of a successful response.
+    async fn get(&self, address: &str, path: &str) -> Result<Vec<u8>, QueryError> {
+        match http::get(&self.access, address, path, self.token.as_deref(), self.timeout).await {
+            Err(error) if is_tls_refusal(&error) => Err(QueryError::Refused(error.to_string())),
+            Err(error) => Err(QueryError::Unreachable(error.to_string())),
+            Ok(response) => match response.code {
+                200 => Ok(response.body),
+                401 | 403 => Err(QueryError::Refused(response.message())),
+                _ => Err(QueryError::Unreachable(format!("unexpected response to {path}: {}", response.message()))),
+            },
         }
     }
 }
@@ -157,12 +190,17 @@ fn no_report_error(failures: &[(&String, QueryError)], has_token: bool) -> Failu
     });
     let details = details.collect::<Vec<_>>().join("; ");
     if failures.iter().any(|(_, cause)| matches!(cause, QueryError::Refused(_))) {
-        let advice = if has_token {
-            "check that the token belongs to this cluster"
-        } else {
-            "pass the admin token with --token-file FILE"
+        let error = match advice(&details) {
+            Some(advice) => anyhow::anyhow!("access denied: {details}\n{advice}"),
+            None if has_token => {
+                anyhow::anyhow!("access denied: {details}; check that the token belongs to this cluster")
+            }
+            None => anyhow::anyhow!(
+                "access denied: {details}; pass the admin token with --token-file FILE, or log in as a user with the \
+                 admin right (--user or --tls-cert)"
+            ),
         };
-        return Failure { exit: Exit::Permission, error: anyhow::anyhow!("access denied: {details}; {advice}") };
+        return Failure { exit: Exit::Permission, error };
     }
     let advice = "Give the admin address of a running node with --admin HOST:PORT (listen.admin in its configuration, also \
          logged at startup). If no node is running, start them with: quorate serve --config FILE";
@@ -170,20 +208,14 @@ fn no_report_error(failures: &[(&String, QueryError)], has_token: bool) -> Failu
 }
 
 /// Sends a command that is answered with OK to one member of a report.
-async fn send_command(
-    member: &Value,
-    command: &[&[u8]],
-    password: Option<&[u8]>,
-    timeout: Duration,
-) -> Result<(), Failure> {
-    let mut connection = Connection::open(str_field(member, "client"), timeout).await.or_exit(Exit::Unreachable)?;
-    if let Some(password) = password {
-        authenticate(&mut connection, password, timeout).await?;
-    }
-    match connection.call(command, timeout).await.or_exit(Exit::Unreachable)? {
+async fn send_command(member: &Value, command: &[&[u8]], access: &Access, timeout: Duration) -> Result<(), Failure> {
+    let mut connection = access.open(str_field(member, "client"), timeout).await.map_err(connection_failure)?;
+    access.log_in(&mut connection, timeout).await?;
+    match connection.call(command, timeout).await.map_err(connection_failure)? {
         Reply::Error(message) => {
-            let exit = if message.starts_with("NOAUTH") { Exit::Permission } else { Exit::Temporary };
-            Err(Failure { exit, error: anyhow::anyhow!("{}: {message}", str_field(member, "name")) })
+            let Failure { exit, error } = reply_failure(&message);
+            let exit = if exit == Exit::Permission { exit } else { Exit::Temporary };
+            Err(Failure { exit, error: anyhow::anyhow!("{}: {error}", str_field(member, "name")) })
         }
         _ => Ok(()),
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::replica_status::str_field;
+use crate::cli::error_reply::printable;
 
 /// Returns one line for each setting that should be equal on all members but is not.
 pub(super) fn differences(members: &[Value]) -> Vec<String> {
@@ -22,9 +23,23 @@ pub(super) fn differences(members: &[Value]) -> Vec<String> {
             "timeouts.lease" | "timeouts.election" => {
                 "reads of chain keys take an extra round trip until it is equal on all members"
             }
+            "auth.password_file" => {
+                "a client's password works on only some members; copy the same file to all of them and restart them"
+            }
+            "auth.users_file" => "a user's rights depend on the member that it connects to; copy the same file to all",
+            "cluster.secret_file" => {
+                "members may refuse each other and each other's CTX tokens; copy the same file to all and restart them"
+            }
+            "tls.ca_file" => {
+                "a certificate may be trusted by only some members; this is expected only during a CA rotation"
+            }
+            "tls.deny_file" => "a revoked certificate still works on some members; copy the same file to all",
+            "tls.mode" => {
+                "some members may still accept plaintext; this is expected only during a migration to or from TLS"
+            }
             _ => "use the same value on all members, or the behaviour depends on which node makes the decision",
         };
-        format!("{key} differs ({}): {effect}", values.join("; "))
+        printable(&format!("{key} differs ({}): {effect}", values.join("; ")))
     };
     settings.into_iter().filter(|(_, values)| values.len() > 1).map(line).collect()
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::query::AdminArgs;
+use super::query::{AdminArgs, AdminClient};
 use super::report::{merge, text};
+use crate::cli::access::Access;
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{CommandResult, Exit};
 
@@ -36,8 +37,8 @@ impl Status {
 }
 
 /// Renders the status screen for the given admin addresses. Returns `None` if no node responds.
-pub(crate) async fn status_screen(admin: Vec<String>, console: &Console) -> Option<String> {
-    let admins = AdminArgs { admin, token_file: None, timeout: Duration::from_secs(1) };
+pub(crate) async fn status_screen(access: &Access, admin: Vec<String>, console: &Console) -> Option<String> {
+    let admins = AdminClient { admin, access: access.clone(), token: None, timeout: Duration::from_secs(1) };
     let reports = admins.fetch_reports().await.ok()?;
     Some(text(&merge(reports), console))
 }
