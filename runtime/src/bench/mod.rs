@@ -19,9 +19,9 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
+use crate::cli::access::AccessArgs;
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
-use crate::cli::kv::PasswordFile;
 use crate::cli::units;
 use workload::{Distribution, Mix, Workload};
 
@@ -77,7 +77,7 @@ pub(crate) struct Bench {
     #[arg(long, default_value_t = 1, value_name = "SEED")]
     seed: u64,
     #[command(flatten)]
-    password: PasswordFile,
+    access: AccessArgs,
     #[command(flatten)]
     file: ResultFile,
 }

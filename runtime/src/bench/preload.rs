@@ -1,18 +1,21 @@
 //! Preloads every key before the measurement, because a read that misses is faster than one that finds a value.
 
 use std::cell::{Cell, RefCell};
+use std::io;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 
 use super::Bench;
 use super::workload::{key, name, value};
+use crate::cli::access::Access;
 use crate::cli::console::{Console, Progress};
-use crate::cli::error_reply::{authenticate, error_reply_exit};
+use crate::cli::error_reply::error_reply_exit;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::history_writer::{ClientName, OpOutcome, Operation, Recorder};
 use crate::cli::units::{format_duration, grouped};
 use quorate_server::client::{Connection, Reply, Verb};
+use quorate_server::tls::Socket;
 
 /// Number of parallel writer connections.
 const WRITERS: u32 = 16;
@@ -26,7 +29,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Writes all keys that the benchmark may read, and records the writes if there is a recorder.
 pub(super) async fn fill(
     bench: &Bench,
-    password: Option<&[u8]>,
+    access: &Access,
     recorder: &RefCell<Option<Recorder>>,
     console: &Console,
 ) -> Result<(), Failure> {
@@ -35,7 +38,7 @@ pub(super) async fn fill(
     let written = Cell::new(0);
     let writer = |number| Writer {
         bench,
-        password,
+        access,
         recorder,
         progress: &progress,
         written: &written,
@@ -53,7 +56,7 @@ pub(super) async fn fill(
 /// One connection that writes its share of the keys.
 struct Writer<'a> {
     bench: &'a Bench,
-    password: Option<&'a [u8]>,
+    access: &'a Access,
     recorder: &'a RefCell<Option<Recorder>>,
     progress: &'a RefCell<Progress>,
     written: &'a Cell<u64>,
@@ -61,7 +64,7 @@ struct Writer<'a> {
     client: u32,
     lanes: Vec<ClientName>,
     write_count: u64,
-    connection: Option<Connection>,
+    connection: Option<Connection<Socket>>,
 }
 
 impl Writer<'_> {
@@ -89,13 +92,12 @@ impl Writer<'_> {
         let address = &self.bench.addr[self.client as usize % self.bench.addr.len()];
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => match Connection::open(address, BATCH_TIMEOUT).await {
+            None => match self.access.open(address, BATCH_TIMEOUT).await {
                 Ok(mut connection) => {
-                    if let Some(password) = self.password {
-                        authenticate(&mut connection, password, BATCH_TIMEOUT).await?;
-                    }
+                    self.access.log_in(&mut connection, BATCH_TIMEOUT).await?;
                     connection
                 }
+                Err(error) if is_tls_refusal(&error) => return Err(tls_refusal(address, &error)),
                 Err(error) => return Ok(Err(format!("{address}: {error}"))),
             },
         };
@@ -117,6 +119,8 @@ impl Writer<'_> {
             let reason = match reply {
                 Some(Ok(Reply::Error(message))) => Some(message),
                 Some(Ok(_)) => None,
+                // A server refuses a client certificate only after the handshake.
+                Some(Err(error)) if is_tls_refusal(&error) => return Err(tls_refusal(address, &error)),
                 Some(Err(_)) | None => {
                     is_broken = true;
                     Some(format!("no reply from {address}"))
@@ -149,4 +153,13 @@ impl Writer<'_> {
             self.lanes[lane].renew();
         }
     }
+}
+
+/// Returns whether TLS refused the connection, in which case a retry cannot succeed.
+pub(super) fn is_tls_refusal(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::PermissionDenied
+}
+
+fn tls_refusal(address: &str, error: &io::Error) -> Failure {
+    Failure { exit: Exit::Permission, error: anyhow::anyhow!("cannot preload the keys: {address}: {error}") }
 }

@@ -8,15 +8,16 @@ use hdrhistogram::Histogram;
 use tokio::task::LocalSet;
 
 use super::Bench;
-use super::preload::fill;
+use super::preload::{fill, is_tls_refusal};
 use super::timer::PreciseTimer;
 use super::workload::{KeyRange, Request, RequestGenerator, name_of};
+use crate::cli::access::Access;
 use crate::cli::console::{self, Console};
-use crate::cli::error_reply::authenticate;
 use crate::cli::exit::{Exit, Failure, OrExit, error_message};
 use crate::cli::history_writer::{ClientName, OpOutcome, Operation, Recorder};
 use crate::cli::interrupt::interrupted;
 use quorate_server::client::{Connection, Reply, Verb};
+use quorate_server::tls::Socket;
 
 /// Delay before a client retries a failed connection.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
@@ -79,10 +80,10 @@ pub(super) async fn run(bench: &Bench, console: &Console) -> Result<BenchResults
         elapsed: bench.time,
         stopped: None,
     };
-    let password = bench.password.read()?.map(Rc::from);
+    let access = bench.access.load()?;
     let recorder = RefCell::new(bench.record.as_deref().map(console::create).transpose()?.map(Recorder::new));
     if bench.mix.reads > 0 && !bench.no_fill {
-        fill(bench, password.as_deref(), &recorder, console).await?;
+        fill(bench, &access, &recorder, console).await?;
     }
     let recorder = recorder.into_inner();
     let shared = Rc::new(RefCell::new(SharedState { measured, recorder, connected: false }));
@@ -93,8 +94,8 @@ pub(super) async fn run(bench: &Bench, console: &Console) -> Result<BenchResults
     let mut tasks = LocalSet::new();
     for number in 0..bench.clients {
         let generator = RequestGenerator::new(bench, number, Rc::clone(&key_range));
-        let (password, shared) = (password.clone(), Rc::clone(&shared));
-        let client = Client::new(bench, number, password, generator, shared, timer.clone(), (begin, Rc::clone(&end)));
+        let (access, shared) = (access.clone(), Rc::clone(&shared));
+        let client = Client::new(bench, number, access, generator, shared, timer.clone(), (begin, Rc::clone(&end)));
         tasks.spawn_local(client.run());
     }
     let mut progress = console.progress((bench.warmup + bench.time).as_secs().max(1), "bench");
@@ -129,7 +130,7 @@ pub(super) async fn run(bench: &Bench, console: &Console) -> Result<BenchResults
 
 struct Client {
     address: String,
-    password: Option<Rc<[u8]>>,
+    access: Access,
     /// One client name per pipeline slot.
     lanes: Vec<ClientName>,
     level: Option<String>,
@@ -161,7 +162,7 @@ impl Client {
     fn new(
         bench: &Bench,
         number: u32,
-        password: Option<Rc<[u8]>>,
+        access: Access,
         generator: RequestGenerator,
         shared: Rc<RefCell<SharedState>>,
         timer: PreciseTimer,
@@ -177,7 +178,7 @@ impl Client {
             address: bench.addr[number as usize % bench.addr.len()].clone(),
             lanes: (0..bench.pipeline).map(|lane| ClientName::new(format!("c{number}/{lane}"))).collect(),
             level: bench.level.clone(),
-            password,
+            access,
             generator,
             size: bench.size as usize,
             pipeline: bench.pipeline as usize,
@@ -196,9 +197,12 @@ impl Client {
                 Ok(mut connection) => {
                     self.shared.borrow_mut().connected = true;
                     while Instant::now() < self.end.get() {
-                        if self.batch(&mut connection).await.is_err() {
-                            break;
+                        let Err(error) = self.batch(&mut connection).await else { continue };
+                        if is_tls_refusal(&error) {
+                            self.shared.borrow_mut().measured.first_error.get_or_insert_with(|| error.to_string());
+                            tokio::time::sleep(RECONNECT_DELAY).await;
                         }
+                        break;
                     }
                 }
                 Err(failure) => {
@@ -213,16 +217,14 @@ impl Client {
         }
     }
 
-    async fn connect(&self) -> Result<Connection, Failure> {
-        let mut connection = Connection::open(&self.address, CONNECT_TIMEOUT).await.or_exit(Exit::Unreachable)?;
-        if let Some(password) = &self.password {
-            authenticate(&mut connection, password, CONNECT_TIMEOUT).await?;
-        }
+    async fn connect(&self) -> Result<Connection<Socket>, Failure> {
+        let mut connection = self.access.open(&self.address, CONNECT_TIMEOUT).await.or_exit(Exit::Unreachable)?;
+        self.access.log_in(&mut connection, CONNECT_TIMEOUT).await?;
         Ok(connection)
     }
 
     /// Sends the requests that are due, up to the pipeline depth, and reads their replies.
-    async fn batch(&mut self, connection: &mut Connection) -> std::io::Result<()> {
+    async fn batch(&mut self, connection: &mut Connection<Socket>) -> std::io::Result<()> {
         self.generator.begin_batch();
         let mut batch = Vec::with_capacity(self.pipeline);
         match &mut self.schedule {
@@ -258,7 +260,7 @@ impl Client {
         status
     }
 
-    fn send(&mut self, connection: &mut Connection, due: Instant, lane: usize) -> InFlight {
+    fn send(&mut self, connection: &mut Connection<Socket>, due: Instant, lane: usize) -> InFlight {
         let request = self.generator.next();
         let key = request.key.as_bytes();
         match (&request.value, &self.level) {

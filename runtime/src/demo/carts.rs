@@ -21,7 +21,8 @@ use rand_chacha::ChaCha8Rng;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::partition_probe::{AvailabilityCounts, AvailabilityTracker, Guarantee};
-use quorate_server::client::{Answer, Connection, KeyRequest, KeyResponse, Verb, send_request};
+use super::transport::{Endpoint, Protocol, Transport};
+use quorate_server::client::{Answer, KeyRequest, KeyResponse, Verb};
 
 const CARTS: u32 = 4;
 /// Number of clients. It is small, so that this workload takes little capacity from the main one.
@@ -29,11 +30,11 @@ const SHOPPERS: u32 = 3;
 const THINK_TIME: Duration = Duration::from_millis(50);
 /// Number of items at which a cart is deleted, so that carts do not grow without bound.
 const CART_ITEMS_MAX: usize = 200;
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// The cart workload: its clients and the expected contents of each cart.
 pub(super) struct CartWorkload {
-    addresses: Vec<String>,
+    endpoints: Vec<Endpoint>,
     pub(super) availability: AvailabilityTracker,
     /// The items that must be in each cart.
     expected: RefCell<BTreeMap<String, ExpectedItems>>,
@@ -73,18 +74,18 @@ pub(super) struct CartResults {
 }
 
 impl CartWorkload {
-    /// Starts the clients. `w` is the write quorum.
-    pub(super) fn start(addresses: Vec<String>, w: usize, seed: u64) -> Rc<Self> {
+    /// Starts the clients, spread over `protocols`. `w` is the write quorum.
+    pub(super) fn start(endpoints: Vec<Endpoint>, protocols: &[Protocol], w: usize, seed: u64) -> Rc<Self> {
         let (expected, stopped, running) = Default::default();
         let carts = Rc::new(CartWorkload {
-            addresses,
+            endpoints,
             availability: AvailabilityTracker::new(Guarantee::Sloppy { w }),
             expected,
             stopped,
             running,
         });
         for number in 0..SHOPPERS {
-            let shopper = Shopper::new(Rc::clone(&carts), number, seed);
+            let shopper = Shopper::new(Rc::clone(&carts), number, Protocol::of_client(protocols, number), seed);
             carts.running.borrow_mut().push(spawn_local(shopper.run()));
         }
         carts
@@ -102,7 +103,7 @@ impl CartWorkload {
     /// Checks every cart, once all nodes are available again. Retries until `timeout`, because hints must be handed off
     /// without outside help.
     pub(super) async fn check(self: &Rc<Self>, level: &str, timeout: Duration) -> CartResults {
-        let mut reader = Shopper::new(Rc::clone(self), SHOPPERS, 0);
+        let mut reader = Shopper::new(Rc::clone(self), SHOPPERS, Protocol::Resp, 0);
         let deadline = Instant::now() + timeout;
         let mut results = CartResults { items: 0, findings: Vec::new(), availability: self.availability.counts() };
         for (cart, ExpectedItems { acknowledged: expected, .. }) in self.expected.take() {
@@ -135,15 +136,16 @@ struct Shopper {
     name: String,
     added: u64,
     rng: ChaCha8Rng,
-    connections: Vec<Option<Connection>>,
+    protocol: Protocol,
+    transports: Vec<Transport>,
 }
 
 impl Shopper {
-    fn new(carts: Rc<CartWorkload>, number: u32, seed: u64) -> Self {
+    fn new(carts: Rc<CartWorkload>, number: u32, protocol: Protocol, seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(u64::MAX - u64::from(number));
-        let connections = carts.addresses.iter().map(|_| None).collect();
-        Shopper { carts, name: format!("s{number}"), added: 0, rng, connections }
+        let transports = carts.endpoints.iter().map(|endpoint| Transport::new(endpoint, CONNECT_TIMEOUT)).collect();
+        Shopper { carts, name: format!("s{number}"), added: 0, rng, protocol, transports }
     }
 
     async fn run(mut self) {
@@ -199,22 +201,11 @@ impl Shopper {
 
     /// Sends a request to a random node. Returns `None` if there was no reply.
     async fn send(&mut self, verb: Verb, request: &KeyRequest<'_>) -> Option<KeyResponse> {
-        let via = self.rng.random_range(0..self.connections.len());
+        let via = self.rng.random_range(0..self.transports.len());
         let tracked = self.carts.availability.begin(via);
-        let response = self.send_to_node(via, verb, request).await;
+        let response = self.transports[via].send(self.protocol, verb, request).await.ok();
         if let Some(tracked) = tracked {
             self.carts.availability.end(tracked, response.as_ref().is_some_and(KeyResponse::is_served));
-        }
-        response
-    }
-
-    async fn send_to_node(&mut self, via: usize, verb: Verb, request: &KeyRequest<'_>) -> Option<KeyResponse> {
-        if self.connections[via].is_none() {
-            self.connections[via] = Connection::open(&self.carts.addresses[via], REQUEST_TIMEOUT).await.ok();
-        }
-        let response = send_request(self.connections[via].as_mut()?, verb, request, REQUEST_TIMEOUT).await.ok();
-        if response.is_none() {
-            self.connections[via] = None;
         }
         response
     }

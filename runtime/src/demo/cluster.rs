@@ -11,8 +11,11 @@ use futures::future::try_join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
+use super::certificates::Certificates;
 use super::log::{NodeLog, ReaderState};
 use super::proxy::Links;
+use super::transport::Endpoint;
+use crate::cli::access::Access;
 use crate::cli::current_exe;
 use crate::cli::http;
 
@@ -28,6 +31,8 @@ pub(super) struct Layout {
     pub(super) w: usize,
     /// The path of libfaketime, which is used to make the nodes' wall clocks jump.
     pub(super) clock: Option<PathBuf>,
+    /// Whether all ports require TLS.
+    pub(super) tls: bool,
 }
 
 impl Layout {
@@ -49,8 +54,7 @@ pub(super) enum ProcessState {
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) name: String,
-    pub(super) client: String,
-    pub(super) admin: String,
+    pub(super) endpoint: Endpoint,
     pub(super) folder: PathBuf,
     pub(super) state: ProcessState,
     /// Whether a file size limit is simulating a full disk.
@@ -67,6 +71,8 @@ pub(super) struct Cluster {
     pub(super) links: Links,
     /// The nodes of each region.
     pub(super) regions: Vec<Vec<usize>>,
+    /// The TLS files, if the cluster uses TLS.
+    pub(super) certificates: Option<Certificates>,
 }
 
 /// The ports of one node.
@@ -74,27 +80,34 @@ struct Ports {
     client: u16,
     peer: u16,
     admin: u16,
+    grpc: u16,
 }
 
 impl Cluster {
     /// Allocates ports, writes the configuration files and starts the relays. Does not start any node.
     pub(super) async fn prepare(layout: &Layout, folder: &Path) -> anyhow::Result<Self> {
+        let names: Vec<String> = (1..=layout.nodes).map(|number| format!("n{number}")).collect();
+        let certificates = layout.tls.then(|| Certificates::create(folder, CLUSTER_NAME, &names)).transpose()?;
+        let connector = certificates.as_ref().map(|certificates| certificates.connector.clone()).unwrap_or_default();
+        let access = Access { connector, ..Access::default() };
         let (ports, reservations) = free_ports(layout.nodes)?;
         let peers: Vec<u16> = ports.iter().map(|ports| ports.peer).collect();
         let links = Links::start(&peers).await.context("cannot start the relays between the nodes")?;
         // The ports were held until now so that nothing else, including the relays, could take them.
         drop(reservations);
         let mut nodes = Vec::new();
-        for (me, own_ports) in ports.iter().enumerate() {
-            let name = format!("n{}", me + 1);
+        for (me, name) in names.into_iter().enumerate() {
             let folder = folder.join(&name);
             fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
-            fs::write(folder.join("quorate.toml"), configuration(layout, &ports, me, &links, &folder))?;
+            let mut text = configuration(layout, &ports, me, &links, &folder);
+            text.extend(certificates.as_ref().map(|certificates| certificates.configuration(&name)));
+            fs::write(folder.join("quorate.toml"), text)?;
             fs::write(folder.join(CLOCK_FILE), "+0")?;
+            let [client, admin, grpc] =
+                [ports[me].client, ports[me].admin, ports[me].grpc].map(|port| format!("127.0.0.1:{port}"));
             nodes.push(Node {
                 name,
-                client: format!("127.0.0.1:{}", own_ports.client),
-                admin: format!("127.0.0.1:{}", own_ports.admin),
+                endpoint: Endpoint { access: access.clone(), client, admin, grpc },
                 folder,
                 state: ProcessState::Down,
                 is_full: false,
@@ -104,11 +117,11 @@ impl Cluster {
             });
         }
         let regions = (0..layout.regions).map(|first| (first..layout.nodes).step_by(layout.regions).collect());
-        Ok(Cluster { nodes, links, regions: regions.collect() })
+        Ok(Cluster { nodes, links, regions: regions.collect(), certificates })
     }
 
-    pub(super) fn addresses(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| node.client.clone()).collect()
+    pub(super) fn endpoints(&self) -> Vec<Endpoint> {
+        self.nodes.iter().map(|node| node.endpoint.clone()).collect()
     }
 
     /// Resumes every paused node, starts every node that is down, and restores every link.
@@ -158,7 +171,7 @@ impl Cluster {
     /// Returns whether every node currently reports that it is ready.
     pub(super) async fn is_ready(&self) -> bool {
         for node in &self.nodes {
-            if !is_ready(&node.admin).await {
+            if !is_ready(&node.endpoint).await {
                 return false;
             }
         }
@@ -299,7 +312,7 @@ impl Node {
     pub(super) async fn wait_until_ready(&mut self, deadline: Instant) -> anyhow::Result<()> {
         let mut restarts = 0;
         loop {
-            if is_ready(&self.admin).await {
+            if is_ready(&self.endpoint).await {
                 return Ok(());
             }
             if let Some((status, final_log_lines)) = self.check_exited().await? {
@@ -324,8 +337,11 @@ impl Node {
         // This is polled continuously, so a short timeout is enough: a slow node is asked again.
         let timeout = Duration::from_millis(50);
         let reports_loss = |body: &[u8]| String::from_utf8_lossy(body).contains("is fenced: its disk has lost");
+        let Endpoint { access, admin, .. } = &self.endpoint;
         self.state == ProcessState::Up
-            && http::get(&self.admin, "/readyz", None, timeout).await.is_ok_and(|response| reports_loss(&response.body))
+            && http::get(access, admin, "/readyz", None, timeout)
+                .await
+                .is_ok_and(|response| reports_loss(&response.body))
     }
 
     /// Returns the end of the log of a process that has exited.
@@ -344,6 +360,7 @@ impl Node {
     }
 }
 
+const CLUSTER_NAME: &str = "demo";
 const RESTARTS_MAX: u32 = 3;
 /// Time limit for a graceful shutdown, in which a node answers pending requests and flushes its data.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -351,20 +368,21 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 const CLOCK_FILE: &str = "clock";
 
 /// Queries `/readyz` once.
-pub(super) async fn is_ready(admin: &str) -> bool {
-    http::get(admin, "/readyz", None, Duration::from_secs(1)).await.is_ok_and(|response| response.code == 200)
+pub(super) async fn is_ready(Endpoint { access, admin, .. }: &Endpoint) -> bool {
+    http::get(access, admin, "/readyz", None, Duration::from_secs(1)).await.is_ok_and(|response| response.code == 200)
 }
 
 /// Finds unused ports by binding them all at once. Also returns the listeners, which reserve the ports until they are
 /// dropped.
 fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
-    let listeners: Vec<TcpListener> = (0..3 * nodes)
+    let listeners: Vec<TcpListener> = (0..4 * nodes)
         .map(|_| TcpListener::bind("127.0.0.1:0"))
         .collect::<Result<_, _>>()
         .context("cannot find free ports")?;
     let ports = listeners.iter().map(|listener| Ok(listener.local_addr()?.port()));
     let ports: Vec<u16> = ports.collect::<std::io::Result<_>>()?;
-    let ports = ports.chunks(3).map(|ports| Ports { client: ports[0], peer: ports[1], admin: ports[2] });
+    let ports =
+        ports.chunks(4).map(|ports| Ports { client: ports[0], peer: ports[1], admin: ports[2], grpc: ports[3] });
     Ok((ports.collect(), listeners))
 }
 
@@ -374,7 +392,7 @@ fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
 /// exposed to disk faults.
 fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, folder: &Path) -> String {
     use std::fmt::Write;
-    let Ports { client, peer, admin } = ports[me];
+    let Ports { client, peer, admin, grpc } = ports[me];
     let Layout { rf, r, w, .. } = layout;
     let data = folder.join("data");
     let mut text = format!(
@@ -384,9 +402,10 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
          [listen]\n\
          client = \"127.0.0.1:{client}\"\n\
          peer = \"127.0.0.1:{peer}\"\n\
-         admin = \"127.0.0.1:{admin}\"\n\n\
+         admin = \"127.0.0.1:{admin}\"\n\
+         grpc = \"127.0.0.1:{grpc}\"\n\n\
          [cluster]\n\
-         name = \"demo\"\n\
+         name = \"{CLUSTER_NAME}\"\n\
          partitions = 64\n\
          rf = {rf}\n\
          bootstrap = true\n\n\

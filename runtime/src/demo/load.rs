@@ -4,6 +4,8 @@
 //! is retried on another node with that version and still counts as one operation. The same holds for a chain write,
 //! which is identified by its request ID. A write that stays open is recorded as unknown, and its client continues
 //! under a new name.
+//!
+//! Each client uses one protocol. HTTP and gRPC have no request IDs, so their chain writes are never retried.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,15 +19,15 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use super::availability::{ImpactMonitor, is_chain_key};
 use super::chaos::ActiveFaults;
+use super::transport::{Endpoint, Protocol, SendError, Transport};
+use super::verify::is_linearizable;
 use crate::cli::history_writer::{ClientName, OpOutcome, Operation, Recorder};
-use quorate_server::client::{Answer, Connection, KeyRequest, KeyResponse, Verb, reply_text, send_request};
+use quorate_server::client::{Answer, KeyRequest, KeyResponse, Verb};
 
 /// The key prefixes for registers, chains and the default keyspace.
 const PREFIXES: [&str; 3] = ["lin:", "cas:", ""];
 /// Number of keys per prefix. It is small, so that clients contend.
 const KEYS_PER_PREFIX: u32 = 12;
-/// Client timeout for a reply. Coordinators time out after two seconds.
-const REPLY_TIMEOUT: Duration = Duration::from_millis(2_500);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of attempts per write, including the first.
 const ATTEMPTS_MAX: u32 = 4;
@@ -48,7 +50,11 @@ pub(super) struct LoadStats {
 /// The clients and their shared state.
 pub(super) struct Load {
     pub(super) recorder: RefCell<Recorder>,
-    addresses: Vec<String>,
+    endpoints: Vec<Endpoint>,
+    /// The protocols over which the clients are spread.
+    protocols: Vec<Protocol>,
+    /// The number of random operations with a definite result, indexed by protocol. `None` until one has been tried.
+    completed: Cell<Option<[u64; Protocol::ALL.len()]>>,
     /// Total operations per second; 0 pauses the clients.
     rate: Cell<u64>,
     stopped: Cell<bool>,
@@ -64,10 +70,12 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn new(recorder: Recorder, addresses: Vec<String>) -> Rc<Self> {
+    pub(super) fn new(recorder: Recorder, endpoints: Vec<Endpoint>, protocols: Vec<Protocol>) -> Rc<Self> {
         Rc::new(Load {
             recorder: RefCell::new(recorder),
-            addresses,
+            endpoints,
+            protocols,
+            completed: Cell::new(None),
             rate: Cell::new(0),
             stopped: Cell::new(false),
             stats: Cell::default(),
@@ -86,7 +94,7 @@ impl Load {
     pub(super) fn start(self: &Rc<Self>, clients: u32, is_measured: bool, seed: u64) {
         for number in 0..clients {
             let mut client = Client::new(Rc::clone(self), number, clients, seed);
-            let (node, round) = (number as usize % self.addresses.len(), number as usize / self.addresses.len());
+            let (node, round) = (number as usize % self.endpoints.len(), number as usize / self.endpoints.len());
             client.pinned_node = (is_measured || round == 0).then_some(node);
             client.pinned_prefix = is_measured.then_some(round % PREFIXES.len());
             self.running.borrow_mut().push(spawn_local(client.run()));
@@ -110,6 +118,19 @@ impl Load {
 
     pub(super) fn stats(&self) -> LoadStats {
         self.stats.get()
+    }
+
+    /// Returns the number of operations that the load completed over each of its protocols, or `None` if it has not run.
+    /// Operations from the prompt and the final reads do not count.
+    pub(super) fn completed_by_protocol(&self) -> Option<Vec<(Protocol, u64)>> {
+        let completed = self.completed.get()?;
+        Some(self.protocols.iter().map(|&protocol| (protocol, completed[protocol as usize])).collect())
+    }
+
+    fn count_completed(&self, protocol: Protocol, is_completed: bool) {
+        let mut completed = self.completed.get().unwrap_or_default();
+        completed[protocol as usize] += u64::from(is_completed);
+        self.completed.set(Some(completed));
     }
 
     /// Stops the clients after their current operations.
@@ -166,7 +187,8 @@ pub(super) struct Client {
     /// The number of clients that share the rate. This client sends one of every `client_count` operations.
     client_count: u32,
     rng: ChaCha8Rng,
-    connections: Vec<Option<Connection>>,
+    protocol: Protocol,
+    transports: Vec<Transport>,
     written: u64,
     /// The last value seen for each chain key, used as the expected value of a compare-and-set.
     last_seen: BTreeMap<String, Option<Vec<u8>>>,
@@ -187,7 +209,8 @@ impl Client {
         rng.set_stream(u64::from(number) + 1);
         let names = ClientName::new(format!("c{number}"));
         let value_prefix = number.to_string();
-        Client { names, value_prefix, client_count: clients, rng, ..Client::idle(load) }
+        let protocol = Protocol::of_client(&load.protocols, number);
+        Client { names, value_prefix, client_count: clients, rng, protocol, ..Client::idle(load) }
     }
 
     /// Creates a client that is driven by its caller, one operation at a time.
@@ -201,7 +224,8 @@ impl Client {
             value_prefix: String::new(),
             client_count: 1,
             rng: ChaCha8Rng::seed_from_u64(0),
-            connections: load.addresses.iter().map(|_| None).collect(),
+            protocol: Protocol::Resp,
+            transports: load.endpoints.iter().map(|endpoint| Transport::new(endpoint, CONNECT_TIMEOUT)).collect(),
             written: 0,
             last_seen: BTreeMap::new(),
             client_id: None,
@@ -231,7 +255,7 @@ impl Client {
         let random = self.rng.random_range(0..PREFIXES.len());
         let kind = self.pinned_prefix.unwrap_or(random);
         let key = format!("{}k{number}", PREFIXES[kind]);
-        let random = self.rng.random_range(0..self.connections.len());
+        let random = self.rng.random_range(0..self.transports.len());
         let via = self.pinned_node.unwrap_or(random);
         let verb = match self.rng.random_range(0..20) {
             0..9 => Verb::Get,
@@ -239,7 +263,20 @@ impl Client {
             9..19 => Verb::Put,
             _ => Verb::Delete,
         };
-        self.operation(verb, &key, via, None).await;
+        let protocol = self.protocol_for(verb, &key);
+        let response = self.operation(verb, &key, via, None).await;
+        self.load.count_completed(protocol, response.is_some_and(|response| response.is_served()));
+    }
+
+    /// Returns this client's protocol, or RESP if that protocol has no equivalent for the next operation.
+    fn protocol_for(&self, verb: Verb, key: &str) -> Protocol {
+        match (self.protocol, verb) {
+            // HTTP cannot compare by value.
+            (Protocol::Http, Verb::Cas) if self.last_seen.get(key).is_some_and(Option::is_some) => Protocol::Resp,
+            // The response to an HTTP delete has no version, which the checks of lww keys need.
+            (Protocol::Http, Verb::Delete) if !is_linearizable(key) => Protocol::Resp,
+            (protocol, _) => protocol,
+        }
     }
 
     /// Reads a key, or writes `value` to it, on behalf of the prompt. The operation is part of the checked history.
@@ -286,7 +323,9 @@ impl Client {
             level: *level,
             ..KeyRequest::default()
         };
-        let client_id = if is_chain_key(key) && *verb != Verb::Get { Some(self.client_id(via).await?) } else { None };
+        let protocol = self.protocol_for(*verb, key);
+        let has_id = protocol == Protocol::Resp && is_chain_key(key) && *verb != Verb::Get;
+        let client_id = if has_id { Some(self.client_id(via).await?) } else { None };
         self.sequence += 1;
         let id = client_id.as_deref().map(|client_id| (client_id, self.sequence));
         let (mut via, mut is_open, mut presented) = (via, false, None::<String>);
@@ -294,28 +333,24 @@ impl Client {
             if attempt > 0 {
                 self.load.update_stats(|stats| stats.retried += 1);
                 tokio::time::sleep(RETRY_DELAY).await;
-                via = self.rng.random_range(0..self.connections.len());
+                via = self.rng.random_range(0..self.transports.len());
             }
-            let Some(connection) = self.connection(via).await else {
-                // This attempt sent nothing.
+            let request = KeyRequest { presented: presented.as_deref(), id, ..request };
+            let answer = self.transports[via].send(protocol, *verb, &request).await;
+            if answer == Err(SendError::NotSent) {
                 if is_open {
                     continue;
-                } else {
-                    return None;
-                };
-            };
-            let request = KeyRequest { presented: presented.as_deref(), id, ..request };
-            let answer = send_request(connection, *verb, &request, REPLY_TIMEOUT).await;
+                }
+                return None;
+            }
             let is_served = answer.as_ref().is_ok_and(KeyResponse::is_served);
             self.load.witness.on_reply((self.pinned_node, via), *verb, key, is_served);
             match answer {
-                Err(_) => {
-                    self.connections[via] = None;
-                    is_open = true;
-                }
+                Err(_) => is_open = true,
                 Ok(KeyResponse { answer: Answer::Unknown(_), version, .. }) => {
                     is_open = true;
-                    presented = version.or(presented).filter(|_| id.is_none());
+                    // A chain recognizes a retry only by its request ID.
+                    presented = version.or(presented).filter(|_| !is_chain_key(key));
                 }
                 // The rejection of a retry says nothing about the outcome of the earlier attempt.
                 Ok(KeyResponse { answer: Answer::Failed(_), .. }) if is_open => {}
@@ -350,20 +385,9 @@ impl Client {
     /// Returns the client ID for the request IDs of chain writes, registering one on first use.
     async fn client_id(&mut self, via: usize) -> Option<String> {
         if self.client_id.is_none() {
-            let Ok(reply) = self.connection(via).await?.call(&[b"Q.REGISTER"], REPLY_TIMEOUT).await else {
-                self.connections[via] = None;
-                return None;
-            };
-            self.client_id = reply_text(&reply);
+            self.client_id = self.transports[via].register().await;
         }
         self.client_id.clone()
-    }
-
-    async fn connection(&mut self, via: usize) -> Option<&mut Connection> {
-        if self.connections[via].is_none() {
-            self.connections[via] = Connection::open(&self.load.addresses[via], CONNECT_TIMEOUT).await.ok();
-        }
-        self.connections[via].as_mut()
     }
 
     fn record(

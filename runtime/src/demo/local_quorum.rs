@@ -11,10 +11,11 @@ use futures::future::join_all;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::partition_probe::{AvailabilityCounts, AvailabilityTracker, Guarantee};
-use quorate_server::client::{Connection, KeyRequest, Verb, send_request};
+use super::transport::{Endpoint, Protocol, Transport};
+use quorate_server::client::{KeyRequest, Verb};
 
 const THINK_TIME: Duration = Duration::from_millis(50);
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Number of keys per client, so that its requests cover several partitions.
 const KEYS_PER_CLIENT: u64 = 16;
 
@@ -26,13 +27,13 @@ pub(super) struct LocalQuorumWorkload {
 }
 
 impl LocalQuorumWorkload {
-    /// Starts one client for each node address.
-    pub(super) fn start(addresses: Vec<String>) -> Rc<Self> {
+    /// Starts one client for each node.
+    pub(super) fn start(endpoints: Vec<Endpoint>) -> Rc<Self> {
         let (stopped, running) = Default::default();
         let workload =
             Rc::new(LocalQuorumWorkload { availability: AvailabilityTracker::new(Guarantee::Local), stopped, running });
-        for (via, address) in addresses.into_iter().enumerate() {
-            workload.running.borrow_mut().push(spawn_local(Rc::clone(&workload).run(via, address)));
+        for (via, endpoint) in endpoints.into_iter().enumerate() {
+            workload.running.borrow_mut().push(spawn_local(Rc::clone(&workload).run(via, endpoint)));
         }
         workload
     }
@@ -46,25 +47,16 @@ impl LocalQuorumWorkload {
         self.availability.counts()
     }
 
-    async fn run(self: Rc<Self>, via: usize, address: String) {
-        let mut connection = None;
+    async fn run(self: Rc<Self>, via: usize, endpoint: Endpoint) {
+        let mut transport = Transport::new(&endpoint, CONNECT_TIMEOUT);
         for count in (0..).take_while(|_| !self.stopped.get()) {
             let (key, value) = (format!("local:{via}:{}", count / 2 % KEYS_PER_CLIENT), count.to_string());
             let (verb, level) = (if count % 2 == 0 { Verb::Put } else { Verb::Get }, Some("local_quorum"));
             let request = KeyRequest { key: key.as_bytes(), value: value.as_bytes(), level, ..KeyRequest::default() };
             let tracked = self.availability.begin(via);
-            if connection.is_none() {
-                connection = Connection::open(&address, REQUEST_TIMEOUT).await.ok();
-            }
-            let response = match &mut connection {
-                Some(open) => send_request(open, verb, &request, REQUEST_TIMEOUT).await.ok(),
-                None => None,
-            };
-            if response.is_none() {
-                connection = None;
-            }
+            let response = transport.send(Protocol::Resp, verb, &request).await;
             if let Some(tracked) = tracked {
-                self.availability.end(tracked, response.is_some_and(|response| response.is_served()));
+                self.availability.end(tracked, response.is_ok_and(|response| response.is_served()));
             }
             tokio::time::sleep(THINK_TIME).await;
         }

@@ -7,6 +7,7 @@
 
 mod availability;
 mod carts;
+mod certificates;
 mod chaos;
 mod cleanup;
 mod cluster;
@@ -17,6 +18,8 @@ mod partition_probe;
 mod prompt;
 mod proxy;
 mod repl;
+mod report;
+mod transport;
 mod verify;
 
 use std::path::{Path, PathBuf};
@@ -24,8 +27,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use quorate_checker::Verdict;
-use serde_json::json;
 use tokio::sync::watch;
 
 use crate::cli::console::{self, Console, Format, ResultFile, print_line, print_stderr};
@@ -33,18 +34,20 @@ use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::{Files, resolve};
 use crate::cli::history_writer::Recorder;
 use crate::cli::interrupt::interrupted;
-use crate::cli::units::{self, format_duration, grouped};
-use carts::{CartResults, CartWorkload};
+use crate::cli::units::{self, format_duration};
+use carts::CartWorkload;
 use chaos::{Chaos, Kind, Kinds, Until, find_libfaketime};
 use cleanup::CleanupProcess;
 use cluster::{Cluster, Layout};
 use load::{Client, Load};
 use local_quorum::LocalQuorumWorkload;
-use partition_probe::{AvailabilityCounts, AvailabilityTracker};
+use partition_probe::AvailabilityTracker;
 use proxy::Flow;
 use quorate_server::client::{Answer, Verb};
 use repl::run_prompt;
-use verify::{DefaultKeyModel, Verification};
+use report::{Outcome, RunStats};
+use transport::{Endpoint, Protocol};
+use verify::DefaultKeyModel;
 
 /// Run a local cluster, inject faults, and check the history of its clients
 ///
@@ -85,6 +88,12 @@ pub(crate) struct Demo {
     /// Number of clients
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1_000), value_name = "N")]
     clients: u32,
+    /// Require TLS on all ports, with a new CA; clients need only its certificate, DIR/tls/ca.crt
+    #[arg(long)]
+    tls: bool,
+    /// Comma-separated protocols over which the clients are spread; all three by default with --tls, otherwise resp
+    #[arg(long, value_enum, value_delimiter = ',', conflicts_with = "scenario", value_name = "LIST")]
+    protocols: Vec<Protocol>,
     /// Do not show the interactive prompt; finish with the verdict
     #[arg(long)]
     yes: bool,
@@ -118,15 +127,6 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The name of the client that reads every key at the end.
 const FINAL_READER: &str = "last";
 
-/// The result of a demo.
-struct Outcome {
-    result: Verification,
-    headline: String,
-    /// The measured impact of individual faults, if any.
-    table: String,
-    object: serde_json::Value,
-}
-
 impl Demo {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
         if let Some(folder) = &self.cleanup_dir {
@@ -141,6 +141,13 @@ impl Demo {
             return Err(Failure::usage(format!(
                 "{} contains data from an earlier demo; remove it or choose another --dir",
                 folder.display()
+            )));
+        }
+        let tls_folder = folder.join(certificates::FOLDER);
+        if self.tls && tls_folder.exists() {
+            return Err(Failure::usage(format!(
+                "{} already exists, and --tls creates new certificates there; remove it or choose another --dir",
+                tls_folder.display()
             )));
         }
         self.check_outputs(&folder)?;
@@ -183,15 +190,17 @@ impl Demo {
         self.record.clone().unwrap_or_else(|| folder.join("history.jsonl"))
     }
 
-    /// Rejects outputs that would overwrite each other, or a node's configuration, log or data.
+    /// Rejects outputs that would overwrite each other, or a node's configuration, log, data or certificates.
     fn check_outputs(&self, folder: &Path) -> Result<(), Failure> {
-        for node_folder in (1..=self.nodes).map(|node| resolve(&folder.join(format!("n{node}")))) {
+        let nodes = (1..=self.nodes).map(|node| ("node", format!("n{node}")));
+        for (kind, name) in nodes.chain(self.tls.then(|| ("TLS", certificates::FOLDER.to_owned()))) {
+            let reserved = resolve(&folder.join(name));
             let mut outputs = self.record.iter().chain(&self.file.output);
-            if let Some(output) = outputs.find(|output| resolve(output).starts_with(&node_folder)) {
+            if let Some(output) = outputs.find(|output| resolve(output).starts_with(&reserved)) {
                 return Err(Failure::usage(format!(
-                    "the output {} is inside the node directory {}; nothing was written; choose another path",
+                    "the output {} is inside the {kind} directory {}; nothing was written; choose another path",
                     output.display(),
-                    node_folder.display()
+                    reserved.display()
                 )));
             }
         }
@@ -220,6 +229,7 @@ impl Demo {
         mut stop: Stop,
     ) -> Result<(Option<Outcome>, Exit), Failure> {
         let (layout, kinds) = self.plan(console)?;
+        let protocols = self.protocols()?;
         let Layout { nodes, regions, rf, .. } = layout;
         let mut cluster = Cluster::prepare(&layout, folder).await.or_exit(Exit::Io)?;
         cluster.nodes.iter_mut().try_for_each(cluster::Node::start).or_exit(Exit::Io)?;
@@ -229,8 +239,15 @@ impl Demo {
         }
         let history = self.history_file(folder);
         let recorder = Recorder::new(console::create(&history)?);
-        let load = Load::new(recorder, cluster.addresses());
-        let mut stats = RunStats { seed, started: Instant::now(), chaos: None, carts: None, locals: None };
+        let load = Load::new(recorder, cluster.endpoints(), protocols.clone());
+        let mut stats = RunStats {
+            seed,
+            started: Instant::now(),
+            endpoints: cluster.endpoints(),
+            chaos: None,
+            carts: None,
+            locals: None,
+        };
         print_introduction(console, &cluster, &layout);
         if self.scenario == Some(Scenario::UnsafeQuorum) {
             unsafe_quorum(console, &cluster, &load).await?;
@@ -238,10 +255,10 @@ impl Demo {
             return Ok((Some(outcome.0), outcome.1));
         }
         load.start(self.clients, kinds.is_sequential(), seed);
-        let carts = self.chaos.then(|| CartWorkload::start(cluster.addresses(), layout.w, seed));
+        let carts = self.chaos.then(|| CartWorkload::start(cluster.endpoints(), &protocols, layout.w, seed));
         if self.chaos {
             // With fewer replicas than regions, some region has no replica of a key.
-            let locals = (regions > 1 && rf >= regions).then(|| LocalQuorumWorkload::start(cluster.addresses()));
+            let locals = (regions > 1 && rf >= regions).then(|| LocalQuorumWorkload::start(cluster.endpoints()));
             let trackers =
                 carts.iter().map(|carts| &carts.availability).chain(locals.iter().map(|locals| &locals.availability));
             let trackers: Vec<&AvailabilityTracker> = trackers.collect();
@@ -309,7 +326,23 @@ impl Demo {
             return Err(Failure::usage("region faults need more than one region: --regions 2 or more"));
         }
         let clock = find_libfaketime().filter(|_| self.chaos && kinds.has(Kind::Clock));
-        Ok((Layout { nodes, regions, rf, r, w, clock }, kinds))
+        Ok((Layout { nodes, regions, rf, r, w, clock, tls: self.tls }, kinds))
+    }
+
+    /// Returns the protocols of the load, each once.
+    fn protocols(&self) -> Result<Vec<Protocol>, Failure> {
+        let is_selected = |protocol: &Protocol| match self.protocols[..] {
+            [] => *protocol == Protocol::Resp || (self.tls && self.scenario.is_none()),
+            _ => self.protocols.contains(protocol),
+        };
+        let protocols: Vec<Protocol> = Protocol::ALL.into_iter().filter(is_selected).collect();
+        if protocols.len() > self.clients as usize {
+            return Err(Failure::usage(format!(
+                "{0} protocols need at least {0} clients; raise --clients, or choose fewer with --protocols",
+                protocols.len()
+            )));
+        }
+        Ok(protocols)
     }
 
     async fn inject_faults(
@@ -380,17 +413,26 @@ fn print_introduction(console: &Console, cluster: &Cluster, layout: &Layout) {
         "{} nodes, {} replicas of each key; keys that start with lin: or cas: are linearizable",
         layout.nodes, layout.rf
     ));
+    let ca_file = cluster.certificates.as_ref().map(certificates::Certificates::ca_file);
+    let with_ca = |flags: &str| ca_file.as_ref().map(|file| format!(" {flags} {}", file.display())).unwrap_or_default();
+    let scheme = if layout.tls { "https" } else { "http" };
     for (at, node) in cluster.nodes.iter().enumerate() {
-        let (host, port) = node.client.rsplit_once(':').expect("an address has a port");
+        let Endpoint { client, admin, grpc, .. } = &node.endpoint;
+        let (host, port) = client.rsplit_once(':').expect("an address has a port");
         let region = if layout.regions > 1 { format!("  {}", layout.region(at)) } else { String::new() };
         print_line(format_args!(
-            "{}{region}  redis-cli -h {host} -p {port}    http://{}/ui/    {}",
+            "{}{region}  redis-cli -h {host} -p {port}{}    {scheme}://{admin}/ui/    grpc {grpc}    {}",
             node.name,
-            node.admin,
+            with_ca("--tls --cacert"),
             node.folder.display()
         ));
     }
-    print_line(format_args!("all  quorate put lin:greeting hello --addr {}", cluster.addresses().join(",")));
+    let addresses: Vec<&str> = cluster.nodes.iter().map(|node| node.endpoint.client.as_str()).collect();
+    print_line(format_args!(
+        "all  quorate put lin:greeting hello --addr {}{}",
+        addresses.join(","),
+        with_ca("--tls-ca")
+    ));
     if layout.regions > 1 {
         let side = |is_first: bool| {
             let inside = (0..layout.nodes).filter(|&node| (node % layout.regions == 0) == is_first);
@@ -444,94 +486,5 @@ async fn read_all_keys(load: &Rc<Load>, nodes: usize, level: &str) {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-    }
-}
-
-/// The run statistics that accompany the verdict.
-struct RunStats {
-    seed: u64,
-    started: Instant,
-    chaos: Option<chaos::ChaosResults>,
-    carts: Option<CartResults>,
-    /// The requests at a local consistency level in isolated regions.
-    locals: Option<AvailabilityCounts>,
-}
-
-impl RunStats {
-    fn check(
-        &self,
-        load: &Load,
-        file: &Path,
-        default_model: DefaultKeyModel,
-        reader: Option<&str>,
-    ) -> Result<(Outcome, Exit), Failure> {
-        load.recorder.borrow_mut().flush().or_exit(Exit::Io)?;
-        let mut result = verify::verify_file(file, default_model, reader).or_exit(Exit::Io)?;
-        result.add(self.chaos.iter().flat_map(|chaos| chaos.findings.iter().cloned()));
-        result.add(self.carts.iter().flat_map(|carts| carts.findings.iter().cloned()));
-        let (done, took) = (load.stats(), self.started.elapsed());
-        let (label, exit) = match result.verdict {
-            Verdict::Ok => ("OK", Exit::Ok),
-            Verdict::Violation => ("FAIL", Exit::Violation),
-            Verdict::Unknown => ("UNKNOWN", Exit::Unknown),
-        };
-        let mut headline =
-            format!("{label}  {} operations in {}", grouped(result.operations as u64), format_duration(took));
-        if let Some(chaos) = &self.chaos {
-            let faults = done.longest_gap_faults.names().join(", ");
-            headline += &format!(
-                " with {} (seed {}), {} unknown{}; longest time without an acknowledged write {} (during: {})",
-                chaos.describe(),
-                self.seed,
-                done.unknown,
-                chaos
-                    .slowest_restart()
-                    .map(|took| format!("; slowest restart {}", format_duration(took)))
-                    .unwrap_or_default(),
-                format_duration(done.longest_gap),
-                if faults.is_empty() { "no fault" } else { &faults },
-            );
-        }
-        let linearizable_label = match result.verdict {
-            Verdict::Ok => "linearizable",
-            Verdict::Violation | Verdict::Unknown => "checked for linearizability",
-        };
-        headline += &format!("; {} keys {linearizable_label}", result.linearizable_keys);
-        if result.lww_keys > 0 {
-            let (keys, writes) = (result.lww_keys, grouped(result.writes_checked as u64));
-            headline += &format!(", {keys} lww keys: {writes} acknowledged writes verified");
-        }
-        if let Some(carts) = &self.carts {
-            headline += &format!(", {} items in sibling carts", grouped(carts.items as u64));
-            headline.extend(carts.availability.describe("requests during partitions").map(|text| format!(" ({text})")));
-        }
-        let locals = self.locals.and_then(|locals| locals.describe("local_quorum requests in isolated regions"));
-        headline.extend(locals.map(|text| format!(", {text}")));
-        if result.lww_keys > 0 {
-            headline += &format!(", {} findings", result.findings.len());
-        }
-        let object = json!({
-            "schema": "quorate.demo/1", "verdict": result.verdict.name(), "findings": result.findings,
-            "operations": result.operations, "acknowledged_writes": done.acknowledged_writes,
-            "failed": done.failed, "unknown": done.unknown, "retried": done.retried,
-            "linearizable_keys": result.linearizable_keys, "lww_keys": result.lww_keys,
-            "things_in_carts": self.carts.as_ref().map(|carts| carts.items),
-            "behind_cuts": self.carts.as_ref().map(|carts| carts.availability.to_json()),
-            "in_cut_off_regions": self.locals.map(AvailabilityCounts::to_json),
-            "ledger_writes": result.writes_checked, "us": took.as_micros() as u64,
-            "longest_gap_us": done.longest_gap.as_micros() as u64,
-            "longest_gap_faults": done.longest_gap_faults.names(),
-            "chaos": self.chaos.as_ref().map(|chaos| json!({
-                "seed": self.seed, "kills": chaos.count(Kind::Kill), "pauses": chaos.count(Kind::Pause),
-                "cuts": chaos.count(Kind::Cut), "lost_logs": chaos.count(Kind::Log),
-                "full_disks": chaos.count(Kind::Full), "flipped_bits": chaos.count(Kind::Flip),
-                "clock_jumps": chaos.count(Kind::Clock), "region_cuts": chaos.count(Kind::Region),
-                "memory_early_bytes": chaos.memory.warm_up_peaks, "memory_end_bytes": chaos.memory.final_bytes(),
-                "slowest_restart_us": chaos.slowest_restart().unwrap_or_default().as_micros() as u64,
-                "restarts": chaos.restarts.len(), "costs": chaos.costs.to_json(),
-            })),
-        });
-        let table = self.chaos.as_ref().map(|chaos| chaos.costs.table()).unwrap_or_default();
-        Ok((Outcome { result, headline, table, object }, exit))
     }
 }

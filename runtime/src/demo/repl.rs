@@ -148,8 +148,10 @@ fn format_response(response: Option<KeyResponse>, via: usize) -> String {
 }
 
 async fn status(console: &Console, cluster: &Cluster, load: &Load) -> String {
-    let admins = cluster.nodes.iter().map(|node| node.admin.clone()).collect();
-    let mut text = status_screen(admins, console).await.unwrap_or_else(|| "no node is reachable\n".to_owned());
+    let admins = cluster.nodes.iter().map(|node| node.endpoint.admin.clone()).collect();
+    let mut text = status_screen(&cluster.nodes[0].endpoint.access, admins, console)
+        .await
+        .unwrap_or_else(|| "no node is reachable\n".to_owned());
     let stopped = cluster.nodes.iter().filter(|node| node.state == ProcessState::Paused);
     stopped.for_each(|node| text += &format!("{} is paused; cont {0} resumes it\n", node.name));
     for (from, to, flow) in cluster.links.closed() {

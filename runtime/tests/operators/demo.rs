@@ -2,11 +2,12 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Instant;
 
-use crate::harness::TIMEOUT;
+use crate::harness::{TIMEOUT, quorate};
 
 struct Demo {
     process: Child,
@@ -14,12 +15,15 @@ struct Demo {
     /// Client address of the first node.
     client: String,
     folder: PathBuf,
+    /// The line that describes the first node.
+    introduction: String,
 }
 
 impl Demo {
-    fn start() -> Self {
+    fn start(flags: &[&str]) -> Self {
         let mut process = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(["demo", "-n", "3"])
+            .args(flags)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -32,7 +36,11 @@ impl Demo {
         let folder = Path::new(fields.last().unwrap()).parent().unwrap().to_owned();
         let client = format!("{}:{}", fields[3], fields[5]);
         assert!(folder.exists() && TcpStream::connect(&client).is_ok(), "{lines:?}");
-        Self { process, output, client, folder }
+        for line in &lines[1..4] {
+            let grpc = line.split_whitespace().skip_while(|field| *field != "grpc").nth(1);
+            assert!(grpc.is_some_and(|address| TcpStream::connect(address).is_ok()), "{line}");
+        }
+        Self { process, output, client, folder, introduction: lines[1].clone() }
     }
 
     fn send_command(&mut self, command: &str) -> String {
@@ -68,7 +76,7 @@ fn read_output_line(output: &mut BufReader<ChildStdout>) -> String {
 
 #[test]
 fn ctrl_c_prints_the_verdict() {
-    let mut demo = Demo::start();
+    let mut demo = Demo::start(&[]);
     assert_eq!(demo.send_command("put cart apple on n1"), "stored");
     assert_eq!(demo.send_command("get cart on n3"), "apple");
     let (code, rest) = demo.stop_with_signal("-INT");
@@ -78,10 +86,42 @@ fn ctrl_c_prints_the_verdict() {
 
 #[test]
 fn killed_demo_leaves_no_processes_or_files() {
-    let mut demo = Demo::start();
+    let mut demo = Demo::start(&[]);
     // Even a stopped (SIGSTOP) node must be cleaned up.
     assert_eq!(demo.send_command("stop n1"), "n1 is paused");
     assert_eq!(demo.stop_with_signal("-KILL").0, None);
+}
+
+#[test]
+fn tls_demo_serves_only_clients_that_trust_its_ca() {
+    let mut demo = Demo::start(&["--tls"]);
+    let hint = format!("--tls --cacert {}    https://", demo.folder.join("tls/ca.crt").display());
+    assert!(demo.introduction.contains(&hint), "{}", demo.introduction);
+    for key in ["tls/ca.key", "tls/node-n1.key"] {
+        assert_eq!(demo.folder.join(key).metadata().unwrap().permissions().mode() & 0o777, 0o600, "{key}");
+    }
+    assert_eq!(demo.send_command("put cart apple on n2"), "stored");
+    let get = ["get", "cart", "--addr", &demo.client, "--tls-ca", "tls/ca.crt"];
+    let (code, output) = quorate(&demo.folder, &get);
+    assert!(code == 0 && output.contains("apple"), "{output}");
+    assert_ne!(quorate(&demo.folder, &get[..4]).0, 0);
+    let bench = format!("bench --addr {} --tls-ca tls/ca.crt --keys 50 --clients 2 --time 2s --warmup 0s", demo.client);
+    let (code, output) = quorate(&demo.folder, &bench.split(' ').collect::<Vec<_>>());
+    assert_eq!(code, 0, "{output}");
+    let (_, rest) = demo.stop_with_signal("-INT");
+    assert!(rest.starts_with("OK  "), "{rest}");
+}
+
+#[test]
+fn chaos_over_tls_checks_one_history_of_all_protocols() {
+    let command = "demo --chaos --tls --faults kill --time 8s --rate 100 --yes --format json";
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).args(command.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    for protocol in ["resp", "http", "grpc"] {
+        assert!(report["completed_by_protocol"][protocol].as_u64() > Some(0), "{report}");
+    }
+    assert!(report["nodes"][2]["grpc"].is_string(), "{report}");
 }
 
 #[test]

@@ -17,10 +17,11 @@ use tokio::task::spawn_local;
 use super::super::availability::KeyImpact;
 use super::super::cluster::Cluster;
 use super::super::proxy::Flow;
+use super::super::transport::Endpoint;
 use super::impact::FaultCost;
 use super::{Chaos, Kind, Undo};
 use crate::cli::http;
-use quorate_server::client::{Connection, Reply};
+use quorate_server::client::Reply;
 
 /// Time within which a running node is expected to reply.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -60,7 +61,8 @@ impl Chaos<'_> {
         let decided = Rc::default();
         self.current_fault = Some(MeasuredFault { kind, started_at: began, commit_latency: Rc::clone(&decided) });
         let others = self.cluster.nodes.iter().enumerate().filter(|(node, _)| *node != victim);
-        let requests: Vec<_> = others.map(|(_, node)| Box::pin(await_next_epoch(node.client.clone(), epoch))).collect();
+        let requests: Vec<_> =
+            others.map(|(_, node)| Box::pin(await_next_epoch(node.endpoint.clone(), epoch))).collect();
         spawn_local(async move {
             let requests = tokio::time::timeout(COMMIT_TIMEOUT, select_all(requests)).await;
             decided.set(requests.ok().map(|_| began.elapsed()));
@@ -145,7 +147,10 @@ impl Chaos<'_> {
 /// Returns the leader's index and the epoch, if every node reports all members as up and all nodes agree on both
 /// values.
 async fn agreed_leader_and_epoch(cluster: &Cluster) -> Option<(usize, u64)> {
-    let requests = cluster.nodes.iter().map(|node| http::get(&node.admin, "/v1/status", None, TIMEOUT));
+    let requests = cluster
+        .nodes
+        .iter()
+        .map(|node| http::get(&node.endpoint.access, &node.endpoint.admin, "/v1/status", None, TIMEOUT));
     let mut views = BTreeSet::new();
     for answer in join_all(requests).await {
         views.insert(leader_and_epoch_if_healthy(&serde_json::from_slice(&answer.ok()?.body).ok()?)?);
@@ -165,11 +170,11 @@ fn leader_and_epoch_if_healthy(report: &Value) -> Option<(String, u64)> {
 }
 
 /// Asks a node repeatedly for a no-op configuration change until it reports an epoch greater than `known`.
-async fn await_next_epoch(address: String, known: u64) {
+async fn await_next_epoch(endpoint: Endpoint, known: u64) {
     let mut connection = None;
     loop {
         if connection.is_none() {
-            connection = Connection::open(&address, TIMEOUT).await.ok();
+            connection = endpoint.access.open(&endpoint.client, TIMEOUT).await.ok();
         }
         if let Some(open) = &mut connection {
             match open.call(&[b"Q.EPOCH", b"NEXT"], TIMEOUT).await {

@@ -32,6 +32,7 @@ use rand_chacha::ChaCha8Rng;
 use tokio::task::spawn_local;
 
 use super::availability::ImpactMonitor;
+use super::certificates::CLOCK_BEHIND_SECONDS_MAX;
 use super::cluster::{Cluster, ProcessState, is_ready};
 use super::log::ReaderState;
 use crate::cli::exit::Exit;
@@ -353,7 +354,8 @@ impl<'a> Chaos<'a> {
 
     fn shift_clock(&mut self) -> anyhow::Result<()> {
         let victim = self.pick_victim();
-        let by = self.rng.random_range(-7_200..7_200);
+        let behind_max = if self.cluster.certificates.is_some() { CLOCK_BEHIND_SECONDS_MAX } else { 7_200 };
+        let by = self.rng.random_range(-behind_max..7_200);
         self.cluster.nodes[victim].set_clock_offset(by)?;
         let time = self.random_duration(1_000, 5_000);
         (self.log_event)(&format!("shift the clock of n{} by {by} s for {} ms", victim + 1, time.as_millis()));
@@ -420,11 +422,11 @@ impl<'a> Chaos<'a> {
         let start = self.starts[node].get() + 1;
         self.starts[node].set(start);
         let (starts, restarts) = (Rc::clone(&self.starts[node]), Rc::clone(&self.restarts));
-        let admin = self.cluster.nodes[node].admin.clone();
+        let endpoint = self.cluster.nodes[node].endpoint.clone();
         spawn_local(async move {
             let started = Instant::now();
             while starts.get() == start && started.elapsed() < Duration::from_secs(30) {
-                if is_ready(&admin).await {
+                if is_ready(&endpoint).await {
                     restarts.borrow_mut().push(started.elapsed());
                     return;
                 }

@@ -1,0 +1,139 @@
+//! The result of a demo: the verdict line and the JSON report.
+
+use std::path::Path;
+use std::time::Instant;
+
+use quorate_checker::Verdict;
+use serde_json::{Value, json};
+
+use super::carts::CartResults;
+use super::chaos::{ChaosResults, Kind};
+use super::load::Load;
+use super::partition_probe::AvailabilityCounts;
+use super::transport::{Endpoint, Protocol};
+use super::verify::{self, DefaultKeyModel, Verification};
+use crate::cli::exit::{Exit, Failure, OrExit};
+use crate::cli::units::{format_duration, grouped};
+
+/// The result of a demo.
+pub(super) struct Outcome {
+    pub(super) result: Verification,
+    pub(super) headline: String,
+    /// The measured impact of individual faults, if any.
+    pub(super) table: String,
+    pub(super) object: Value,
+}
+
+/// The run statistics that accompany the verdict.
+pub(super) struct RunStats {
+    pub(super) seed: u64,
+    pub(super) started: Instant,
+    pub(super) endpoints: Vec<Endpoint>,
+    pub(super) chaos: Option<ChaosResults>,
+    pub(super) carts: Option<CartResults>,
+    /// The requests at a local consistency level in isolated regions.
+    pub(super) locals: Option<AvailabilityCounts>,
+}
+
+impl RunStats {
+    pub(super) fn check(
+        &self,
+        load: &Load,
+        file: &Path,
+        default_model: DefaultKeyModel,
+        reader: Option<&str>,
+    ) -> Result<(Outcome, Exit), Failure> {
+        load.recorder.borrow_mut().flush().or_exit(Exit::Io)?;
+        let mut result = verify::verify_file(file, default_model, reader).or_exit(Exit::Io)?;
+        result.add(self.chaos.iter().flat_map(|chaos| chaos.findings.iter().cloned()));
+        result.add(self.carts.iter().flat_map(|carts| carts.findings.iter().cloned()));
+        let completed = load.completed_by_protocol().unwrap_or_default();
+        let is_mixed = completed.iter().any(|(protocol, _)| *protocol != Protocol::Resp);
+        let is_incomplete = is_mixed && completed.iter().any(|(_, count)| *count == 0);
+        if is_incomplete && result.verdict == Verdict::Ok {
+            result.verdict = Verdict::Unknown;
+        }
+        let (done, took) = (load.stats(), self.started.elapsed());
+        let (label, exit) = match result.verdict {
+            Verdict::Ok => ("OK", Exit::Ok),
+            Verdict::Violation => ("FAIL", Exit::Violation),
+            Verdict::Unknown => ("UNKNOWN", Exit::Unknown),
+        };
+        let mut headline =
+            format!("{label}  {} operations in {}", grouped(result.operations as u64), format_duration(took));
+        if let Some(chaos) = &self.chaos {
+            let faults = done.longest_gap_faults.names().join(", ");
+            headline += &format!(
+                " with {} (seed {}), {} unknown{}; longest time without an acknowledged write {} (during: {})",
+                chaos.describe(),
+                self.seed,
+                done.unknown,
+                chaos
+                    .slowest_restart()
+                    .map(|took| format!("; slowest restart {}", format_duration(took)))
+                    .unwrap_or_default(),
+                format_duration(done.longest_gap),
+                if faults.is_empty() { "no fault" } else { &faults },
+            );
+        }
+        let linearizable_label = match result.verdict {
+            Verdict::Ok => "linearizable",
+            Verdict::Violation | Verdict::Unknown => "checked for linearizability",
+        };
+        headline += &format!("; {} keys {linearizable_label}", result.linearizable_keys);
+        if result.lww_keys > 0 {
+            let (keys, writes) = (result.lww_keys, grouped(result.writes_checked as u64));
+            headline += &format!(", {keys} lww keys: {writes} acknowledged writes verified");
+        }
+        if let Some(carts) = &self.carts {
+            headline += &format!(", {} items in sibling carts", grouped(carts.items as u64));
+            headline.extend(carts.availability.describe("requests during partitions").map(|text| format!(" ({text})")));
+        }
+        let locals = self.locals.and_then(|locals| locals.describe("local_quorum requests in isolated regions"));
+        headline.extend(locals.map(|text| format!(", {text}")));
+        if result.lww_keys > 0 {
+            headline += &format!(", {} findings", result.findings.len());
+        }
+        if is_mixed {
+            headline += &describe_protocols(&completed);
+        }
+        let object = json!({
+            "schema": "quorate.demo/1", "verdict": result.verdict.name(), "findings": result.findings,
+            "operations": result.operations, "acknowledged_writes": done.acknowledged_writes,
+            "failed": done.failed, "unknown": done.unknown, "retried": done.retried,
+            "linearizable_keys": result.linearizable_keys, "lww_keys": result.lww_keys,
+            "completed_by_protocol": completed.iter().map(|&(protocol, count)| (protocol.name(), count)).collect::<Value>(),
+            "nodes": self.endpoints.iter().enumerate().map(node_to_json).collect::<Value>(),
+            "things_in_carts": self.carts.as_ref().map(|carts| carts.items),
+            "behind_cuts": self.carts.as_ref().map(|carts| carts.availability.to_json()),
+            "in_cut_off_regions": self.locals.map(AvailabilityCounts::to_json),
+            "ledger_writes": result.writes_checked, "us": took.as_micros() as u64,
+            "longest_gap_us": done.longest_gap.as_micros() as u64,
+            "longest_gap_faults": done.longest_gap_faults.names(),
+            "chaos": self.chaos.as_ref().map(|chaos| json!({
+                "seed": self.seed, "kills": chaos.count(Kind::Kill), "pauses": chaos.count(Kind::Pause),
+                "cuts": chaos.count(Kind::Cut), "lost_logs": chaos.count(Kind::Log),
+                "full_disks": chaos.count(Kind::Full), "flipped_bits": chaos.count(Kind::Flip),
+                "clock_jumps": chaos.count(Kind::Clock), "region_cuts": chaos.count(Kind::Region),
+                "memory_early_bytes": chaos.memory.warm_up_peaks, "memory_end_bytes": chaos.memory.final_bytes(),
+                "slowest_restart_us": chaos.slowest_restart().unwrap_or_default().as_micros() as u64,
+                "restarts": chaos.restarts.len(), "costs": chaos.costs.to_json(),
+            })),
+        });
+        let table = self.chaos.as_ref().map(|chaos| chaos.costs.table()).unwrap_or_default();
+        Ok((Outcome { result, headline, table, object }, exit))
+    }
+}
+
+/// Formats the number of operations that each protocol completed, for the end of the verdict line.
+fn describe_protocols(completed: &[(Protocol, u64)]) -> String {
+    let counts = completed.iter().map(|&(protocol, count)| match count {
+        0 => format!("{} none, so it was not checked", protocol.name()),
+        _ => format!("{} {}", protocol.name(), grouped(count)),
+    });
+    format!("; completed by protocol: {}", counts.collect::<Vec<_>>().join(", "))
+}
+
+fn node_to_json((at, Endpoint { client, admin, grpc, .. }): (usize, &Endpoint)) -> Value {
+    json!({ "name": format!("n{}", at + 1), "client": client, "admin": admin, "grpc": grpc })
+}
