@@ -81,3 +81,26 @@ groups:
         annotations:
           summary: p99 latency of {{ $labels.op }} exceeds 500 ms
           description: Check quorate_stall_seconds_total to see whether a slow disk or an overloaded machine is stalling the nodes.
+
+      - alert: QuorateCertificateExpiring
+        expr: quorate_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: The {{ $labels.kind }} certificate of {{ $labels.instance }} expires in less than 14 days
+          description: Once it has expired, peers and clients refuse the node. Replace the files; the node reloads them without a restart.
+
+      - alert: QuorateReloadFailed
+        expr: quorate_auth_reload_failed == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot load a changed TLS or users file"
+          description: The previous contents stay in effect, so a revocation may not apply, and a restart would fail. The log event config.reload names the file and the problem.
+
+      - alert: QuorateLoginsFail
+        expr: sum by (job) (rate(quorate_auth_failures_total[5m])) > 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: More than one login per second is failing
+          description: A client has an outdated password or is guessing one. The log event auth.failed gives its address.
