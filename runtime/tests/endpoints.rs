@@ -232,7 +232,7 @@ fn executed_commands_are_answered_before_the_connection_closes() {
         ("too many arguments", many_arguments, "-ERR Protocol error: invalid multibulk length, at most"),
         ("unterminated line", vec![b'x'; 100_000], "-ERR Protocol error: request too long"),
         ("HTTP", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(), "-ERR this port speaks the Redis protocol"),
-        ("TLS", b"\x16\x03\x01".to_vec(), "-ERR this port does not support TLS"),
+        ("TLS", b"\x16\x03\x01".to_vec(), "-ERR TLS is not enabled on this node"),
         (
             "value above the protocol limit",
             format!("*2\r\n${}\r\n", 65 << 20).into_bytes(),
@@ -302,7 +302,7 @@ fn keys_are_read_and_written_over_http() {
         "a conditional read must not create the key"
     );
     assert_eq!(send("PUT /v1/kv/a", if_absent, "x").0, 400);
-    assert_eq!([send("PUT /v1/kv/cas:a", if_absent, "1").0, send("PUT /v1/kv/cas:a", if_absent, "2").0], [204, 412]);
+    assert_eq!([send("PUT /v1/kv/cas:a", if_absent, "1").0, send("PUT /v1/kv/cas:a", if_absent, "2").0], [201, 412]);
     let tag = header(&send("GET /v1/kv/cas:a", "", "").1, "etag");
     let if_match = format!("If-Match: {tag}\r\n");
     assert_eq!([send("PUT /v1/kv/cas:a", &if_match, "3").0, send("PUT /v1/kv/cas:a", &if_match, "4").0], [204, 412]);
