@@ -1,0 +1,155 @@
+//! Each port refuses a missing or unsuitable certificate and names the cause.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::BytesMut;
+use quorate_core::io::wire::{Hello, Names};
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_server::tls::{Issued, Role};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::client::{Client, run_io};
+use crate::harness::{
+    ALL_KEYS, Addresses, CLUSTER, Node, assert_refused, certificate_user, members, start_all, wait_until,
+};
+use crate::pki::{Ca, YEAR, info, install};
+
+fn expired(ca: &Ca, role: Role, name: &str) -> Issued {
+    let issued = ca.issue_for(CLUSTER, role, name, Duration::ZERO);
+    let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64;
+    wait_until("the certificate has expired", || now() > info(&issued.certificate).expires_at);
+    issued
+}
+
+/// Sends `hello` to the peer port. Returns the node's hello, and whether the node then sent a message instead of
+/// closing the connection.
+fn greet(client: &Client, node: &Node, hello: Hello) -> (Hello, bool) {
+    let names = Names { cluster: CLUSTER.to_owned(), node: "n1".to_owned(), applicant: String::new() };
+    let exchange = async {
+        let (mut socket, mut buffer) = (client.connect(&node.addresses.peer).await?, BytesMut::new());
+        socket.write_all(&hello.encode_with(&names)).await?;
+        socket.flush().await?;
+        loop {
+            assert_ne!(socket.read_buf(&mut buffer).await?, 0, "the node sent no hello");
+            if let Some(answer) = Hello::take(&mut buffer).unwrap() {
+                return Ok((answer, !buffer.is_empty() || socket.read_u8().await.is_ok()));
+            }
+        }
+    };
+    run_io(exchange).unwrap()
+}
+
+#[test]
+fn client_ports_refuse_unsuitable_certificates() {
+    let (ca, other_ca, [mut node]) = (Ca::new(), Ca::new(), members());
+    ca.secure(&mut node);
+    node.set_file("auth.users_file", &certificate_user("app", ALL_KEYS));
+    node.start();
+    let addresses = &node.addresses;
+    ca.user("app").assert_served(addresses);
+    assert_eq!(node.metric("quorate_auth_refused_connections"), 0.0);
+    for (client, cause) in [
+        (Client::default(), "port of n1 requires TLS"),
+        (ca.anonymous(), "Authentication required"),
+        (ca.user("stranger"), "no user with certificate = true for quorate://shop/user/stranger"),
+        (ca.presenting(&ca.issue_for("bank", Role::User, "app", YEAR)), "bank/user/app is for another cluster"),
+        (ca.presenting(&ca.issue(Role::Node, "app")), "node/app has the wrong role"),
+    ] {
+        client.assert_refused(addresses, cause);
+    }
+    for (client, cause) in [
+        (ca.presenting(&other_ca.issue(Role::User, "app")), "does not trust the CA"),
+        (ca.presenting(&expired(&ca, Role::User, "app")), "certificate expired"),
+        (other_ca.user("app"), "the other side's certificate is not signed by a trusted CA"),
+    ] {
+        for address in [&addresses.client, &addresses.admin, &addresses.grpc] {
+            assert_refused(client.read_after_handshake(address), cause);
+        }
+    }
+    node.wait_for_log("certificate is not signed by a trusted CA");
+    node.wait_for_log("certificate has expired");
+    wait_until("the refusals are counted", || node.metric("quorate_auth_refused_connections") >= 18.0);
+    ca.user("app").assert_served(addresses);
+}
+
+#[test]
+fn peer_port_refuses_unsuitable_certificates() {
+    let (ca, mut nodes) = (Ca::new(), members::<2>());
+    nodes.iter_mut().for_each(|node| drop(ca.secure(node)));
+    start_all(&mut nodes);
+    let [n1, n2] = &mut nodes;
+    n1.stop();
+    for (client, reply, logged) in [
+        (ca.anonymous(), "requires a certificate", "presented no certificate"),
+        (ca.presenting(&Ca::new().issue(Role::Node, "n1")), "does not trust the CA", "not signed by a trusted CA"),
+        (ca.presenting(&expired(&ca, Role::Node, "n1")), "certificate expired", "certificate has expired"),
+    ] {
+        assert_refused(client.read_after_handshake(&n2.addresses.peer), reply);
+        n2.wait_for_log(logged);
+    }
+    // A node answers any hello with its own, from which that of n1 follows.
+    let genuine = ca.presenting(&ca.issue(Role::Node, "n1"));
+    let (answer, _) = greet(&genuine, n2, Hello::anonymous(ClusterId(1)));
+    let hello = Hello { from: NodeId(1), to: NodeId(2), ..answer };
+    for (client, cause) in [
+        (Client::default(), "the peer port of n2 requires TLS"),
+        (ca.presenting(&ca.issue_for("bank", Role::Node, "n1", YEAR)), "bank/node/n1 is for another cluster"),
+        (ca.user("n1"), "user/n1 has the wrong role"),
+        (ca.presenting(&ca.issue(Role::Node, "n2")), "node/n2 has the wrong name for node n1"),
+        (ca.presenting(&ca.issue(Role::Node, "n9")), "node/n9 has the wrong name for node n1"),
+    ] {
+        assert!(!greet(&client, n2, hello).1, "accepted although {cause}");
+        n2.wait_for_log(cause);
+    }
+    assert!(greet(&genuine, n2, hello).1);
+}
+
+#[test]
+fn dialing_node_refuses_a_peer_with_another_ca() {
+    let (ca, [mut n1, mut n2]) = (Ca::new(), members());
+    ca.secure(&mut n1);
+    n1.spawn();
+    let mut foreign = n2.substitute();
+    Ca::new().secure(&mut foreign);
+    foreign.spawn();
+    n1.wait_for_log("the other side's certificate is not signed by a trusted CA");
+    assert!(!n1.sees("n2"));
+    drop(foreign);
+
+    ca.secure(&mut n2);
+    n2.start();
+    n1.wait_until_healthy();
+}
+
+#[test]
+fn tls_to_a_node_without_it_is_explained() {
+    let [mut node] = members();
+    node.start();
+    let Addresses { client, admin, grpc, peer } = &node.addresses;
+    for address in [client, admin, grpc, peer] {
+        let error = Ca::new().anonymous().read_after_handshake(address).unwrap_err();
+        assert!(error.contains("does not speak TLS") || error.contains("is TLS enabled there?"), "{address}: {error}");
+    }
+    node.wait_for_log("the peer uses TLS, which is not enabled on this node");
+    Client::default().assert_served(&node.addresses);
+}
+
+#[test]
+fn node_does_not_start_with_an_unsuitable_certificate() {
+    let (ca, [mut node]) = (Ca::new(), members());
+    let own = ca.secure(&mut node);
+    for (issued, cause) in [
+        (ca.issue(Role::Node, "n2"), "is for quorate://shop/node/n2, but this node is quorate://shop/node/n1"),
+        (ca.issue_for("bank", Role::Node, "n1", YEAR), "is for quorate://bank/node/n1, but this node is"),
+        (ca.issue(Role::User, "n1"), "is for quorate://shop/user/n1, but this node is"),
+        (Ca::new().issue(Role::Node, "n1"), "is not signed by a trusted CA"),
+        (expired(&ca, Role::Node, "n1"), "has expired"),
+    ] {
+        install(&mut node, &issued);
+        node.spawn();
+        assert_eq!(node.wait_for_exit(), Some(2));
+        assert!(node.log().contains(cause), "{cause}");
+    }
+    install(&mut node, &own);
+    node.start();
+}

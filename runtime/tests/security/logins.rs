@@ -1,0 +1,42 @@
+//! Failed logins are counted, logged and rate-limited, and do not reveal which users exist.
+
+use std::time::{Duration, Instant};
+
+use crate::client::{Client, PROTOCOLS};
+use crate::harness::{ALL_KEYS, PASSWORD, assert_refused, members, password_user};
+
+#[test]
+fn unknown_user_and_wrong_password_give_the_same_error() {
+    for protocol in PROTOCOLS {
+        let [mut node] = members();
+        node.set_file("auth.users_file", &password_user("app", ALL_KEYS));
+        node.start();
+        let write = |user, password| Client::default().with_login(user, password).write(protocol, &node.addresses);
+        let wrong = write("app", "wrong");
+        assert_eq!(write("nobody", PASSWORD), wrong, "{protocol:?}");
+        assert_refused(wrong, "WRONGPASS");
+        write("app", PASSWORD).unwrap();
+        assert_eq!(node.metric("quorate_auth_failures"), 2.0, "{protocol:?}");
+        node.wait_for_log("failed login for user app");
+        node.wait_for_log("failed login for an unknown user");
+    }
+}
+
+#[test]
+fn failed_logins_are_rate_limited_across_connections() {
+    // An address gets 10 attempts at once, and then one every 100 ms.
+    const ATTEMPTS: u32 = 21;
+    const DURATION_MIN: Duration = Duration::from_secs(1);
+    let [mut node] = members();
+    // This password is not hashed, so that only the rate limit delays an attempt.
+    node.set_file("auth.password_file", PASSWORD);
+    node.start();
+    let wrong = Client::default().with_login("default", "wrong");
+    for protocol in PROTOCOLS {
+        let started = Instant::now();
+        (0..ATTEMPTS).for_each(|_| assert_refused(wrong.write(protocol, &node.addresses), "WRONGPASS"));
+        assert!(started.elapsed() >= DURATION_MIN, "{protocol:?} is not rate-limited");
+    }
+    assert_eq!(node.metric("quorate_auth_failures"), f64::from(3 * ATTEMPTS));
+    Client::default().with_login("default", PASSWORD).assert_served(&node.addresses);
+}

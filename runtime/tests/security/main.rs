@@ -1,0 +1,14 @@
+//! End-to-end tests of TLS, peer authentication, users and rights, on real `quorate serve` processes.
+#![cfg(all(feature = "store", unix))]
+
+mod certificates;
+mod client;
+mod cluster_secret;
+mod harness;
+mod logins;
+mod outside_ca;
+mod pki;
+mod privacy;
+mod reload;
+mod rights;
+mod rotation;
