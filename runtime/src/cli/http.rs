@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
@@ -56,17 +57,7 @@ fn authorization(access: &Access, token: Option<&str>) -> Option<String> {
         return Some(format!("Bearer {token}"));
     }
     let (user, password) = (access.user.as_ref()?, access.password.as_ref()?);
-    Some(format!("Basic {}", base64(&[user.as_bytes(), b":", password.bytes()].concat())))
-}
-
-/// Encodes bytes as padded base64 (RFC 4648, section 4).
-fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let encode = |chunk: &[u8]| {
-        let bits = (0..3).fold(0, |bits, at| (bits << 8) | usize::from(chunk.get(at).copied().unwrap_or(0)));
-        [0, 1, 2, 3].map(|at| if at <= chunk.len() { char::from(ALPHABET[(bits >> (18 - 6 * at)) & 63]) } else { '=' })
-    };
-    bytes.chunks(3).flat_map(encode).collect()
+    Some(format!("Basic {}", BASE64_STANDARD.encode([user.as_bytes(), b":", password.bytes()].concat())))
 }
 
 fn request(address: &str, path: &str, authorization: Option<String>) -> io::Result<Request<Empty<Bytes>>> {
@@ -172,6 +163,5 @@ mod tests {
         assert_eq!(authorization(&access, Some("t")).unwrap(), "Bearer t");
         assert_eq!(authorization(&access, None).unwrap(), "Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==");
         assert_eq!(authorization(&Access { user: None, ..access }, None), None);
-        assert_eq!([&b"\xfb\xff"[..], b"\xff\0\x01"].map(base64), ["+/8=", "/wAB"]);
     }
 }
