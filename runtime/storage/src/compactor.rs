@@ -313,15 +313,39 @@ pub(super) fn report_corruption(tree: &AnyTree, folder: &Path, tables: &[TableId
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lsm::{LsmOptions, library_config};
+    use crate::lsm::{LsmOptions, LsmTree, library_config};
+    use quorate_core::storage::store::{Tree, TreeBatch};
+    use quorate_core::types::id::{GroupId, PartitionId};
+    use quorate_core::types::row::{RowRange, RowValue};
+    use quorate_core::types::version::{Content, Record};
+
+    const OPTIONS: LsmOptions =
+        LsmOptions { record_cache_bytes: 1 << 20, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
+
+    #[test]
+    fn snapshot_sees_the_latest_rows_when_there_are_more_versions_than_log_positions() {
+        let (folder, alarms) = (tempfile::tempdir().unwrap(), Alarms::default());
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &alarms).unwrap();
+        let mut compactor =
+            Compactor::new(tree.inner(), folder.path(), &alarms).with_version_counter(tree.version_counter());
+        let range = RowRange::data(GroupId(0), PartitionId(0));
+        let value = RowValue::Record(Record::versioned("7.n1.i2.3".parse().unwrap(), Content::Value("v".into())));
+        for number in 1..=12 {
+            let (position, row) = (LogPosition(number), range.row(format!("key {number:02}").into()));
+            tree.apply(TreeBatch { rows: vec![(row, Some(value.clone()))], applied: position, keys_more: 1 }).unwrap();
+            assert_eq!(tree.snapshot().scan(range, None, 1 << 20).unwrap().rows.len() as u64, number);
+            // Each flush and each compaction creates a version.
+            assert!(tree.rotate_memtable());
+            compactor.run_job(TreeJob::Flush { position, metadata_rows: tree.metadata_rows(), gc_watermark: 0 });
+            compactor.run_job(TreeJob::Compact { gc_watermark: 0 });
+        }
+    }
 
     /// Incremental sync relies on predicting the names of new table files.
     #[test]
     fn next_table_gets_the_next_id() {
         let folder = tempfile::tempdir().unwrap();
-        let options =
-            LsmOptions { record_cache_bytes: 1 << 20, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
-        let tree = library_config(folder.path(), &options).open().unwrap();
+        let tree = library_config(folder.path(), &OPTIONS).open().unwrap();
         tree.insert("key", "value", 1);
         tree.rotate_memtable().expect("the memtable is not empty");
         let first = tree.get_next_table_id();

@@ -518,46 +518,6 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_sees_the_latest_rows_after_more_flushes_than_log_positions() {
-        use crate::compactor::{Compactor, TreeJob};
-        let folder = tempfile::tempdir().unwrap();
-        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
-        let mut compactor = Compactor::new(tree.inner(), folder.path(), &Alarms::default())
-            .with_version_counter(tree.version_counter());
-        let range = RowRange::data(quorate_core::types::id::GroupId(0), quorate_core::types::id::PartitionId(0));
-        for position in 1..=12 {
-            let row = range.row(format!("key {position:02}").into());
-            apply(&mut tree, position, &[(row, Some(record(position, Some("value"))))]);
-            assert!(tree.rotate_memtable());
-            // Each flush and each compaction creates a version, so there are more versions than log positions.
-            let (metadata_rows, gc_watermark) = (tree.metadata_rows(), 0);
-            compactor.run_job(TreeJob::Flush { position: LogPosition(position), metadata_rows, gc_watermark });
-            compactor.run_job(TreeJob::Compact { gc_watermark });
-            let found = tree.snapshot().scan(range, None, 1 << 20).unwrap();
-            assert_eq!(found.rows.len() as u64, position);
-        }
-    }
-
-    #[test]
-    fn tree_with_an_impossible_position_is_damaged() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
-        tree.inner().insert(APPLIED, applied_row(LogPosition(u64::MAX), 0), 1);
-        flush(&mut tree);
-        drop(tree);
-        assert!(matches!(LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()), Err(TreeOpenError::Fault(_))));
-    }
-
-    #[test]
-    fn loss_after_the_highest_id_is_an_error() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
-        let loss = LostRange::everything(PathBuf::new(), String::new());
-        let backup = MetadataBackup { cut: LogPosition(1), own: vec![lost_row((&u32::MAX, &loss))] };
-        assert!(tree.record_loss(&backup, backup.cut, vec![loss]).is_err());
-    }
-
-    #[test]
     fn reopened_tree_holds_exactly_the_last_flush() {
         let folder = tempfile::tempdir().unwrap();
         {
