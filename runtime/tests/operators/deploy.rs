@@ -22,7 +22,9 @@ fn every_dashboard_and_alert_metric_is_exported() {
         assert_eq!(code, 0, "{output}");
     }
     for (file, text) in [("grafana.json", DASHBOARD), ("alerts.yml", ALERTS)] {
-        let referenced = metric_names(text);
+        let mut referenced = metric_names(text);
+        // Only a node with TLS exports this one; `tests/security` checks it.
+        referenced.remove("quorate_tls_certificate_expiry_timestamp_seconds");
         assert!(referenced.len() > 8, "{file} must refer to more metrics");
         // Per-peer metrics appear only after the first heartbeats.
         let deadline = Instant::now() + TIMEOUT;

@@ -113,8 +113,9 @@ fn node(status: &Status, health: &Health) -> Value {
     problems
         .extend(health.clock.iter().map(|reason| format!("clock: {reason}; new writes in lww keyspaces are rejected")));
     problems.extend(metrics.not_serving().map(|condition| condition.to_string()));
-    problems.extend(metrics.peer_auth_problems());
-    problems.extend(status.security.problems());
+    let (peer_problems, mut notes) = metrics.peer_auth();
+    problems.extend(peer_problems.into_iter().chain(status.security.reload_problem()));
+    notes.extend(status.security.expiry_notes());
     let mut settings = metrics.shared_settings.get().cloned().unwrap_or_default();
     settings.extend(status.security.cluster_wide_settings());
     if !status.is_alive(Instant::now()) {
@@ -136,6 +137,8 @@ fn node(status: &Status, health: &Health) -> Value {
         "commit": option_env!("QUORATE_COMMIT"),
         "uptime_us": micros(status.started.elapsed()),
         "troubles": problems,
+        // Unlike troubles, these do not affect the verdict.
+        "notes": notes,
         "refused": health.is_refused,
         "bootstrapping": !health.awaited.is_empty(),
         "settings": settings,

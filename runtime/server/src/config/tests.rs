@@ -157,10 +157,20 @@ fn errors_name_the_key_to_change() {
             "[storage]\nmemtable = \"x\"",
             "quorate.toml: invalid value for storage.memtable; expected a size such as 64KiB, 1MiB or 2GB",
         ),
+        ("[tls]\nmode = \"mutual\"", "tls.mode is \"mutual\"; allowed values: auto, off, accept, prefer, require"),
         (
-            "[tls]\nmode = \"mutual\"",
-            "quorate.toml: [tls] is not supported in this version: TLS is not supported, so expose the ports only \
-             to a trusted network; remove it",
+            "[tls]\ncert_file = \"n1.crt\"\nkey_file = \"n1.key\"",
+            "tls.ca_file is missing; TLS needs tls.cert_file, tls.key_file and tls.ca_file",
+        ),
+        ("[cluster]\npeer_auth = \"require\"", "cluster.peer_auth is \"require\", but cluster.secret_file is missing"),
+        (
+            "[listen]\ngrpc = \"0.0.0.0:7402\"\n[auth]\nusers_file = \"users.toml\"",
+            "listen.grpc is \"0.0.0.0:7402\" without TLS; configure [tls], or set tls.mode = \"off\" to allow plaintext",
+        ),
+        (
+            "[gossip]\ninterval = \"1s\"",
+            "quorate.toml: [gossip] is not supported in this version: timeouts.probe sets the failure detector's probe \
+             interval; remove it",
         ),
         (
             "[[keyspace]]\nsloppy = 1",
@@ -194,7 +204,7 @@ fn errors_name_the_key_to_change() {
         (
             "[listen]\nclient = \"0.0.0.0:6379\"",
             "listen.client is \"0.0.0.0:6379\" without a password, so other machines could read and write all data; \
-             set auth.password_file, or listen on 127.0.0.1",
+             set auth.password_file or auth.users_file, or listen on 127.0.0.1",
         ),
         (
             "[auth]\npassword_file = \"/nonexistent\"",

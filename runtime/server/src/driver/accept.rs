@@ -39,7 +39,11 @@ pub async fn accept_clients(host: Rc<Host>, listener: TcpListener) {
             Ok((socket, address)) => match host.service.admit() {
                 Ok(slot) => drop(spawn_local(accept(Rc::clone(&host), socket, address, slot))),
                 Err(_) if host.service.slots.is_draining() => {}
-                Err(error) => drop(spawn_local(refuse_over_limit(Rc::clone(&host), socket, error))),
+                Err(error) => {
+                    spawn_local(refuse_over_limit(Rc::clone(&host), socket, error));
+                    // Let the refusal run first, or a burst of clients would take descriptors beyond the budget.
+                    tokio::task::yield_now().await;
+                }
             },
             Err(error) => {
                 warn!(ev = "client.accept", "cannot accept a client connection: {error}");

@@ -24,7 +24,7 @@ impl Driver {
             self.feed(Input::PeerLost { peer });
         }
         self.peers.review_connections();
-        self.cluster.metrics.set_peer_auth_problems(self.peers.authentication_problems());
+        self.cluster.metrics.set_peer_auth(self.peers.authentication_problems(), self.peers.authentication_notes());
         self.cluster.set_peers(self.peers.link_stats());
         self.cluster.set_awaited(self.node.awaited_members());
         self.cluster.set_standing(self.node.standing());

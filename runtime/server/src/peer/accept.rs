@@ -1,6 +1,7 @@
 //! Incoming peer connections: accepts a bounded number of unidentified connections and performs the handshake.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use quorate_console::{debug, info, warn};
 use quorate_core::io::wire::Hello;
 use quorate_core::types::id::NodeId;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
 use super::discovery::{addressed_to, is_invitation_request};
@@ -21,6 +23,8 @@ use crate::tls::Port;
 /// Pause after a failed accept. The usual cause is a lack of file descriptors, so retrying at once would only waste
 /// CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How long a handshake is safe from being ended to make room for another.
+const HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 /// Minimum interval between two log lines with the same reason.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -35,7 +39,9 @@ enum Accepted {
 
 /// Accepts peer connections forever, and serves each one that passes the handshake.
 pub async fn listen<H: PeerHost>(host: Rc<H>, listener: TcpListener) {
-    let (unidentified, unidentified_max) = (Rc::new(Cell::new(0)), Budget::current().peer_handshakes);
+    // The handshakes in progress, oldest first. Dropping a sender ends its handshake.
+    let mut handshakes: VecDeque<(Instant, oneshot::Sender<()>)> = VecDeque::new();
+    let handshakes_max = Budget::current().peer_handshakes;
     let log_limiter = Rc::new(RefCell::new(LogLimiter::new(LOG_INTERVAL)));
     loop {
         let (socket, caller) = match listener.accept().await {
@@ -46,16 +52,23 @@ pub async fn listen<H: PeerHost>(host: Rc<H>, listener: TcpListener) {
                 continue;
             }
         };
-        // If a large cluster starts at once, the rejected members retry.
-        if unidentified.get() >= unidentified_max {
+        handshakes.retain(|(_, cancel)| !cancel.is_closed());
+        if handshakes.len() >= handshakes_max {
             host.peers(|peers| peers.count(|counters| counters.silent += 1));
-            continue;
+            // Slow connections must not keep members out. If a large cluster starts at once, the rejected members retry.
+            if handshakes[0].0.elapsed() < HANDSHAKE_GRACE {
+                continue;
+            }
+            handshakes.pop_front();
         }
-        unidentified.set(unidentified.get() + 1);
-        let (host, unidentified, log_limiter) = (Rc::clone(&host), Rc::clone(&unidentified), Rc::clone(&log_limiter));
+        let (cancel, cancelled) = oneshot::channel();
+        handshakes.push_back((Instant::now(), cancel));
+        let (host, log_limiter) = (Rc::clone(&host), Rc::clone(&log_limiter));
         spawn_local(async move {
-            let handshake_result = handshake(&*host, socket).await;
-            unidentified.set(unidentified.get() - 1);
+            let handshake_result = tokio::select! {
+                result = handshake(&*host, socket) => result,
+                _ = cancelled => return,
+            };
             match handshake_result {
                 Ok(Accepted::Peer(peer, connection)) => serve(&*host, peer, *connection).await,
                 Ok(Accepted::Nothing) => {}

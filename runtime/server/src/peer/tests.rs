@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -19,7 +20,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 
 use super::{PeerHost, Peers, call, listen};
+use crate::security::Security;
 use crate::stream::Stream;
+
+mod authentication;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -62,9 +66,13 @@ fn bootstrap_config() -> BootstrapConfig {
 }
 
 async fn start(id: u32) -> Rc<Host> {
+    start_with(id, Security::with_password(None)).await
+}
+
+async fn start_with(id: u32, security: Arc<Security>) -> Rc<Host> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let peers = RefCell::new(Peers::new(NodeId(id), bootstrap_config(), 1 << 20));
+    let peers = RefCell::new(Peers::new(NodeId(id), bootstrap_config(), 1 << 20).with_security(security));
     let (received, connected, clock_readings) = Default::default();
     let host = Rc::new(Host { id: NodeId(id), address, peers, received, connected, clock_readings });
     spawn_local(listen(Rc::clone(&host), listener));

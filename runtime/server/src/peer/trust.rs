@@ -84,9 +84,13 @@ impl PeerCredentials {
         Ok(())
     }
 
-    /// Describes how an accepted peer's authentication falls short of this node's.
+    /// Describes how an accepted peer's authentication falls short of this node's. An older release is no fault, so it
+    /// is not included.
     pub(super) fn weakness(&self, security: &Security) -> Option<&'static str> {
         let is_open = self.is_open_to_clients && security.requires_client_authentication();
-        self.proof.problem().or(is_open.then_some("serves clients without authentication"))
+        self.proof
+            .problem()
+            .filter(|_| self.proof != Proof::Unsupported)
+            .or(is_open.then_some("serves clients without authentication"))
     }
 }

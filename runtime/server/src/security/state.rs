@@ -181,23 +181,25 @@ impl Security {
         self.policy().sources.tls_mode
     }
 
-    /// Describes what the operator must attend to: a file that could not be reloaded, or a certificate about to expire.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    /// Describes the last reload if it has failed.
+    pub(crate) fn reload_problem(&self) -> Option<String> {
+        let problem = "a changed TLS or users file is invalid, so its previous contents are in effect; see the log";
+        (self.metrics.reload_failed.get() != 0).then(|| problem.to_owned())
+    }
+
+    /// Describes the certificates of this node that have expired or soon will.
+    pub(crate) fn expiry_notes(&self) -> Vec<String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64;
-        let policy = self.policy();
-        let times = policy
-            .tls
-            .iter()
-            .flat_map(|tls| [("tls.cert_file", tls.own.expires_at), ("tls.ca_file", tls.ca_expires_at)]);
-        let expiring = times.filter_map(|(key, time)| match time - now {
+        let Some(tls) = &self.policy().tls else { return Vec::new() };
+        let note = |(key, time): (&str, i64)| match time - now {
             ..0 => Some(format!("a certificate in {key} has expired; replace it")),
-            left @ ..EXPIRY_WARNING_SECONDS => {
-                Some(format!("a certificate in {key} expires in {} h; replace it", left / 3_600))
-            }
+            left @ ..EXPIRY_WARNING_SECONDS => Some(format!("a certificate in {key} expires in {} h", left / 3_600)),
             _ => None,
-        });
-        let failed = "a changed TLS or users file is invalid, so its previous contents are in effect; see the log";
-        expiring.chain((self.metrics.reload_failed.get() != 0).then(|| failed.to_owned())).collect()
+        };
+        [("tls.cert_file", tls.own.expires_at), ("tls.ca_file", tls.ca_expires_at)]
+            .into_iter()
+            .filter_map(note)
+            .collect()
     }
 
     pub(crate) fn cluster_secret(&self) -> Option<Secret> {

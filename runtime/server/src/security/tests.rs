@@ -74,7 +74,7 @@ fn reload_updates_rights_and_ends_logins_of_removed_users() {
     };
     assert!(reload(&format!("{APP}admin = true\n")).unwrap().user.has(Right::Admin));
     assert!(reload("[[user]").unwrap().user.has(Right::Admin), "an invalid file changes nothing");
-    assert_eq!(security.problems().len(), 1);
+    assert!(security.reload_problem().is_some());
     assert!(reload(&APP.replace("HASH", &hash_password(b"new").unwrap())).is_none());
-    assert!(reload("").is_none() && security.problems().is_empty());
+    assert!(reload("").is_none() && security.reload_problem().is_none());
 }

@@ -152,7 +152,8 @@ pub(super) fn text(report: &Report, console: &Console) -> String {
     lines.push(format!("keyspaces  {}", keyspaces.collect::<Vec<_>>().join(", ")));
     lines.push(format!("{partitions} partitions, seen by {}", report.text("seen_by")));
     for member in report.members() {
-        let problems = member["node"]["troubles"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let lists = ["troubles", "notes"].map(|field| member["node"][field].as_array());
+        let problems = lists.into_iter().flatten().flatten().filter_map(Value::as_str);
         lines.extend(problems.map(|problem| format!("{}  {problem}", str_field(member, "name"))));
     }
     lines.extend(settings::differences(report.members()));

@@ -85,8 +85,8 @@ macro_rules! metrics {
             /// The settings that should be equal on all members, for `/v1/status`. They change only with a restart.
             pub(crate) shared_settings: OnceLock<BTreeMap<String, String>>,
             pub(crate) security: SecurityMetrics,
-            /// Why each member was last refused, or what its authentication lacks.
-            peer_auth_problems: Mutex<Vec<String>>,
+            /// The problems with the authentication of other members, and the notes about it.
+            peer_auth: Mutex<(Vec<String>, Vec<String>)>,
             /// The active storage alarms.
             pub troubles: Alarms,
             /// The request load of the last minute.
@@ -110,7 +110,7 @@ macro_rules! metrics {
                 )+
                 Self {
                     security: SecurityMetrics::register(&mut registry),
-                    peer_auth_problems: Mutex::default(),
+                    peer_auth: Mutex::default(),
                     registry,
                     cells: RequestSeries::default(),
                     state_now: AtomicU8::new(NodeState::Starting as u8),
@@ -353,12 +353,13 @@ impl Metrics {
         self.clock_doubt.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn set_peer_auth_problems(&self, problems: Vec<String>) {
-        *self.peer_auth_problems.lock().unwrap_or_else(PoisonError::into_inner) = problems;
+    pub(crate) fn set_peer_auth(&self, problems: Vec<String>, notes: Vec<String>) {
+        *self.peer_auth.lock().unwrap_or_else(PoisonError::into_inner) = (problems, notes);
     }
 
-    pub(crate) fn peer_auth_problems(&self) -> Vec<String> {
-        self.peer_auth_problems.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// Returns the problems with the authentication of other members, and the notes about it.
+    pub(crate) fn peer_auth(&self) -> (Vec<String>, Vec<String>) {
+        self.peer_auth.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Encodes all metrics in the Prometheus text format, version 0.0.4.

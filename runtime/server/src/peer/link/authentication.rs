@@ -92,6 +92,16 @@ impl Peers {
         self.links.values().all(|link| link.is_non_member || has_proof(link))
     }
 
+    /// Describes each connected member whose release cannot prove the cluster secret.
+    pub(crate) fn authentication_notes(&self) -> Vec<String> {
+        let is_old = |link: &Link| {
+            link.connection.as_ref().is_some_and(|current| current.credentials.proof == Proof::Unsupported)
+        };
+        let names =
+            self.links.iter().filter(|(_, link)| is_old(link)).filter_map(|(peer, _)| self.member_names.get(peer));
+        names.map(|name| format!("{name} has not proved the cluster secret, because it runs release 0.1.0")).collect()
+    }
+
     /// Describes each member that was refused, or whose authentication is weaker than this node's.
     pub(crate) fn authentication_problems(&self) -> Vec<String> {
         let describe = |(peer, link): (&NodeId, &Link)| {
