@@ -47,10 +47,7 @@ pub(crate) fn run(probe: &str, expected: &[String], nodes: &mut Nodes) -> io::Re
             found.facts.extend(head);
             found
         }
-        ["metrics"] => of_text(
-            clients::http(&admin, &["GET", "/metrics", "Accept:application/openmetrics-text"])?.0,
-            facts::of_metrics,
-        ),
+        ["metrics"] => of_text(clients::http(&admin, &["GET", "/metrics"])?.0, facts::of_metrics),
         ["log"] => of_text(nodes.logs(), facts::of_log),
         ["node-exit"] => {
             let code = nodes.first_exit().and_then(|status| status.code());

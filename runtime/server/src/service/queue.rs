@@ -55,6 +55,15 @@ impl Drop for Reservation<'_> {
     }
 }
 
+/// Wakes the event loop when it is dropped, so that a cancelled call wakes it too.
+struct DeferredWakeup<'a>(&'a Notify);
+
+impl Drop for DeferredWakeup<'_> {
+    fn drop(&mut self) {
+        self.0.notify_one();
+    }
+}
+
 impl Service {
     /// Creates the service, and the queue that the event loop must read whenever `wakeup` is notified.
     pub(crate) fn new(
@@ -112,7 +121,11 @@ impl Service {
         let is_read = matches!(request.command, Command::Get { .. });
         let (reply, response) = oneshot::channel();
         match self.calls.try_send(Call { request, deadline, reply }) {
-            Ok(()) => self.wakeup.notify_one(),
+            Ok(()) => {
+                // The other requests that have arrived are queued first, so that the node sends them in one batch.
+                let _wakeup = DeferredWakeup(&self.wakeup);
+                tokio::task::yield_now().await;
+            }
             Err(TrySendError::Full(_)) => return Err(overloaded()),
             Err(TrySendError::Closed(_)) => return Err(stopping()),
         }
