@@ -60,6 +60,8 @@ pub(crate) struct NodeFiles<T> {
     pub(crate) deny: T,
 }
 
+type ChainResults = HashMap<blake3::Hash, Result<(), String>>;
+
 /// The configurations that result from one version of the files.
 #[derive(Debug)]
 pub(crate) struct NodeTls {
@@ -72,7 +74,7 @@ pub(crate) struct NodeTls {
     verifier: Arc<dyn ClientCertVerifier>,
     deny: DenyList,
     /// Recent results by chain. Many connections share one certificate, and each is checked every second.
-    verified: Mutex<(Instant, HashMap<blake3::Hash, Result<(), String>>)>,
+    verified: Mutex<(Instant, ChainResults)>,
 }
 
 impl NodeTls {
