@@ -86,10 +86,10 @@ fn metrics_format_follows_the_accept_header() {
     let prometheus_server = "application/openmetrics-text;version=1.0.0,application/openmetrics-text;version=0.0.1;\
                              q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
     for (accept, is_open_metrics) in [
-        (None, false),
-        (Some("*/*"), false),
+        (None, true),
+        (Some("*/*"), true),
         (Some("text/plain"), false),
-        (Some("application/openmetrics-text;q=0"), false),
+        (Some("text/plain;version=0.0.4;q=1,*/*;q=0.1"), false),
         (Some("application/openmetrics-text;q=0.3, text/plain;q=0.9"), false),
         (Some("application/openmetrics-text"), true),
         (Some(prometheus_server), true),

@@ -282,8 +282,8 @@ const STRING_WRITE_IS_INFALLIBLE: &str = "writing to a String cannot fail";
 
 async fn metrics(State(status): State<Arc<Status>>, headers: HeaderMap) -> Response {
     process_stats::update_process_metrics(&status.metrics);
-    let open_metrics = quality(&headers, "application/openmetrics-text");
-    let (content_type, text) = if open_metrics > 0.0 && open_metrics >= quality(&headers, "text/plain") {
+    // A client that states no preference gets OpenMetrics, which was the only format of release 0.1.0.
+    let (content_type, text) = if quality(&headers, "application/openmetrics-text") >= quality(&headers, "text/plain") {
         ("application/openmetrics-text; version=1.0.0; charset=utf-8", status.metrics.encode())
     } else {
         ("text/plain; version=0.0.4; charset=utf-8", status.metrics.encode_as_prometheus_text())

@@ -10,7 +10,7 @@
 //! | `members` | peer state and cluster health |
 //! | `replicas` | requests sent to other replicas on behalf of clients |
 //! | `background` | gossip, hinted handoff, anti-entropy and rebalancing |
-//! | `text_format` | the Prometheus text format, for clients that do not ask for OpenMetrics |
+//! | `text_format` | the Prometheus text format, for clients that prefer it to OpenMetrics |
 
 mod background;
 mod labels;
