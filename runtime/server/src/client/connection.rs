@@ -15,6 +15,8 @@ pub type Reply = OwnedFrame;
 
 /// Maximum reply size: enough for the largest value plus its framing.
 const REPLY_BYTES_MAX: usize = 8 << 20;
+/// Maximum depth of arrays in a reply. The decoder is recursive, so deeper ones could overflow the stack.
+const REPLY_DEPTH_MAX: usize = 64;
 
 /// A RESP2 connection. Requests may be pipelined; replies arrive in request order.
 #[derive(Debug)]
@@ -67,6 +69,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     pub async fn read(&mut self) -> io::Result<Reply> {
         loop {
             let pending = &self.input[self.consumed..];
+            if is_too_deep(pending) {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "the reply's arrays are nested too deeply"));
+            }
             let decoded =
                 decode(pending).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
             if let Some((reply, length)) = decoded {
@@ -141,6 +146,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 }
 
+/// Returns whether the first reply in `input`, which may be incomplete, exceeds [`REPLY_DEPTH_MAX`].
+fn is_too_deep(mut input: &[u8]) -> bool {
+    // For each open array, the number of elements that have not started.
+    let mut open: Vec<usize> = Vec::new();
+    while let Some(end) = input.windows(2).position(|pair| pair == b"\r\n") {
+        let (line, rest) = (&input[..end], &input[end + 2..]);
+        let number = line.get(1..).and_then(|digits| str::from_utf8(digits).ok()?.parse::<isize>().ok());
+        let length = number.and_then(|number| usize::try_from(number).ok());
+        input = rest;
+        if let Some(elements) = open.last_mut() {
+            *elements -= 1;
+        }
+        match (line.first(), length) {
+            (Some(b'*'), Some(_)) if open.len() == REPLY_DEPTH_MAX => return true,
+            (Some(b'*'), Some(elements)) => open.push(elements),
+            (Some(b'$'), Some(bytes)) => input = rest.get(bytes.saturating_add(2)..).unwrap_or_default(),
+            _ => {}
+        }
+        while open.pop_if(|elements| *elements == 0).is_some() {}
+        if open.is_empty() {
+            break;
+        }
+    }
+    false
+}
+
 /// Opens a TCP connection to `address` within `timeout`.
 ///
 /// # Errors
@@ -180,6 +211,22 @@ mod tests {
         let mut output = Vec::new();
         encode(&mut output, &[b"SET", b"k", b""]);
         assert_eq!(output, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$0\r\n\r\n");
+    }
+
+    #[test]
+    fn deeply_nested_reply_is_refused() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let read = |reply: String| {
+            runtime.block_on(Connection::over(tokio::io::join(reply.as_bytes(), tokio::io::sink())).read())
+        };
+        for level in ["*1\r\n", "*2\r\n:1\r\n", "*3\r\n$-1\r\n$4\r\n*1\r\n\r\n"] {
+            assert!(read(level.repeat(REPLY_DEPTH_MAX) + ":1\r\n").is_ok(), "{level:?}");
+            for depth in [REPLY_DEPTH_MAX + 1, 100_000] {
+                let error = read(level.repeat(depth) + ":1\r\n").unwrap_err();
+                assert!(error.to_string().contains("nested too deeply"), "{level:?}: {error}");
+            }
+        }
+        assert!(read(format!("*1000\r\n{}", "*1\r\n*0\r\n".repeat(1_000))).is_ok());
     }
 
     #[test]
