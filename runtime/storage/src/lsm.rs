@@ -47,7 +47,7 @@ use crate::alarms::{AlarmKind, Alarms};
 use crate::descriptors::open_tables_max;
 use crate::fault::{Fault, catch_faults};
 use crate::loss::LostRange;
-use crate::metadata_backup::MetadataBackup;
+use crate::metadata_backup::{MetadataBackup, POSITION_MAX};
 pub(super) use snapshot::TreeSnapshot;
 use snapshot::on_read_failure;
 
@@ -57,9 +57,6 @@ const LOST: &[u8] = b"\0lost";
 /// The tree format version. Format 1 had keys without partitions and stored all facts in one row; format 2 had no
 /// keyspaces with sloppy quorums.
 pub(super) const FORMAT: u32 = 3;
-/// The highest valid log position in a stored file. No real log gets near it, and the margin above it keeps later
-/// positions from overflowing.
-pub(super) const POSITION_MAX: LogPosition = LogPosition(3 << 62);
 /// A row that exists in every non-empty tree of format 1.
 pub(super) const APPLIED_OF_FORMAT_1: &[u8] = b"sapplied";
 /// Approximate memory overhead of a cached record beyond its key and value: handles, the cache entry and its queue

@@ -13,9 +13,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::atomic_file::{self, Magic};
-use crate::lsm::POSITION_MAX;
 
 const MAGIC: &Magic = b"QLEDGER1";
+/// The highest valid log position in a stored file. No real log gets near it, and the margin above it keeps later
+/// positions from overflowing.
+pub(super) const POSITION_MAX: LogPosition = LogPosition(3 << 62);
 
 /// The contents of the metadata backup. See the module documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

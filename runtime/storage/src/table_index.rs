@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::atomic_file::{self, Magic};
 use crate::fault::{Fault, catch_faults};
 use crate::loss::LostRange;
-use crate::lsm::POSITION_MAX;
+use crate::metadata_backup::POSITION_MAX;
 
 const MAGIC: &Magic = b"QTABLES1";
 

@@ -22,6 +22,7 @@ use quorate_core::types::version::Record;
 
 use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::lsm::{self, APPLIED_OF_FORMAT_1, FORMAT_ROW, LsmOptions};
+use crate::metadata_backup::POSITION_MAX;
 use crate::read_only::LogView;
 use crate::recovery::{StartError, check_manifest, start_error};
 use codec::{Operand, decode_operand, decode_record};
@@ -156,6 +157,6 @@ fn open_tree(folder: &Path, options: &LsmOptions) -> Result<(AnyTree, LogPositio
         Some(row) => row[..].try_into().ok().map(u64::from_le_bytes).map(LogPosition),
         None => Some(LogPosition::ZERO),
     };
-    let applied = applied.filter(|applied| *applied <= lsm::POSITION_MAX);
+    let applied = applied.filter(|applied| *applied <= POSITION_MAX);
     Ok((tree, applied.ok_or_else(|| Fault::damaged("the tree's log position is invalid"))?))
 }
