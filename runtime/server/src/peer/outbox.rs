@@ -27,6 +27,8 @@ const BATCH_BYTES: usize = AHEAD_BYTES_MAX - Priority::SMALL_BYTES_MAX - (1 << 1
 pub(super) struct Outbox {
     cluster: ClusterId,
     bytes_max: usize,
+    /// The latest heartbeat, until it is written.
+    heartbeat: Bytes,
     control: BytesMut,
     small: VecDeque<BytesMut>,
     /// An empty buffer, kept for the next batch.
@@ -50,6 +52,7 @@ impl Outbox {
         Self {
             cluster,
             bytes_max,
+            heartbeat: Bytes::new(),
             control: BytesMut::new(),
             small: VecDeque::new(),
             spare: BytesMut::new(),
@@ -97,18 +100,16 @@ impl Outbox {
         bytes
     }
 
-    /// Queues a heartbeat. It has the highest priority and is exempt from the byte limit.
+    /// Queues a heartbeat. It has the highest priority and is exempt from the byte limit. It replaces one that is still
+    /// queued, so that they do not accumulate for a peer that is not reading.
     pub(super) fn push_heartbeat(&mut self, heartbeat: &Heartbeat) {
-        // Do not let heartbeats accumulate for a peer that is not reading; one is enough.
-        if self.control.is_empty() {
-            self.control.extend_from_slice(&heartbeat.encode(self.cluster));
-        }
+        self.heartbeat = heartbeat.encode(self.cluster);
     }
 
     /// Returns the number of queued bytes.
     pub(super) fn len(&self) -> usize {
         let active_frame = self.active_frame.as_ref().map_or(0, Frame::len);
-        self.control.len() + self.queued_bytes + self.active.len() + active_frame
+        self.heartbeat.len() + self.control.len() + self.queued_bytes + self.active.len() + active_frame
     }
 
     /// Returns the number of messages dropped so far because the outbox was full.
@@ -175,6 +176,7 @@ impl Outbox {
             batch_bytes + frame_bytes <= AHEAD_BYTES_MAX,
             "the data ahead of a control message must not exceed AHEAD_BYTES_MAX"
         );
+        self.control.extend_from_slice(&std::mem::take(&mut self.heartbeat));
         if !self.control.is_empty() {
             self.control.extend_from_slice(&self.active);
             self.active.clear();
@@ -213,7 +215,7 @@ mod tests {
     use quorate_core::io::message::{Body, IdentityMessage, ReplicaRequest, Round, Route, Sender, TimestampRule};
     use quorate_core::io::wire::{Decoder, Limits};
     use quorate_core::types::id::{Boot, Epoch, Incarnation, Key, LogPosition, RequestId};
-    use quorate_core::types::time::Duration;
+    use quorate_core::types::time::{Duration, Instant, WallTime};
     use quorate_core::types::version::{Content, Hlc, Record, Version};
 
     const CLUSTER: ClusterId = ClusterId(5);
@@ -282,6 +284,24 @@ mod tests {
             assert_eq!(arrived.len(), sent.len());
             assert!(sent.iter().all(|message| arrived.contains(message)));
         }
+    }
+
+    #[test]
+    fn latest_heartbeat_is_sent_whatever_is_queued() {
+        let (heard, kept, wall) = (Instant::ZERO, Duration::ZERO, WallTime::default());
+        let heartbeat = |micros| Heartbeat { sent: Instant::from_micros(micros), heard, kept, wall };
+        let mut outbox = Outbox::new(CLUSTER, 16 << 20);
+        outbox.push(&control_message());
+        outbox.push_heartbeat(&heartbeat(1));
+        let bytes = outbox.len();
+        outbox.push_heartbeat(&heartbeat(2));
+        assert_eq!(outbox.len(), bytes, "heartbeats do not accumulate");
+        let mut written = Vec::new();
+        assert!(outbox.write(socket(&mut written, usize::MAX, &mut 1_000)).unwrap());
+        let (mut decoder, mut input) = (Decoder::new(CLUSTER, Limits::default()), BytesMut::from(&written[..]));
+        assert_eq!(decoder.next(&mut input), Ok(Some(control_message())));
+        assert_eq!(decoder.next(&mut input), Ok(None));
+        assert_eq!(decoder.take_heartbeat(), Some(heartbeat(2)));
     }
 
     #[test]
