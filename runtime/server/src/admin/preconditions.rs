@@ -29,8 +29,8 @@ impl Preconditions {
         // The library skips what it cannot parse, which would turn a tag without quotes into a false `If-Match` and a
         // true `If-None-Match`.
         let is_valid = |name: HeaderName| {
-            let is_list = |text: &[u8]| text == b"*" || (text.contains(&b'"') && text.is_ascii());
-            headers.get_all(name).iter().all(|value| is_list(value.as_bytes().trim_ascii()))
+            let is_allowed = |text: &str| text == "*" || is_tag_list(text);
+            headers.get_all(name).iter().all(|value| value.to_str().is_ok_and(|text| is_allowed(text.trim())))
         };
         if !is_valid(header::IF_MATCH) || !is_valid(header::IF_NONE_MATCH) {
             let message =
@@ -72,9 +72,37 @@ impl Preconditions {
     }
 }
 
+/// Returns whether `text` is a comma-separated list of at least one entity tag. A tag may itself contain commas.
+fn is_tag_list(text: &str) -> bool {
+    const SEPARATORS: [char; 3] = [',', ' ', '\t'];
+    let mut rest = text.trim_start_matches(SEPARATORS);
+    loop {
+        let opened = rest.strip_prefix("W/").unwrap_or(rest).strip_prefix('"');
+        let Some((tag, after)) = opened.and_then(|opened| opened.split_once('"')) else { return false };
+        rest = after.trim_start_matches(SEPARATORS);
+        if !tag.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return false;
+        } else if rest.is_empty() {
+            return true;
+        } else if !after.trim_start().starts_with(',') {
+            return false;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_lists_of_entity_tags_are_accepted() {
+        for text in [r#""a""#, r#""""#, r#"W/"a,b" , "c""#, r#","a",,"b","#] {
+            assert!(is_tag_list(text), "{text}");
+        }
+        for text in ["", ",", "a", r#""a"#, r#""a b""#, r#""a" "b""#, r#""a", b"#, r#"W/"a, "b""#, r#"w/"a""#] {
+            assert!(!is_tag_list(text), "{text}");
+        }
+    }
 
     #[test]
     fn if_match_compares_strongly_and_if_none_match_weakly() {
