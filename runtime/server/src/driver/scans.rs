@@ -6,7 +6,8 @@
 //! bookmarks evict it. A client that returns with an evicted bookmark restarts the partition. A key may therefore be
 //! returned twice, but a key that existed throughout the scan is never omitted.
 //!
-//! A replica that is not in sync fails the request. One that is in sync may still lack the latest writes.
+//! A replica that is not in sync fails the request. One that is in sync may still lack the latest writes. A chain
+//! replica reads its log for a moment after a restart, and the request waits for that.
 //!
 //! State: the requests in progress and the most recent bookmarks.
 
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
 use quorate_core::types::id::{CallId, Key, NodeId, Owner, StoreToken};
 use quorate_core::types::row::{RowKind, RowRange, RowValue};
-use quorate_core::types::time::WallTime;
+use quorate_core::types::time::{Duration, Instant, WallTime};
 use quorate_core::types::version::{Hlc, Record};
 use quorate_core::{IdentityStatus, hint_target};
 
@@ -31,11 +32,15 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of partitions that one request scans.
 const PARTITIONS_MAX: u32 = 256;
 const BOOKMARKS_MAX: usize = 1_024;
+/// How long a request waits for chain replicas to open before it fails.
+const OPENING_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Listings {
     last_token: u64,
     in_progress: BTreeMap<u64, Listing>,
+    /// The requests that wait for a chain replica to open.
+    waiting: Vec<Listing>,
     searches: BTreeMap<u64, HintSearch>,
     bookmarks: VecDeque<(u32, Bytes)>,
     last_bookmark: u32,
@@ -51,6 +56,8 @@ pub(super) struct Listing {
     after: Option<Bytes>,
     /// Chain updates that were not in the stored rows when the current read began, and whether each key exists.
     unapplied: BTreeMap<Key, bool>,
+    /// When the request first had to wait.
+    waiting_since: Option<Instant>,
     partitions_scanned: u32,
     keys: Vec<Bytes>,
     bytes: usize,
@@ -85,6 +92,7 @@ impl Listings {
             partition_index,
             after,
             unapplied: BTreeMap::new(),
+            waiting_since: None,
             partitions_scanned: 0,
             keys: Vec::new(),
             bytes: 0,
@@ -205,6 +213,13 @@ impl Driver {
         );
         let Some((partition_index, (group, partition))) = next else { return self.reply_to_listing(listing.finish()) };
         let Some(unapplied) = self.node.unapplied_keys(group, partition) else {
+            let mut replicas = cluster.replicas(group, partition).old_replicas();
+            if cluster.is_chain(group)
+                && replicas.any(|replica| replica.node == me && replica.counted)
+                && self.now.monotonic < *listing.waiting_since.get_or_insert(self.now.monotonic) + OPENING_WAIT
+            {
+                return self.listings.waiting.push(listing);
+            }
             let reason = format!("this node has no in-sync replica of partition {}", partition.0);
             return self.refuse_listing(listing.call, &reason);
         };
@@ -215,6 +230,13 @@ impl Driver {
         (listing.partition_index, listing.unapplied) = (partition_index as u32, unapplied);
         let scan = self.listings.next_key_read(listing, RowRange::data(group, partition));
         self.submit_scan(scan);
+    }
+
+    /// Tries the waiting listings again.
+    pub(super) fn resume_listings(&mut self) {
+        for listing in std::mem::take(&mut self.listings.waiting) {
+            self.continue_listing(listing);
+        }
     }
 
     fn refuse_listing(&mut self, call: CallId, reason: &str) {

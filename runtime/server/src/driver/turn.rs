@@ -120,6 +120,7 @@ impl Driver {
             for (token, outcome) in std::mem::take(&mut self.completions) {
                 self.on_storage_completion(token, outcome);
             }
+            self.resume_listings();
             if let Some((token, outcome)) = self.immediate_completions.pop_front() {
                 self.on_storage_completion(token, outcome);
             } else if let Some((call, request)) = self.follow_up_calls.pop_front() {
