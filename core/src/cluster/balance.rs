@@ -86,8 +86,9 @@ impl ClusterState {
     }
 
     /// Returns a change that forces partitions back into service when too many replicas were lost to rebuild them. It
-    /// marks one replica of each such partition as in sync, up to the size limit of a change; a move that waits for
-    /// such replicas is aborted first. For an operator who accepts that acknowledged writes may be lost.
+    /// marks one replica of each such partition as in sync, up to the size limit of a change. A move that replaces a
+    /// lost member is completed with the data that its target has; any other move is aborted first. For an operator who
+    /// accepts that acknowledged writes may be lost.
     pub fn accept_data_loss(&self, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
         let stuck = self.changed_partitions().filter_map(|(group, partition)| {
             let replicas = self.replicas(group, partition);
@@ -95,6 +96,8 @@ impl ClusterState {
                 return None;
             }
             let step = match replicas.stage() {
+                // Aborting would not help: the rebalancer would start the same move again.
+                Stage::WriteBoth if self.replaces_lost_member(replicas, &is_up) => Step::UseNew,
                 Stage::WriteBoth => Step::Abort,
                 Stage::Settled => {
                     let replicas = replicas.old_replicas().filter(|replica| !replica.counted && is_up(replica.node));
@@ -107,6 +110,14 @@ impl ClusterState {
         });
         let steps: Vec<PartitionChange> = stuck.take(PARTITIONS_PER_CHANGE_MAX).collect();
         (!steps.is_empty()).then_some(Change::Partitions(steps))
+    }
+
+    /// Returns whether a move takes a replica from a lost member to one that is up.
+    fn replaces_lost_member(&self, replicas: Replicas<'_>, is_up: impl Fn(NodeId) -> bool) -> bool {
+        let is_leaving_set = |old: &ReplicaSlot| replicas.new_replicas().all(|new| new.node != old.node);
+        replicas.move_targets().count() == 1
+            && replicas.move_targets().all(|target| is_up(target.node))
+            && replicas.old_replicas().filter(is_leaving_set).all(|source| self.is_lost(source.node))
     }
 
     /// Returns the epoch at which a replica went out of sync, if it still has its data from then. Returns `None` if the

@@ -175,6 +175,60 @@ fn second_restarted_survivor_returns_once_the_lost_members_are_admitted() {
     assert_eq!(state(&cluster).voters().len(), 5);
 }
 
+/// Destroys all nodes but the first three, and removes them as lost. Returns the keys, each with whether it had a
+/// replica on a survivor.
+fn shrink_to_three(cluster: &mut TestCluster, size: u32) -> Vec<(String, bool)> {
+    cluster.run_for(SECOND);
+    let keys: Vec<String> = KEYS.iter().flat_map(|prefix| (0..24).map(move |at| format!("{prefix}{at}"))).collect();
+    keys.iter().for_each(|key| _ = cluster.submit(1, put(key, "v")));
+    cluster.run_for(SECOND);
+    let survives = |name: &str| {
+        let key = key(name);
+        let place = state(cluster).locate(&key).unwrap();
+        state(cluster).replicas(place.group, place.partition).replicas().any(|replica| replica.node.0 <= 3)
+    };
+    let expected = keys.iter().map(|name| (name.clone(), survives(name))).collect();
+    for lost in 4..=size {
+        cluster.crash(lost);
+        (1..=3).for_each(|id| cluster.lose_connection(id, lost));
+    }
+    cluster.run_for(Duration::from_secs(5));
+    if !(1..=3).any(|id| node(cluster, id).leader().1 == Some(NodeId(id))) {
+        cluster.propose(1, &forced_recovery(cluster));
+    }
+    for lost in 4..=size {
+        cluster.run_for(SECOND);
+        cluster.propose(1, &Change::Leave { node: NodeId(lost), is_lost: true });
+    }
+    for _ in 0..12 {
+        cluster.run_for(Duration::from_secs(5));
+        if let Some(change) = state(cluster).accept_data_loss(|node| node.0 <= 3) {
+            cluster.propose(1, &change);
+        }
+    }
+    expected
+}
+
+#[test]
+fn cluster_shrinks_to_its_survivors_without_spare_nodes() {
+    for size in [5, 7] {
+        let mut cluster = TestCluster::with_raft(size);
+        let expected = shrink_to_three(&mut cluster, size);
+        assert_eq!(state(&cluster).members().count(), 3, "of {size}");
+        assert_eq!([1, 2, 3].map(|id| node(&cluster, id).rebuilding_partitions()), [0; 3], "of {size}");
+        assert_eq!(expected.iter().all(|(_, survives)| *survives), size == 5);
+        for ((key, survives), on) in expected.iter().zip([1, 2, 3].into_iter().cycle()) {
+            if !survives {
+                cluster.submit(on, put(key, "v"));
+                cluster.run_for(SECOND);
+            }
+            let call = cluster.submit(on, get(key));
+            cluster.run_for(Duration::from_millis(300));
+            assert_eq!(value(&cluster.responses[&call]), "v", "{key} of {size}");
+        }
+    }
+}
+
 #[test]
 fn replica_cannot_be_listed_until_it_is_rebuilt() {
     let mut cluster = cluster_with_data();
