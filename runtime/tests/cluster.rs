@@ -206,7 +206,7 @@ fn locked_or_foreign_data_directory_is_rejected_with_a_reason() {
     cluster.engine = "lsm";
     std::fs::remove_dir_all(cluster.directory(1).join("log")).unwrap();
     cluster.restart(1);
-    cluster.wait_for_log(1, "acknowledged state is lost");
+    cluster.wait_for_log(1, "acknowledged state may be lost");
     assert!(cluster.client(1).request(&["GET", "k"]).is_error(), "a node that lost its WAL must be fenced");
 }
 

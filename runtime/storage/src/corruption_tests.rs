@@ -2,9 +2,13 @@
 //! value, and never report a lost key as absent.
 
 use crate::alarms::AlarmKind;
+use crate::fault::{Fault, FaultKind, catch_faults};
+use crate::lsm::{LsmOptions, library_config};
+use crate::recovery::check_before_opening;
 use crate::tests::{TestStore, merge, row};
 use crate::{StoreOp, StoreOutcome};
 use bytes::Bytes;
+use lsm_tree::{AbstractTree, Guard, Slice};
 use quorate_core::io::storage_op::{Fact, IdentityRecord, IdentityStage, Step, StoreError, WrittenOff};
 use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::id::{Boot, ClusterId, GroupId, Incarnation, NodeId, PartitionId};
@@ -12,17 +16,21 @@ use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::row::{Row, RowKind, RowRange};
 use quorate_core::types::version::{Content, Hlc, Record, Version};
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const KEYS: u64 = 100;
+const OPTIONS: LsmOptions =
+    LsmOptions { record_cache_bytes: 0, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
 
 /// A corruption that a failing disk, a cleanup job or a restore script could cause.
 type Corruption = fn(&Path);
 
-const CORRUPTIONS: [(&str, Corruption); 12] = [
+const CORRUPTIONS: [(&str, Corruption); 13] = [
     ("a flipped byte in a table", |tree| flip(&largest_table(tree), 1, 3)),
     ("a flipped byte at the end of a table", |tree| flip(&largest_table(tree), 99, 100)),
+    ("a huge number of sections in a table", |tree| inflate_section_count(&largest_table(tree))),
     ("a truncated table", |tree| truncate(&largest_table(tree))),
     ("an empty table", |tree| fs::write(largest_table(tree), []).unwrap()),
     ("a missing table", |tree| fs::remove_file(largest_table(tree)).unwrap()),
@@ -53,6 +61,13 @@ fn flip(path: &Path, part: usize, of: usize) {
     let mut bytes = fs::read(path).unwrap();
     let at = bytes.len() * part / of;
     bytes[at] ^= 0x10;
+    fs::write(path, bytes).unwrap();
+}
+
+fn inflate_section_count(path: &Path) {
+    let mut bytes = fs::read(path).unwrap();
+    let count_at = bytes.windows(4).rposition(|window| window == b"TOC!").unwrap() + 4;
+    bytes[count_at..count_at + 4].fill(0xff);
     fs::write(path, bytes).unwrap();
 }
 
@@ -148,6 +163,38 @@ fn lost_keys_fail_and_raise_alarm_while_store_continues() {
 }
 
 #[test]
+fn damage_to_any_byte_of_a_table_gives_an_error_or_the_right_rows() {
+    let folder = tempfile::tempdir().unwrap();
+    fill(folder.path(), 1);
+    let tree = folder.path().join("tree");
+    let read = || -> Result<Vec<(Slice, Slice)>, Fault> {
+        check_before_opening(&tree)?;
+        catch_faults(|| {
+            let opened = library_config(&tree, &OPTIONS).open()?;
+            let rows = opened.iter(u64::MAX, None).map(Guard::into_inner).collect::<lsm_tree::Result<Vec<_>>>()?;
+            // A point read also goes through the filter.
+            let value = opened.get(&rows[0].0, u64::MAX)?;
+            Ok([rows, vec![(Slice::empty(), value.unwrap_or_else(Slice::empty))]].concat())
+        })
+    };
+    let (path, expected) = (largest_table(&tree), read().unwrap());
+    let (file, intact) = (fs::OpenOptions::new().write(true).open(&path).unwrap(), fs::read(&path).unwrap());
+    let mut detected = 0;
+    for (at, byte) in (0..).zip(&intact) {
+        file.write_all_at(&[!byte], at).unwrap();
+        match read() {
+            Ok(rows) => assert!(rows == expected, "byte {at}"),
+            Err(fault) => {
+                assert_eq!(fault.kind, FaultKind::Damaged, "byte {at}: {fault}");
+                detected += 1;
+            }
+        }
+        file.write_all_at(&[*byte], at).unwrap();
+    }
+    assert!(detected > intact.len() * 9 / 10, "{detected} of {}", intact.len());
+}
+
+#[test]
 fn scrub_detects_corruption_and_store_keeps_running() {
     let folder = tempfile::tempdir().unwrap();
     fill(folder.path(), 60);
@@ -190,7 +237,8 @@ fn other_partition_row(name: u64) -> Row {
 
 #[test]
 fn lost_table_affects_only_its_own_keys() {
-    let corruptions: [(&str, Corruption); 4] = [
+    let corruptions: [(&str, Corruption); 5] = [
+        ("a huge number of sections", inflate_section_count),
         ("missing", |largest_table| fs::remove_file(largest_table).unwrap()),
         ("truncated", truncate),
         ("empty", |largest_table| fs::write(largest_table, []).unwrap()),

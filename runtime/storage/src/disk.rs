@@ -71,7 +71,7 @@ pub enum DirectoryError {
         source: io::Error,
     },
     /// The newest log segment is missing, and its contents are unknown.
-    #[error("the log in {} is missing its newest segment (number {number}), which held acknowledged state; restore the \
+    #[error("the log in {} is missing its newest segment (number {number}), which may have held acknowledged state; restore the \
          file, or replace this member", path.display())]
     NewestMissing {
         /// The directory.

@@ -22,7 +22,7 @@ use crate::marker;
 use crate::metadata_backup::MetadataBackup;
 use crate::migration::Stage;
 use crate::read_only::{LogView, TreeView};
-use crate::recovery::{CURRENT, DiskOptions, StartError, check_manifest, start_error};
+use crate::recovery::{CURRENT, DiskOptions, StartError, check_before_opening, start_error};
 
 /// A summary of a data directory.
 #[derive(Debug, Default)]
@@ -126,7 +126,7 @@ fn check_last_segment(log: &Path) -> Result<(), StartError> {
 }
 
 fn read_tree(folder: &Path, options: &DiskOptions) -> Result<MetadataTree, TreeOpenError> {
-    check_manifest(folder)?;
+    check_before_opening(folder)?;
     let tree = LsmTree::open(folder, &options.tree, &Alarms::default())?;
     let flushed = tree.cut().map_err(|error| Fault::damaged(error.to_string()))?;
     Ok(MetadataTree::new(tree.metadata_rows(), flushed, tree.keys() > 0))

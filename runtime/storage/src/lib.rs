@@ -14,6 +14,7 @@
 //! | `salvage`          | builds a new tree from the intact tables                                   |
 //! | `loss`             | row ranges that are lost                                                   |
 //! | `table_index`      | the tables of a tree and their row ranges                                  |
+//! | `table_trailer`    | checks a table's trailer before the library trusts it                      |
 //! | `metadata_backup`  | a second copy of the node's own rows and of the flushed position           |
 //! | `fault`            | classifies the errors and panics of `lsm-tree`                             |
 //! | `alarms`           | active storage alarms, for logs, health checks and metrics                 |
@@ -55,6 +56,7 @@ mod reserve;
 mod salvage;
 mod segments;
 mod table_index;
+mod table_trailer;
 mod worker;
 mod write_stall;
 

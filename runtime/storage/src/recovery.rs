@@ -37,6 +37,7 @@ use crate::lsm::{LsmOptions, LsmTree, TreeOpenError};
 use crate::metadata_backup::MetadataBackup;
 use crate::salvage::{damaged_path, remove_dir_if_exists, salvage, unlink_adopted_tables};
 use crate::table_index::{self, TableIndex};
+use crate::table_trailer;
 
 /// Options of the disk engine.
 #[derive(Clone, Debug)]
@@ -114,7 +115,7 @@ pub(super) fn open<D: Disk>(
 ) -> Result<(Store<LsmTree>, Opened), StartError> {
     let backup = MetadataBackup::read(folder);
     let flushed = backup.as_ref().map_or(LogPosition::ZERO, |backup| backup.cut);
-    let verify = || check_manifest(folder).and_then(|()| check_tables(folder, backup.as_ref()));
+    let verify = || check_before_opening(folder).and_then(|()| check_tables(folder, backup.as_ref()));
     let fault = match clean_up_directory(folder).map_err(Fault::from).and_then(|()| verify()) {
         Ok(()) => match open_without_repair(disk, folder, options, alarms) {
             Ok((tree_position, store, opened)) => {
@@ -312,9 +313,14 @@ fn is_fully_replicated(backup: &MetadataBackup) -> bool {
     identity.is_some_and(|identity| identity.founding.keyspaces().iter().all(|keyspace| keyspace.n > 1))
 }
 
+/// Checks the parts of a tree that the library trusts when it opens it.
+pub(super) fn check_before_opening(folder: &Path) -> Result<(), Fault> {
+    check_manifest(folder).and_then(|()| table_trailer::check_all(folder))
+}
+
 /// Verifies the checksum of the manifest (the list of tables). The library writes it but never checks it, and a wrong
 /// manifest means a wrong tree.
-pub(super) fn check_manifest(folder: &Path) -> Result<(), Fault> {
+fn check_manifest(folder: &Path) -> Result<(), Fault> {
     let current = match fs::read(folder.join(CURRENT)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             // With tables but no manifest, the library would create a new tree and discard them.

@@ -18,6 +18,7 @@ use crate::loss::LostRange;
 use crate::lsm::{self, LsmOptions, LsmTree};
 use crate::metadata_backup::MetadataBackup;
 use crate::table_index::{TableEntry, TableIndex};
+use crate::table_trailer;
 
 /// Builds the new tree in the empty directory `new`. Returns false if no individual table is corrupt, or if the old
 /// tree has no valid table index.
@@ -88,6 +89,7 @@ fn adopt_table(
         return Err(Fault::damaged("checksum mismatch"));
     }
     fs::metadata(&from)?;
+    table_trailer::check(&from)?;
     // Not every file system supports hard links.
     if fs::hard_link(&from, &to).is_err() {
         fs::copy(&from, &to)?;

@@ -119,7 +119,7 @@ fn member_with_damaged_wal_is_fenced_until_replaced() {
     fs::remove_dir_all(data.join("log")).unwrap();
     machines.serve(2, "n3");
     let output = machines
-        .wait_for_status("n3 reports why it is fenced", |_, output| output.contains("acknowledged state is lost"));
+        .wait_for_status("n3 reports why it is fenced", |_, output| output.contains("acknowledged state may be lost"));
     assert!(!output.starts_with("OK"), "{output}");
     wait_for_members_up(&machines, 0, 2);
     replace(&machines, 0);

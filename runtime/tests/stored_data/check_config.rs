@@ -48,7 +48,7 @@ fn mismatch_with_the_configuration_is_reported() {
 fn lost_log_is_reported() {
     let fixture = Fixture::unpack("303aaef", "refused-by-c59d46f");
     corrupt(&fixture.segments("n1")[0], 0);
-    check(&fixture, "n1", "", 74, "acknowledged state is lost");
+    check(&fixture, "n1", "", 74, "acknowledged state may be lost");
 
     let fixture = Fixture::unpack("c59d46f", "single");
     fixture.segments("n1").iter().for_each(|segment| fs::remove_file(segment).unwrap());

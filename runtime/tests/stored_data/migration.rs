@@ -39,7 +39,7 @@ fn directory_of_another_cluster_is_not_migrated() {
 fn log_with_a_damaged_first_batch_is_not_treated_as_empty() {
     let fixture = Fixture::unpack("303aaef", "refused-by-c59d46f");
     corrupt(&fixture.segments("n1")[0], 0);
-    expect_refusal(&fixture, "", 74, "acknowledged state is lost");
+    expect_refusal(&fixture, "", 74, "acknowledged state may be lost");
 }
 
 #[test]

@@ -88,7 +88,8 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let Opened { mut facts, recovered, replayed, lost, cut: torn_tail } = opened;
     check_lost(settings.data_dir(), &lost)?;
     if let Some(torn_tail) = torn_tail {
-        warn!(ev = "node.start", segment = %torn_tail.segment, "truncated a torn write at the end of the WAL; none of it had been acknowledged");
+        warn!(ev = "node.start", segment = %torn_tail.segment, "truncated an unreadable write at the end of the WAL. \
+             A crash during a write leaves one, and then it was never acknowledged; if there was no crash, check the disk");
     }
     // Until a node is admitted, its id is only a proposal and it holds no data.
     let is_joining =

@@ -24,7 +24,7 @@ use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::lsm::{self, APPLIED_OF_FORMAT_1, FORMAT_ROW, LsmOptions};
 use crate::metadata_backup::POSITION_MAX;
 use crate::read_only::LogView;
-use crate::recovery::{StartError, check_manifest, start_error};
+use crate::recovery::{StartError, check_before_opening, start_error};
 use codec::{Operand, decode_operand, decode_record};
 use facts::Facts;
 pub(super) use facts::NodeState;
@@ -144,7 +144,7 @@ impl OldStore {
 }
 
 fn open_tree(folder: &Path, options: &LsmOptions) -> Result<(AnyTree, LogPosition), Fault> {
-    check_manifest(folder)?;
+    check_before_opening(folder)?;
     let tree = catch_faults(|| lsm::library_config(folder, options).open())?;
     let row = |name: &[u8]| catch_faults(|| tree.get(name, SeqNo::MAX));
     if row(FORMAT_ROW)?.is_some() {
