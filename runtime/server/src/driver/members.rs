@@ -2,6 +2,7 @@
 //! and metrics.
 
 use quorate_console::warn;
+use quorate_core::cluster::ClusterRow;
 use quorate_core::io::effect::{ConfigurationNotice, IdentityNotice};
 
 use super::Driver;
@@ -41,6 +42,13 @@ impl Driver {
     pub(super) fn set_members(&mut self, members: Vec<MemberView>) {
         self.peers.set_members(members.iter().map(|member| (member.id, member.peer.as_str())));
         self.peers.set_member_names(members.iter().map(|member| (member.id, member.name.clone())).collect());
+        if let Some(state) = self.node.cluster() {
+            let rows = state.rows().all().filter_map(|row| match row {
+                ClusterRow::Member(row) => Some(row.member.id),
+                _ => None,
+            });
+            self.peers.set_former_members(rows.filter(|node| !state.is_member(*node)).collect());
+        }
         self.cluster.set_members(members);
         self.replica_requests.on_members_changed();
         self.cluster.set_peers(self.peers.link_stats());

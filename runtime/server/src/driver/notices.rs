@@ -222,7 +222,7 @@ impl NoticeLogger {
 fn joining_reason(view: &ClusterView) -> String {
     let MemberView { id, name, .. } = &view.members()[view.me()];
     if !view.has_known(*id) {
-        return format!("it is new to this cluster and awaits admission; run quorate cluster add {name}");
+        return format!("it is new to this cluster and stays out until it is admitted; run quorate cluster add {name}");
     }
     format!(
         "its data directory holds no identity, so it awaits readmission. If its data is lost, run quorate cluster \
@@ -313,7 +313,9 @@ fn fenced_reason(reason: FenceReason, view: &ClusterView) -> String {
     match reason {
         FenceReason::NoIdentity => format!("its disk has lost acknowledged data. {remedy}"),
         FenceReason::Removed => {
-            "it was removed from the cluster and its data has moved to other members; stop it".to_owned()
+            "it was removed from the cluster; stop it. To use the machine again, start it with an empty data directory \
+             and run quorate cluster add"
+                .to_owned()
         }
         FenceReason::Replaced => {
             format!("its data directory is an old copy from before the member was replaced. {remedy}")

@@ -213,9 +213,9 @@ impl Driver {
         );
         let Some((partition_index, (group, partition))) = next else { return self.reply_to_listing(listing.finish()) };
         let Some(unapplied) = self.node.unapplied_keys(group, partition) else {
-            let mut replicas = cluster.replicas(group, partition).old_replicas();
-            if cluster.is_chain(group)
-                && replicas.any(|replica| replica.node == me && replica.counted)
+            let may_be_opening =
+                cluster.is_chain(group) && cluster.replicas(group, partition).chain().serving.contains(&me);
+            if may_be_opening
                 && self.now.monotonic < *listing.waiting_since.get_or_insert(self.now.monotonic) + OPENING_WAIT
             {
                 return self.listings.waiting.push(listing);

@@ -121,8 +121,8 @@ async fn handshake<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Accepted,
     };
     // The members and their connections may have changed during the handshake.
     host.peers(|peers| check_hello(peers, &greeting)).map_err(HandshakeError::Refused)?;
-    if !names.applicant.is_empty() {
-        host.peers(|peers| peers.register_join_request(peer, &names.applicant));
+    if !names.applicant.is_empty() || host.peers(|peers| peers.is_former_member(peer)) {
+        host.peers(|peers| peers.register_outsider(peer, &names.applicant));
     }
     Ok(Accepted::Peer(peer, Box::new(connection)))
 }
@@ -134,13 +134,15 @@ fn check_hello(peers: &Peers, Greeting { hello, names, .. }: &Greeting) -> Resul
         return Ok(());
     }
     let is_joining = !names.applicant.is_empty();
-    let is_peer = |id| is_joining || peers.is_known_member(id);
+    let is_peer = |id| is_joining || peers.is_known_member(id) || peers.is_former_member(id);
     match hello.accept(peers.bootstrap(), peers.me(), is_peer, None).map_err(rejected)? {
         peer if is_joining && peers.is_connected(peer) => {
             Err(format!("{names} asks to replace {peer}, which is still connected"))
         }
-        peer if peer > peers.me() && !is_joining => Err(format!(
-            "{names} connected as {peer}, but {peer} must not dial this node: the member with the lower id dials"
+        peer if peer > peers.me() && !is_joining && peers.is_known_member(peer) => Err(format!(
+            "{names} connected as {peer}, but {peer} must not dial this node: the member with the lower id dials, and \
+             this node knows {peer} at {}",
+            peers.address(peer).unwrap_or_default()
         )),
         _ => Ok(()),
     }

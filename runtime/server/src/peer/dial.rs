@@ -34,7 +34,7 @@ const CLOSED_WITHOUT_HELLO: &str = "the peer closed the connection without a hel
 /// A connection, with the certificate that this node dialed it with.
 type Dialed = (Established, Option<CertificateInfo>);
 
-/// Keeps one dial task running for every peer that this node must dial, including peers added later. Never returns.
+/// Keeps one dial task running for every member, including peers added later. Never returns.
 pub async fn call<H: PeerHost>(host: Rc<H>, connect_timeout: Duration) {
     let changed = host.peers(|peers| peers.changed());
     let mut tasks = JoinSet::new();
@@ -65,8 +65,13 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
     let mut attempts = 0u32;
     let mut last_reason = String::new();
     while let Some(address) = host.peers(|peers| peers.address(peer)) {
-        if host.peers(|peers| peer < peers.me()) && is_dialed_by_peer(&*host, peer).await {
-            continue;
+        // In each pair, the node with the lower id normally dials.
+        let is_lower = host.peers(|peers| peer < peers.me());
+        if is_lower {
+            tokio::time::sleep(2 * BACKOFF_MAX).await;
+            if !host.peers(|peers| peers.should_dial_lower(peer)) {
+                continue;
+            }
         }
         match attempt(&*host, (peer, &address), connect_timeout, false).await {
             // The peer's address changed during the attempt, so this connection goes to the wrong place.
@@ -75,6 +80,10 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
                 attempts = 0;
                 last_reason.clear();
                 serve_and_renew(&*host, (peer, &address), connect_timeout, dialed).await;
+            }
+            // A member that is still one is refused for dialing out of turn, which says nothing about the link.
+            Err(error) if is_lower && host.peers(|peers| peers.names().applicant.is_empty()) => {
+                debug!(peer = %peer, address, "cannot connect: {error}");
             }
             Err(error) => {
                 host.peers(|peers| peers.on_dial_failed(peer, &error));
@@ -91,13 +100,6 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
         tokio::time::sleep(backoff(attempts, jitter.hash_one(attempts))).await;
         attempts = attempts.saturating_add(1);
     }
-}
-
-/// Waits for a peer with a lower id to dial this node, and returns whether it did. This node dials such a peer only if
-/// it does not, for example because it does not know this node's address.
-async fn is_dialed_by_peer<H: PeerHost>(host: &H, peer: NodeId) -> bool {
-    tokio::time::sleep(2 * BACKOFF_MAX).await;
-    host.peers(|peers| peers.has_dialed_in(peer))
 }
 
 /// Serves a connection and its renewals until one of them ends.

@@ -10,7 +10,7 @@
 mod authentication;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -34,6 +34,9 @@ use super::trust::PeerCredentials;
 use super::{Outbox, PeerCounters};
 use crate::security::Security;
 use crate::stream::Stream;
+
+/// Heartbeat intervals without any connection after which a node also dials the members that should dial it.
+const CUT_OFF_AFTER: u8 = 2;
 
 /// The callbacks that peer connections need from the node's host.
 pub trait PeerHost: 'static {
@@ -59,6 +62,8 @@ pub struct Peers {
     security: AssertUnwindSafe<Arc<Security>>,
     /// The name of each member, which its certificate must bear.
     member_names: BTreeMap<NodeId, String>,
+    /// The nodes that were removed. They may connect, so that they can read of their removal.
+    former_members: BTreeSet<NodeId>,
     outbox_bytes_max: usize,
     links: BTreeMap<NodeId, Link>,
     /// Peers with newly queued output.
@@ -134,6 +139,7 @@ impl Peers {
             names: Names::default(),
             security: AssertUnwindSafe(Security::with_password(None)),
             member_names: BTreeMap::new(),
+            former_members: BTreeSet::new(),
             outbox_bytes_max,
             links: BTreeMap::new(),
             dirty: Vec::new(),
@@ -164,7 +170,7 @@ impl Peers {
 
     /// Replaces the member list. Each member comes with its advertised `host:port`; the list may include this node.
     ///
-    /// New members can be dialed and may connect. Removed members are disconnected and refused. A member whose address
+    /// New members can be dialed and may connect. Removed members are disconnected. A member whose address
     /// changed is dialed at the new one. Returns the peers whose connection was closed as a result.
     pub fn set_members<'a>(&mut self, members: impl IntoIterator<Item = (NodeId, &'a str)>) -> Vec<NodeId> {
         let me = self.me;
@@ -216,17 +222,22 @@ impl Peers {
         self.links.get(&peer).is_some_and(|link| !link.is_non_member)
     }
 
+    pub(crate) fn set_former_members(&mut self, former_members: BTreeSet<NodeId>) {
+        self.former_members = former_members;
+    }
+
+    pub(super) fn is_former_member(&self, peer: NodeId) -> bool {
+        self.former_members.contains(&peer)
+    }
+
     /// Sets the description that this node sends to request admission; an empty string ends the request. No member
     /// dials a node that has not been admitted, so such a node dials all members itself.
     pub fn set_join_request(&mut self, join_request: String) {
-        if self.names.applicant != join_request {
-            self.names.applicant = join_request;
-            self.changed.notify_one();
-        }
+        self.names.applicant = join_request;
     }
 
-    /// Registers a connecting node that requests admission or readmission.
-    pub(super) fn register_join_request(&mut self, peer: NodeId, join_request: &str) {
+    /// Registers a connecting node that requests admission or readmission, or a former member, which has no request.
+    pub(super) fn register_outsider(&mut self, peer: NodeId, join_request: &str) {
         let (cluster, bytes_max, number) = (self.bootstrap.cluster(), self.outbox_bytes_max, self.last_number + 1);
         let link = self.links.entry(peer).or_insert_with(|| {
             self.last_number = number;
@@ -260,17 +271,18 @@ impl Peers {
         Rc::clone(&self.changed)
     }
 
-    /// Returns the peers that this node dials, each with its link number. In each pair, the node with the lower id
-    /// dials.
+    /// Returns the members that this node may have to dial, each with its link number.
     pub(super) fn dial_targets(&self) -> BTreeMap<NodeId, u64> {
-        let from = if self.names.applicant.is_empty() { self.me } else { NodeId(0) };
-        let members = self.links.range(from..).filter(|(_, link)| !link.is_non_member);
+        let members = self.links.iter().filter(|(_, link)| !link.is_non_member);
         members.map(|(&peer, link)| (peer, link.number)).collect()
     }
 
-    /// Returns whether `peer` is the one that normally dials this node, and is connected.
-    pub(super) fn has_dialed_in(&self, peer: NodeId) -> bool {
-        peer < self.me && self.links.get(&peer).is_some_and(|link| link.connection.is_some())
+    /// Returns whether to dial a peer with a lower id, which normally dials this node. No member dials a node that
+    /// awaits admission or was removed, and a removed node can tell only that it has no connection at all.
+    pub(super) fn should_dial_lower(&self, peer: NodeId) -> bool {
+        let is_cut_off = |link: &Link| link.disconnected_ticks >= CUT_OFF_AFTER && link.refusal.is_none();
+        self.links.get(&peer).is_some_and(|link| link.connection.is_none())
+            && (!self.names.applicant.is_empty() || self.links.values().all(is_cut_off))
     }
 
     /// Returns the address of a peer.

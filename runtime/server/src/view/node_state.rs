@@ -53,7 +53,8 @@ impl Cluster {
         self.rejoin_requested.notified().await;
     }
 
-    /// Returns whether this node can never serve with its current data: it has no identity, or a peer refused it.
+    /// Returns whether this node can never serve with its current data: it has no identity, a peer refused it, or it
+    /// was removed.
     pub(super) fn is_refused(&self) -> bool {
         is_refused(*self.standing.borrow())
     }
@@ -66,5 +67,8 @@ impl Cluster {
 }
 
 fn is_refused(standing: IdentityStatus) -> bool {
-    matches!(standing, IdentityStatus::Blank(FenceReason::NoIdentity | FenceReason::Refused { .. }))
+    matches!(
+        standing,
+        IdentityStatus::Blank(FenceReason::NoIdentity | FenceReason::Refused { .. } | FenceReason::Removed)
+    )
 }
