@@ -1,5 +1,6 @@
-//! Configuration reload: applies changes to `[log]`, `[limits]`, `[tls]`, `auth.users_file` and `cluster.peer_auth` to a
-//! running node. Any other change is logged and takes effect at the next restart.
+//! Configuration reload: applies changes to `[log]`, `[tls]`, most of `[limits]`, `timeouts.idle_client`,
+//! `auth.users_file` and `cluster.peer_auth` to a running node. Any other change is logged and takes effect at the next
+//! restart.
 
 use quorate_console::{info, warn};
 
@@ -12,11 +13,15 @@ use crate::security::Security;
 /// need a restart. `host` is `None` while the node is still starting.
 pub(super) fn apply(running: &mut Settings, new: Settings, host: Option<&Host>, security: &Security) {
     let before = running.sections.clone();
-    let Sections { log, limits, listen, auth, cluster, .. } = new.sections.clone();
+    let Sections { log, limits, listen, auth, cluster, timeouts, .. } = new.sections.clone();
     if let Some(host) = host {
         limit_clients(host, limits.max_clients);
         host.set_limits(new.session, limits.waiting.bytes(), limits.peer_buffer.bytes());
-        running.sections.limits = limits;
+        let applied = &mut running.sections.limits;
+        (applied.max_clients, applied.max_inflight) = (limits.max_clients, limits.max_inflight);
+        (applied.max_batch, applied.client_buffers) = (limits.max_batch, limits.client_buffers);
+        (applied.waiting, applied.peer_buffer) = (limits.waiting, limits.peer_buffer);
+        running.sections.timeouts.idle_client = timeouts.idle_client;
     }
     logging::reconfigure(&log);
     (running.sections.log, running.sections.listen.tls) = (log, listen.tls);
