@@ -11,6 +11,8 @@ use crate::join_request::JoinRequest;
 use crate::observe::health::{Health, ReplicationStatus};
 use crate::observe::load::{LatencySummary, merge_samples};
 use crate::observe::log_tail::log_tail;
+use crate::observe::metrics::NodeState;
+use crate::peer::PeerState;
 use crate::view::ClusterView;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
@@ -20,8 +22,14 @@ const LOAD_SECONDS: usize = 10;
 
 pub(super) fn report(status: &Status) -> Value {
     let (cluster, health) = (status.cluster(), status.metrics.health());
-    let (verdict, summary) = status.metrics.summary(cluster.own_name(), &health);
+    let (verdict, mut summary) = status.metrics.summary(cluster.own_name(), &health);
     let partitions = health.partitions;
+    if !health.has_quorum() && status.metrics.node_state() == NodeState::Ready {
+        let is_down = |name: &str| health.members.iter().any(|it| it.name == name && it.way.state != PeerState::Up);
+        for region in cluster.regions_with_local_quorum(|member| !is_down(&cluster.name_of(member))) {
+            summary += &format!("; local_quorum works in region {region}");
+        }
+    }
     let keyspaces = cluster.bootstrap().keyspaces().iter().map(|keyspace| {
         let (prefix, mode) = (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
         json!({ "prefix": prefix, "mode": mode, "n": keyspace.n, "r": keyspace.r, "w": keyspace.w })
@@ -72,7 +80,7 @@ pub(super) fn ring(status: &Status) -> Value {
 
 fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value> {
     let now = Instant::now();
-    let replicas = cluster.replicas();
+    let (replicas, rebuilding) = (cluster.replicas(), cluster.rebuilding_counts());
     let entries = cluster.members().iter().enumerate().map(|(at, member)| {
         let partitions = replicas.iter().filter(|replicas| replicas.contains(&member.name.as_str())).count();
         let mut entry = json!({
@@ -80,6 +88,7 @@ fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value
             "client": format!("{}:{}", member.host, member.port), "admin": member.admin, "partitions": partitions,
             "region": cluster.region_of(member.id), "leaving": cluster.is_leaving(member.id),
             "votes": cluster.is_voter(member.id), "lost": cluster.is_lost(member.id),
+            "rebuilding": rebuilding.get(&member.id).unwrap_or(&0), "note": cluster.unused_region_note(member.id),
         });
         let details = if at == cluster.me() {
             json!({ "state": "up", "for_us": micros(status.started.elapsed()), "node": node(status, health) })
@@ -116,6 +125,7 @@ fn node(status: &Status, health: &Health) -> Value {
     let (peer_problems, mut notes) = metrics.peer_auth();
     problems.extend(peer_problems.into_iter().chain(status.security.reload_problem()));
     notes.extend(status.security.expiry_notes());
+    notes.extend(metrics.admission_notes.get().into_iter().flatten().cloned());
     let mut settings = metrics.shared_settings.get().cloned().unwrap_or_default();
     settings.extend(status.security.cluster_wide_settings());
     if !status.is_alive(Instant::now()) {

@@ -230,7 +230,7 @@ fn status_describes_cluster_and_local_node() {
     let report = get_status();
     assert_eq!(
         report["summary"],
-        "n2 down for 0 s, n3 down for 0 s; no quorum: only requests at consistency level one succeed"
+        "n2 down for 0 s, n3 down for 0 s; no quorum: requests that need a majority of all replicas fail"
     );
     assert_eq!(report["keyspaces"][0]["prefix"], "cas:");
     let [own, other] = [0, 1].map(|at| &report["members"][at]);

@@ -146,7 +146,7 @@ impl Health {
             let share = if weakest == all { format!("all {all}") } else { format!("{weakest} of {all}") };
             add(format!("in {share} partitions {tolerated} may fail"));
         } else if lost == all {
-            add("no quorum: only requests at consistency level one succeed".to_owned());
+            add("no quorum: requests that need a majority of all replicas fail".to_owned());
         } else {
             add(format!("the keys in {lost} of {all} partitions have no quorum, all other keys are available"));
         }
@@ -306,7 +306,7 @@ mod tests {
                 (0, 0, 16),
                 0,
                 Verdict::Fail,
-                "n2 down for 0 s, n3 down for 42 s; no quorum: only requests at consistency level one succeed",
+                "n2 down for 0 s, n3 down for 42 s; no quorum: requests that need a majority of all replicas fail",
             ),
             (
                 900,

@@ -13,6 +13,7 @@
 //! another process is using it, or if the log has lost data that no other node holds. Each error states the problem,
 //! the location and the remedy.
 
+mod admission_record;
 mod daemon;
 mod data_dir;
 mod join;
@@ -114,8 +115,8 @@ pub enum ServeError {
         source: StartError,
     },
     /// Acknowledged state was lost.
-    #[error("acknowledged state is lost: {what} of the log in {} can no longer be read. This node must not serve, \
-         because it would be missing writes that it acknowledged; restore the missing data if you have a backup", log.display())]
+    #[error("acknowledged state may be lost: {what} of the log in {} can no longer be read. This node must not serve, \
+         because it could be missing writes that it acknowledged; restore the missing data if you have a backup", log.display())]
     Lost {
         /// A description of the lost records.
         what: String,
@@ -344,6 +345,11 @@ fn create_host(
     let peers = Peers::new(settings.me, settings.founding.clone(), settings.sections.limits.peer_buffer.bytes());
     let peers = peers.with_names(names).with_security(Arc::clone(security));
     cluster.set_standing(node.standing());
+    if let Some(row) = node.cluster().and_then(|state| state.member_row(settings.me)) {
+        let notes =
+            cluster.metrics.admission_notes.get_or_init(|| admission_record::differences(&settings.applicant, row));
+        notes.iter().for_each(|note| warn!(ev = "config", "{note}"));
+    }
     let endpoint = Rc::new(settings.endpoint(Rc::clone(cluster)));
     let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
     start_recording(&host, settings);

@@ -75,7 +75,11 @@ impl Cluster {
             }
             // A rejoining member may have moved to another machine.
             let address = match (&request, known) {
-                (Some(request), Some(known)) if request.peer == known.peer => None,
+                (Some(request), Some(known))
+                    if request.peer == known.peer && request.client == format!("{}:{}", known.host, known.port) =>
+                {
+                    None
+                }
                 (request, _) => request.as_ref().map(JoinRequest::address),
             };
             let before = || view.state.member_row(node).map(|row| row.address.clone()).unwrap_or_default();

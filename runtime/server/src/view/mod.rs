@@ -7,6 +7,7 @@
 mod host_names;
 mod member_changes;
 mod node_state;
+mod regions;
 mod topology;
 
 pub use topology::{ClusterView, KeyPlacement, MemberView};

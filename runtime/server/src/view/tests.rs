@@ -135,3 +135,21 @@ fn node_counts_itself_reachable_unless_fenced() {
     assert!(!cluster.is_reachable(NodeId(1)));
     assert_eq!(health_metrics(&cluster).1, "quorate_cluster_failures_tolerated 0");
 }
+
+#[test]
+fn local_quorum_is_reported_only_for_regions_that_have_their_majority() {
+    let in_region = |id: u32| {
+        let region = if id <= 2 { "eu" } else { "us" }.to_owned();
+        Member { region, ..Member::new(NodeId(id), "z", format!("r{id}")) }
+    };
+    let regions = [("eu".to_owned(), 2), ("us".to_owned(), 2)].into();
+    let keyspace = Keyspace { regions, ..Keyspace::new("".into(), Mode::Lww, [4, 3, 3]) };
+    let bootstrap = BootstrapConfig::checked(ClusterId(1), [1, 2, 3, 4].map(in_region).to_vec(), 16, 4, vec![keyspace]);
+    let view = ClusterView::new("test".to_owned(), NodeId(1), bootstrap.unwrap(), [1, 2, 3, 4].map(member).to_vec());
+    let serving = |up: &[u32]| Vec::from_iter(view.regions_with_local_quorum(|node| up.contains(&node.0)));
+    assert_eq!(serving(&[1, 2, 3, 4]), ["eu", "us"]);
+    assert_eq!(serving(&[1, 2]), ["eu"]);
+    assert_eq!(serving(&[1, 3, 4]), ["us"]);
+    assert!(serving(&[1, 3]).is_empty());
+    assert!(cluster().view().regions_with_local_quorum(|_| true).is_empty(), "there is only one region");
+}

@@ -1,5 +1,7 @@
 //! An immutable snapshot of the cluster's members and placement, with the addresses that clients use.
 
+use std::collections::BTreeMap;
+
 use quorate_core::cluster::placement::{SLOTS, partition_of_slot, slot};
 use quorate_core::cluster::{ChainMembers, ClusterRow, ClusterState, KeyLocation, ReplicaSlot};
 use quorate_core::types::config::BootstrapConfig;
@@ -182,8 +184,17 @@ impl ClusterView {
     /// Returns the number of partitions whose replica on this node is not in sync yet and so does not count toward
     /// quorums.
     pub fn rebuilding_count(&self) -> usize {
-        let (state, me) = (&self.state, self.members[self.me].id);
-        state.all_partitions().filter(|&(group, partition)| state.replicas(group, partition).needs_rebuild(me)).count()
+        self.rebuilding_counts().get(&self.members[self.me].id).copied().unwrap_or_default()
+    }
+    /// Returns [`Self::rebuilding_count`] for each member that has such replicas.
+    pub(crate) fn rebuilding_counts(&self) -> BTreeMap<NodeId, usize> {
+        let mut counts = BTreeMap::new();
+        for (group, partition) in self.state.all_partitions() {
+            let replicas = self.state.replicas(group, partition);
+            let nodes = replicas.old_replicas().chain(replicas.move_targets()).map(|replica| replica.node);
+            nodes.filter(|node| replicas.needs_rebuild(*node)).for_each(|node| *counts.entry(node).or_default() += 1);
+        }
+        counts
     }
     /// Returns all members, sorted by ID.
     pub fn members(&self) -> &[MemberView] {
@@ -298,22 +309,42 @@ impl ClusterView {
     }
 
     /// Returns the ranges of consecutive slots that share a replica set, as `(first, last, replicas)`. Replicas are
-    /// indices into [`Self::members`].
+    /// indices into [`Self::members`], and each member comes first in about the same number of slots.
     pub fn slot_ranges(&self) -> Vec<(u16, u16, Vec<usize>)> {
-        let partitions = self.state.partitions();
-        let slots_each = SLOTS / partitions;
+        let slots_each = SLOTS / self.state.partitions();
+        let firsts = (0..SLOTS).step_by(usize::from(slots_each));
+        let replicas_of = |slot| self.replicas_of_slot(slot).filter_map(|replica| self.index_of(replica)).collect();
+        let mut replica_sets: Vec<Vec<usize>> = firsts.clone().map(replicas_of).collect();
+        balance_first_replicas(&mut replica_sets, self.members.len());
         let mut ranges: Vec<(u16, u16, Vec<usize>)> = Vec::new();
-        for partition in 0..partitions {
-            let first = partition * slots_each;
+        for (first, replicas) in firsts.zip(replica_sets) {
             let last = first + (slots_each - 1);
-            let replicas: Vec<usize> =
-                self.replicas_of_slot(first).filter_map(|replica| self.index_of(replica)).collect();
             match ranges.last_mut() {
                 Some(before) if before.2 == replicas => before.1 = last,
                 Some(_) | None => ranges.push((first, last, replicas)),
             }
         }
         ranges
+    }
+}
+
+/// Reorders replica sets until no member is first in two more of them than another replica of one of those sets.
+/// Rebalancing evens out the replicas but not their order, and cluster clients send everything to the first one.
+fn balance_first_replicas(replica_sets: &mut [Vec<usize>], member_count: usize) {
+    let mut loads = vec![0_usize; member_count];
+    replica_sets.iter().filter_map(|replicas| replicas.first()).for_each(|&first| loads[first] += 1);
+    let mut has_changed = true;
+    // Each swap lowers the sum of the squared loads, so this ends.
+    while std::mem::take(&mut has_changed) {
+        for replicas in replica_sets.iter_mut() {
+            let Some(least) = (0..replicas.len()).min_by_key(|&at| loads[replicas[at]]) else { continue };
+            if loads[replicas[least]] + 2 <= loads[replicas[0]] {
+                loads[replicas[0]] -= 1;
+                loads[replicas[least]] += 1;
+                replicas.swap(0, least);
+                has_changed = true;
+            }
+        }
     }
 }
 

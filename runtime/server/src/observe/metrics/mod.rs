@@ -84,6 +84,8 @@ macro_rules! metrics {
             not_serving: Mutex<Option<NotServing>>,
             /// The settings that should be equal on all members, for `/v1/status`. They change only with a restart.
             pub(crate) shared_settings: OnceLock<BTreeMap<String, String>>,
+            /// The ways in which the configuration differs from the values that this node was admitted with.
+            pub(crate) admission_notes: OnceLock<Vec<String>>,
             pub(crate) security: SecurityMetrics,
             /// The problems with the authentication of other members, and the notes about it.
             peer_auth: Mutex<(Vec<String>, Vec<String>)>,
@@ -116,6 +118,7 @@ macro_rules! metrics {
                     state_now: AtomicU8::new(NodeState::Starting as u8),
                     not_serving: Mutex::new(None),
                     shared_settings: OnceLock::new(),
+                    admission_notes: OnceLock::new(),
                     troubles: Alarms::default(),
                     load: Load::default(),
                     bad_ends: FailureCounts::default(),

@@ -1,8 +1,8 @@
 //! The `CLUSTER` command: advertises key placement so that cluster-aware clients can route requests to a replica.
 //!
-//! Every node can coordinate requests for every key, so this is only advice that saves clients a hop. The first
-//! reachable replica of each slot is reported as its master. When a node fails, its clients are directed elsewhere the
-//! next time they refresh the topology.
+//! Every node can coordinate requests for every key, so this is only advice that saves clients a hop. One
+//! reachable replica of each slot is reported as its master, and each member is master of an equal share. When a node
+//! fails, its clients are directed elsewhere the next time they refresh the topology.
 //!
 //! In Redis, a node is either a master or a replica of one master. Each member is therefore reported as a shard of its
 //! own, and never as a replica. `Q.EXPLAIN` lists the replicas of a key.

@@ -1,0 +1,48 @@
+//! What the regions mean for an operator: where `local_quorum` works, and which members can hold no data.
+
+use std::collections::BTreeSet;
+
+use quorate_core::types::id::{NodeId, PartitionId};
+use quorate_core::types::keyspace::Levels;
+
+use super::ClusterView;
+
+impl ClusterView {
+    /// Returns the regions that have a majority of their own replicas of every key that can be asked for at a regional
+    /// level. Empty unless the cluster has several regions.
+    pub(crate) fn regions_with_local_quorum(&self, is_reachable: impl Fn(NodeId) -> bool) -> BTreeSet<&str> {
+        let state = &self.state;
+        let has_levels = |group| state.keyspaces_of(group).any(|each| each.rules().levels == Levels::PerRequest);
+        let groups: Vec<_> = state.groups().map(|(group, _)| group).filter(|group| has_levels(*group)).collect();
+        if groups.is_empty() || !state.has_regions() {
+            return BTreeSet::new();
+        }
+        let has_quorum = |region: &str, group, partition| {
+            let replicas = state.replicas(group, PartitionId(partition)).old_replicas();
+            let local = replicas.filter(|replica| state.region(replica.node) == Some(region));
+            let (all, up) = local.fold((0, 0), |(all, up), replica| {
+                (all + 1, up + usize::from(replica.counted && is_reachable(replica.node)))
+            });
+            2 * up > all
+        };
+        let mut regions: BTreeSet<&str> = state.members().map(|member| member.region.as_str()).collect();
+        regions.retain(|region| {
+            groups.iter().all(|&group| (0..state.partitions()).all(|partition| has_quorum(region, group, partition)))
+        });
+        regions
+    }
+
+    /// Returns a note if every keyspace keeps its replicas in other regions than that of this member.
+    pub(crate) fn unused_region_note(&self, member: NodeId) -> Option<String> {
+        let (region, keyspaces) = (self.state.region(member)?, self.bootstrap().keyspaces());
+        let is_unused = keyspaces.iter().all(|each| !each.regions.is_empty() && !each.regions.contains_key(region));
+        let used: BTreeSet<&String> = keyspaces.iter().flat_map(|keyspace| keyspace.regions.keys()).collect();
+        is_unused.then(|| {
+            format!(
+                "holds no data, because its region is {region:?} and the keyspaces use only {:?}. To change its \
+                 region, remove it and add it again with an empty data directory",
+                Vec::from_iter(used)
+            )
+        })
+    }
+}
