@@ -19,37 +19,91 @@ pub(super) fn check_members(members: &[MemberEntry], problems: &mut Vec<String>)
         if let Some(before) = names.insert(&member.name, at + 1).filter(|_| member.id != 0) {
             problems.push(format!("{location}: member.name {:?} is already used by [[member]] {before}", member.name));
         }
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_' || c == '.';
-        if member.name.len() > 64 || !member.name.chars().all(is_allowed) {
-            problems.push(format!(
-                "{location}: member.name {:?} is invalid; use at most 64 letters, digits, '-', '_' or '.'",
-                member.name
-            ));
-        }
+        check_name(&format!("{location}: member.name"), &member.name, problems);
         if let Some(other) = members.iter().find(|other| other.id != member.id && other.id.to_string() == member.name) {
             let (name, id) = (&member.name, other.id);
             problems.push(format!("{location}: member.name {name:?} conflicts with member.id {id} of another member"));
         }
         let addresses = [("peer", &member.peer), ("client", &member.client), ("admin", &member.admin)];
         for (key, address) in addresses.into_iter().filter(|(key, address)| *key != "admin" || !address.is_empty()) {
-            let Some((host, port)) = split_address(address) else {
-                problems.push(format!(
-                    "{location}: member.{key} is {address:?}; expected the host:port at which this member is reachable"
-                ));
-                continue;
+            let (host, port) = match reachable(address) {
+                Ok(parts) => parts,
+                Err(problem) => {
+                    problems.push(format!("{location}: member.{key} is {address:?}; {problem}"));
+                    continue;
+                }
             };
-            if port == 0 || is_unspecified(&host) || host.contains(char::is_whitespace) {
-                let what = if port == 0 { "port 0" } else { "that host" };
-                problems
-                    .push(format!("{location}: member.{key} is {address:?}; other machines cannot connect to {what}"));
-                continue;
-            }
             let here = format!("member.{key} of [[member]] {}", at + 1);
             if let Some(before) = used_addresses.insert((host.to_ascii_lowercase(), port), here) {
                 problems.push(format!("{location}: member.{key} is {address:?}, which is already used as {before}"));
             }
         }
     }
+}
+
+fn check_name(key: &str, name: &str, problems: &mut Vec<String>) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_' || c == '.';
+    if name.len() > 64 || !name.chars().all(is_allowed) {
+        problems.push(format!("{key} {name:?} is invalid; use at most 64 letters, digits, '-', '_' or '.'"));
+    }
+}
+
+/// Splits an address that other machines are to connect to, or says why they cannot.
+fn reachable(address: &str) -> Result<(String, u16), &'static str> {
+    match split_address(address) {
+        None => Err("expected the host:port at which this member is reachable"),
+        Some((_, 0)) => Err("other machines cannot connect to port 0"),
+        Some((host, _)) if is_unspecified(&host) || host.contains(char::is_whitespace) => {
+            Err("other machines cannot connect to that host")
+        }
+        Some(parts) => Ok(parts),
+    }
+}
+
+/// Returns the name, the listen address and the `advertise_` key of the peer, client and admin ports.
+fn ports(Sections { listen, .. }: &Sections) -> [(&'static str, &str, &str); 3] {
+    [
+        ("peer", &listen.peer, &listen.advertise_peer),
+        ("client", &listen.client, &listen.advertise_client),
+        ("admin", &listen.admin, &listen.advertise_admin),
+    ]
+}
+
+/// Returns the peer, client and admin addresses that a node without a `[[member]]` entry advertises.
+pub(super) fn advertised(sections: &Sections) -> [String; 3] {
+    let ports = ports(sections);
+    let peer = if ports[0].2.is_empty() { ports[0].1 } else { ports[0].2 };
+    let peer_host = peer.rsplit_once(':').map(|(host, _)| host);
+    ports.map(|(_, listening, configured)| match (split_address(listening), peer_host) {
+        _ if !configured.is_empty() => configured.to_owned(),
+        (Some((host, port)), Some(peer_host)) if is_unspecified(&host) => format!("{peer_host}:{port}"),
+        _ => listening.to_owned(),
+    })
+}
+
+/// Checks the `listen.advertise_` keys that are set.
+pub(super) fn check_advertise_keys(sections: &Sections, has_members: bool, problems: &mut Vec<String>) {
+    for (port, _, address) in ports(sections).into_iter().filter(|(.., address)| !address.is_empty()) {
+        if has_members {
+            problems.push(format!("listen.advertise_{port} conflicts with the [[member]] list; set {port} there"));
+        } else if let Err(problem) = reachable(address) {
+            problems.push(format!("listen.advertise_{port} is {address:?}; {problem}"));
+        }
+    }
+}
+
+/// Checks the name and the addresses with which a node asks to join.
+pub(super) fn check_joining_node(sections: &Sections, problems: &mut Vec<String>) {
+    check_name("node.id", &sections.node.id, problems);
+    let mut unset =
+        ports(sections).into_iter().zip(advertised(sections)).take(2).filter(|((.., key), _)| key.is_empty());
+    // The client address may depend on the peer address, so report only the first problem.
+    problems.extend(unset.find_map(|((port, listening, _), address)| {
+        let problem = reachable(&address).err()?;
+        Some(format!(
+            "listen.{port} is {listening:?}; {problem}. Set listen.advertise_{port} to an address that they can use"
+        ))
+    }));
 }
 
 /// Checks that no two of this node's listeners use the same port.
@@ -110,6 +164,6 @@ pub(super) fn is_loopback(host: &str) -> bool {
 }
 
 /// Returns whether `host` is a wildcard address, which can be listened on but not connected to.
-fn is_unspecified(host: &str) -> bool {
+pub(super) fn is_unspecified(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
 }

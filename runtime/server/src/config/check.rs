@@ -87,6 +87,7 @@ impl Config {
         let members = self.all_members();
         addresses::check_members(&self.members, problems);
         addresses::check_listeners(sections, problems);
+        addresses::check_advertise_keys(sections, !self.members.is_empty(), problems);
         check_names(sections, problems);
         self.check_seeds(problems);
         let me = self.own_member(&members).map_err(|problem| problems.push(problem)).ok();
@@ -131,20 +132,32 @@ impl Config {
         })
     }
 
+    /// Returns the address at which tools reach this node's admin port.
+    pub fn admin_address(&self) -> String {
+        let members = self.all_members();
+        match self.own_member(&members).ok().filter(|me| !me.admin.is_empty()) {
+            Some(me) => me.admin.clone(),
+            None => {
+                let [_, _, admin] = addresses::advertised(&self.sections);
+                let wildcard = split_address(&admin).filter(|(host, _)| addresses::is_unspecified(host));
+                wildcard.map_or(admin, |(_, port)| format!("localhost:{port}"))
+            }
+        }
+    }
+
     /// Returns the members listed in the file, or only this node if there are none.
-    fn all_members(&self) -> Vec<MemberEntry> {
+    pub(super) fn all_members(&self) -> Vec<MemberEntry> {
         if !self.members.is_empty() {
             return self.members.clone();
         }
         let id = &self.sections.node.id;
         let name = if id.is_empty() { "n1".to_owned() } else { id.clone() };
-        let listen = &self.sections.listen;
-        let (peer, client) = (listen.peer.clone(), listen.client.clone());
+        let [peer, client, _] = addresses::advertised(&self.sections);
         vec![MemberEntry { id: 1, name, peer, client, ..MemberEntry::default() }]
     }
 
     /// Returns the addresses in `cluster.seeds`.
-    fn seeds(&self) -> Vec<String> {
+    pub(super) fn seeds(&self) -> Vec<String> {
         let seeds = self.sections.cluster.seeds.split(',').map(str::trim).filter(|seed| !seed.is_empty());
         seeds.map(str::to_owned).collect()
     }
@@ -161,8 +174,7 @@ impl Config {
             return;
         }
         if self.members.is_empty() {
-            // Without a member list, the listen addresses are also the advertised ones.
-            addresses::check_members(&self.all_members(), problems);
+            addresses::check_joining_node(&self.sections, problems);
         }
         for (is_conflict, conflict) in [
             (!self.members.is_empty(), "the file also lists [[member]] entries; remove one of the two"),
@@ -176,13 +188,14 @@ impl Config {
     }
 
     fn join_request(&self, me: &MemberEntry) -> JoinRequest {
-        let Sections { node, listen, admin, .. } = &self.sections;
+        let Sections { node, admin, .. } = &self.sections;
+        let [_, _, admin_address] = addresses::advertised(&self.sections);
         let or = |own: &str, other: &str| if own.is_empty() { other.to_owned() } else { own.to_owned() };
         JoinRequest {
             name: me.name.clone(),
             peer: me.peer.clone(),
             client: me.client.clone(),
-            admin: or(&me.admin, if admin.enabled { &listen.admin } else { "" }),
+            admin: or(&me.admin, if admin.enabled { &admin_address } else { "" }),
             region: or(&me.region, &node.region),
             zone: or(&me.zone, &node.zone),
             rack: or(&me.rack, &node.rack),

@@ -130,7 +130,7 @@ sections! {
         /// Rack, within its zone, of a node that joins through cluster.seeds.
         rack: String = String::new();
     }
-    /// `[listen]`: the addresses this node listens on. The advertised addresses are set in `[[member]]`.
+    /// `[listen]`: the addresses this node listens on, and those that it advertises if it has no `[[member]]` entry.
     listen: ListenSection holds tls: TlsSection {
         /// Address for client connections (Redis protocol).
         client: String = "127.0.0.1:6379".to_owned();
@@ -140,6 +140,13 @@ sections! {
         admin: String = "127.0.0.1:7401".to_owned();
         /// Address for gRPC clients. Empty disables gRPC.
         grpc: String = String::new();
+        /// Address at which other members reach a node without a `[[member]]` entry. Defaults to listen.peer.
+        advertise_peer: String = String::new();
+        /// Address at which clients reach such a node. Defaults to listen.client, with the advertised peer host in place
+        /// of a wildcard such as 0.0.0.0.
+        advertise_client: String = String::new();
+        /// Address at which tools reach such a node. Defaults to listen.admin, in the same way.
+        advertise_admin: String = String::new();
     }
     /// `[tls]`: TLS on all ports.
     tls: TlsSection {
@@ -336,8 +343,6 @@ impl Sections {
 pub(super) const RESERVED_KEYS: &[(&str, &str)] = &[
     ("node.capacity", "data is distributed evenly across members"),
     ("node.tags", "member tags are not supported"),
-    ("listen.advertise_peer", "set the advertised peer address in [[member]] peer"),
-    ("listen.advertise_client", "set the advertised client address in [[member]] client"),
     ("cluster.partitioner", "keys always map to Redis Cluster hash slots"),
     ("timeouts.heartbeat", "the leader sends three heartbeats per timeouts.election"),
     ("gossip.", "timeouts.probe sets the failure detector's probe interval"),

@@ -7,10 +7,11 @@
 //! [`Config::load`] parses individual keys and rejects unknown ones. [`Config::check`] validates the constraints
 //! between keys. Both report all problems at once, one per line, each with the key and the expected value. All keys are
 //! defined in one table (`keys.rs`), from which the printed configuration, the example file and the reference page are
-//! generated. `new.rs` generates the files for a new cluster.
+//! generated. `new.rs` generates the files for a new cluster, and `joining.rs` the file for a node that joins one.
 
 mod addresses;
 mod check;
+mod joining;
 mod keys;
 mod load;
 mod new;
@@ -19,6 +20,7 @@ mod security;
 mod value;
 
 pub use check::{EngineSettings, Settings};
+pub use joining::{CopiedFile, JoiningNode};
 pub use keys::{LogSection, Sections};
 pub use load::{Config, KeyspaceEntry, MemberEntry, Origin, Problems};
 pub use new::{NewCluster, PASSWORD_FILE, SECRET_FILE, TOKEN_FILE};

@@ -14,9 +14,9 @@ pub const TOKEN_FILE: &str = "admin.token";
 pub const SECRET_FILE: &str = "cluster.secret";
 
 /// Default client, peer and admin ports.
-const PORTS: [u16; 3] = [6379, 7400, 7401];
+pub(super) const PORTS: [u16; 3] = [6379, 7400, 7401];
 /// Port offset for each additional member on the same host.
-const PORT_STEP: u16 = 10;
+pub(super) const PORT_STEP: u16 = 10;
 /// Replication factor, if there are at least this many members.
 const REPLICATION_FACTOR: usize = 3;
 
@@ -231,11 +231,11 @@ peer_auth = "require"
 
 /// Returns the address to listen on for a node advertised at `host`. A host name often resolves to loopback on the
 /// machine itself, so for names this is the wildcard address.
-fn listening_host(host: &str) -> String {
+pub(super) fn listening_host(host: &str) -> String {
     if host.parse::<IpAddr>().is_ok() || is_loopback(host) { bracketed(host) } else { "0.0.0.0".to_owned() }
 }
 
-fn bracketed(host: &str) -> String {
+pub(super) fn bracketed(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 

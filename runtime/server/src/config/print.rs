@@ -67,6 +67,24 @@ impl Config {
     }
 }
 
+impl Sections {
+    /// Returns the keys that differ from their defaults, as a file.
+    pub(super) fn print_changed_keys(&self) -> String {
+        let (defaults, mut text, mut last) = (Sections::default(), String::new(), "");
+        for (section, key, _) in Sections::KEYS {
+            let value = self.show(section, key);
+            if value == defaults.show(section, key) {
+                continue;
+            }
+            if std::mem::replace(&mut last, section) != *section {
+                line(&mut text, &format!("\n[{section}]"), "");
+            }
+            line(&mut text, &format!("{key} = {}", value.unwrap_or_default()), "");
+        }
+        text
+    }
+}
+
 const MEMBERS: &str = "\n\
      # The members of the cluster, identical in every node's file; node.id selects this node's entry.\n\
      # id: a number starting at 1. name: defaults to n1 for id 1, and so on. peer, client: the addresses advertised \

@@ -386,3 +386,36 @@ fn existing_cluster_keeps_a_name_that_a_new_one_may_not_have() {
     std::fs::create_dir(folder.path().join("log")).unwrap();
     assert!(load(&text).unwrap().check().is_ok());
 }
+
+fn joining(settings: &str) -> Result<Settings, Problems> {
+    checked(&format!("node.id = 'n4'\ncluster.seeds = '127.0.0.1:7400'\n{settings}"))
+}
+
+#[test]
+fn advertised_addresses_replace_wildcards() {
+    let advertised = |settings: &str| joining(settings).unwrap().applicant.address();
+    assert_eq!(advertised(""), "n4 127.0.0.1:7400 127.0.0.1:6379 127.0.0.1:7401");
+    assert_eq!(
+        advertised("listen = { peer = '0.0.0.0:1', admin = '[::]:3', advertise_peer = '[fd00::4]:11' }"),
+        "n4 [fd00::4]:11 127.0.0.1:6379 [fd00::4]:3"
+    );
+    assert_eq!(
+        advertised("listen = { advertise_peer = 'db:1', advertise_client = 'lb:2', advertise_admin = 'db:3' }"),
+        "n4 db:1 lb:2 db:3"
+    );
+}
+
+#[test]
+fn unusable_advertised_address_names_the_key_to_set() {
+    for (result, expected) in [
+        (joining("listen.peer = '0.0.0.0:7400'"), "Set listen.advertise_peer"),
+        (joining("listen.client = '127.0.0.1:0'"), "Set listen.advertise_client"),
+        (joining("listen.advertise_peer = '0.0.0.0:7400'"), "listen.advertise_peer is"),
+        (joining("listen.advertise_admin = 'a b:1'"), "listen.advertise_admin is"),
+        (joining("listen.advertise_client = 'db'"), "listen.advertise_client is"),
+        (checked(&format!("listen.advertise_peer = 'db:1'\n{THREE_MEMBERS}")), "set peer there"),
+    ] {
+        let Problems(problems) = result.unwrap_err();
+        assert!(problems.len() == 1 && problems[0].contains(expected), "{expected}: {problems:?}");
+    }
+}

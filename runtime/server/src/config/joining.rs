@@ -1,0 +1,119 @@
+//! Derives the configuration of a node that joins a cluster from that of a member.
+//!
+//! The new node keeps the member's settings, except for those that describe one node or the bootstrap.
+
+use super::addresses::{is_unspecified, split_address};
+use super::keys::{ClusterSection, ListenSection, NodeSection, Sections, TlsSection};
+use super::load::{Config, Problems};
+use super::new::{NewCluster, PASSWORD_FILE, PORT_STEP, PORTS, SECRET_FILE, TOKEN_FILE, bracketed, listening_host};
+
+/// The configuration of a node that joins a cluster, and the files that it refers to.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct JoiningNode {
+    /// The contents of the configuration file.
+    pub file: String,
+    /// The files to copy from the member.
+    pub copies: Vec<CopiedFile>,
+    /// Whether the file refers to `node-NAME.crt` and `node-NAME.key` in [`NewCluster::TLS_DIR`].
+    pub needs_certificate: bool,
+    /// Whether the member's file lists a member with this name, which the node would replace.
+    pub is_replacement: bool,
+}
+
+/// A file that all members share.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CopiedFile {
+    /// The member's file.
+    pub source: String,
+    /// The path of the copy, relative to the new configuration file.
+    pub target: &'static str,
+    /// Whether only its owner may read it.
+    pub is_private: bool,
+}
+
+impl JoiningNode {
+    /// Describes the node `name`, which the members reach at `host`. `flags` are `section.key=value` overrides.
+    ///
+    /// # Errors
+    /// Returns the [`Problems`] that would keep the node from starting.
+    pub fn new(member: &Config, name: &str, host: &str, flags: &[String]) -> Result<Self, Problems> {
+        let inherited = inherited_sections(member, name, host).print_changed_keys();
+        let mut config = Config::load(Some(("the new file", &inherited)), [], flags)?;
+        let listen = &mut config.sections.listen;
+        if let Some((_, port)) = split_address(&listen.peer).filter(|(listening, _)| is_unspecified(listening))
+            && listen.advertise_peer.is_empty()
+        {
+            listen.advertise_peer = format!("{}:{port}", bracketed(host));
+        }
+        // The node's certificate does not exist yet, so check everything but TLS.
+        let mut without_tls = config.clone();
+        if !without_tls.sections.listen.tls.cert_file.is_empty() {
+            without_tls.sections.listen.tls = TlsSection { mode: "off".to_owned(), ..TlsSection::default() };
+        }
+        without_tls.check()?;
+
+        let copies = relocate_shared_files(&mut config.sections);
+        let tls = &mut config.sections.listen.tls;
+        let needs_certificate = !tls.cert_file.is_empty();
+        if needs_certificate {
+            [tls.cert_file, tls.key_file] =
+                ["crt", "key"].map(|extension| format!("{}/node-{name}.{extension}", NewCluster::TLS_DIR));
+        }
+        let file = format!(
+            "# Configuration of {name}, which joins through cluster.seeds. Every start:\n\
+             #   quorate serve --config {name}.toml\n\
+             # Run `quorate serve --example-config` to see all keys.\n{}",
+            config.sections.print_changed_keys()
+        );
+        let is_replacement = member.all_members().iter().any(|member| member.name == name);
+        Ok(Self { file, copies, needs_certificate, is_replacement })
+    }
+}
+
+fn inherited_sections(member: &Config, name: &str, host: &str) -> Sections {
+    let mut others = member.all_members();
+    others.retain(|other| other.name != name);
+    let peers = others.into_iter().map(|other| other.peer).chain(member.seeds());
+    let mut seeds: Vec<String> = Vec::new();
+    for peer in peers {
+        if !seeds.contains(&peer) {
+            seeds.push(peer);
+        }
+    }
+    // Several nodes on one host use the same port offsets as in a new cluster.
+    let is_taken = |offset: &u16| seeds.contains(&format!("{}:{}", bracketed(host), PORTS[1] + offset));
+    let offset = (0..).step_by(usize::from(PORT_STEP)).find(|offset| !is_taken(offset)).unwrap_or_default();
+    let address = |port: u16| format!("{}:{}", listening_host(host), port + offset);
+    let [client, peer, admin] = PORTS.map(address);
+    let Sections { listen, cluster, .. } = &member.sections;
+    let grpc = if listen.grpc.is_empty() { String::new() } else { address(PORTS[2] + 1) };
+    let ClusterSection { partitions, rf, bootstrap, .. } = ClusterSection::default();
+    Sections {
+        node: NodeSection { id: name.to_owned(), data_dir: format!("{name}.data"), ..NodeSection::default() },
+        listen: ListenSection { client, peer, admin, grpc, tls: listen.tls.clone(), ..ListenSection::default() },
+        cluster: ClusterSection { seeds: seeds.join(","), partitions, rf, bootstrap, ..cluster.clone() },
+        record: Sections::default().record,
+        ..member.sections.clone()
+    }
+}
+
+/// Points the keys that name shared files at copies next to the new configuration file, and returns these.
+fn relocate_shared_files(Sections { auth, cluster, listen, .. }: &mut Sections) -> Vec<CopiedFile> {
+    let files = [
+        (&mut auth.password_file, PASSWORD_FILE, true),
+        (&mut auth.admin_token_file, TOKEN_FILE, true),
+        (&mut cluster.secret_file, SECRET_FILE, true),
+        (&mut auth.users_file, NewCluster::USERS_FILE, true),
+        (&mut listen.tls.ca_file, "tls/ca.crt", false),
+        (&mut listen.tls.deny_file, NewCluster::DENY_FILE, false),
+    ];
+    let used = files.into_iter().filter(|(path, ..)| !path.is_empty());
+    used.map(|(path, target, is_private)| CopiedFile {
+        source: std::mem::replace(path, target.to_owned()),
+        target,
+        is_private,
+    })
+    .collect()
+}
