@@ -4,7 +4,7 @@
 use assert_cmd::Command;
 
 /// All commands and subcommands.
-const COMMANDS: [&str; 49] = [
+const COMMANDS: [&str; 50] = [
     "",
     "sim",
     "sim list",
@@ -22,6 +22,7 @@ const COMMANDS: [&str; 49] = [
     "check",
     "config",
     "config new",
+    "config join",
     "cert",
     "cert ca",
     "cert node",

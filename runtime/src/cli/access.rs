@@ -13,6 +13,7 @@ use quorate_server::tls::{ClientTls, Socket};
 
 use super::error_reply::{connection_failure, reply_failure};
 use super::exit::{Exit, Failure, OrExit};
+use super::node_config::Credentials;
 
 /// The flags for TLS and authentication.
 #[derive(Args, Clone, Debug)]
@@ -46,6 +47,17 @@ pub(crate) struct Access {
 }
 
 impl AccessArgs {
+    /// Returns these flags, completed with the files from a node's configuration. A login on the command line is used
+    /// alone, and a certificate is preferred to the password, whose user may lack the admin right.
+    pub(crate) fn or(&self, found: Credentials) -> Self {
+        let mut flags = Self { tls_ca: self.tls_ca.clone().or(found.ca), loaded: OnceLock::new(), ..self.clone() };
+        if self.password_file.is_none() && self.tls_cert.is_none() {
+            flags.password_file = found.password.filter(|_| found.certificate.is_none());
+            (flags.tls_cert, flags.tls_key) = found.certificate.unzip();
+        }
+        flags
+    }
+
     /// Reads the files that the flags name.
     pub(crate) fn load(&self) -> Result<Access, Failure> {
         if let Some(access) = self.loaded.get() {

@@ -69,6 +69,14 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     #[cfg(feature = "store")]
+    (
+        "config join",
+        &[
+            ("quorate config join n4=10.0.0.4 --config n1.toml", "write the directory n4"),
+            ("quorate config join n5=10.0.1.5 --config n1.toml --set node.region=us", ""),
+        ],
+    ),
+    #[cfg(feature = "store")]
     ("cert ca", &[("quorate cert ca --cluster shop", "write tls/ca.crt and tls/ca.key")]),
     #[cfg(feature = "store")]
     (
@@ -99,6 +107,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         "cluster status",
         &[
             ("quorate cluster status", "query the node on this machine"),
+            ("quorate cluster status --config n1.toml", "use the address and credentials in a node's file"),
             ("quorate cluster status --admin 10.0.0.1:7401 --token-file admin.token", "query a remote node"),
             ("quorate cluster status --tls-ca tls/ca.crt", "query a node over TLS"),
         ],

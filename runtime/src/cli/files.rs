@@ -31,7 +31,14 @@ impl Files {
         }
         // An error means that this command has no such flag.
         let path = |id| matches.try_get_one::<PathBuf>(id).ok().flatten();
-        Files::default()
+        let files = Files::default();
+        #[cfg(feature = "store")]
+        let files = files.reads(path("output").and(path("config")).into_iter().flat_map(|file| {
+            // The command itself reports an invalid file.
+            let config = super::node_config::load(Some(file), &[]).unwrap_or_default();
+            super::node_config::Credentials::of(&config).into_paths().chain([file.clone()])
+        }));
+        files
             .reads(["password_file", "token_file", "tls_ca", "tls_cert", "tls_key"].into_iter().filter_map(path))
             .writes("--record", path("record"))
             .writes("--output", path("output"))

@@ -38,6 +38,8 @@ pub(crate) mod keys;
 pub(crate) mod kv;
 #[cfg(feature = "store")]
 mod new_file;
+#[cfg(feature = "store")]
+mod node_config;
 mod panics;
 mod recording;
 pub(crate) mod replay;

@@ -29,30 +29,31 @@ pub(crate) fn refuse_existing<'a>(paths: impl IntoIterator<Item = &'a PathBuf>, 
 }
 
 /// Writes a file and creates its parent directories. An existing file is an error unless `is_forced`.
-pub(crate) fn write(path: &Path, text: &str, mode: u32, is_forced: bool) -> Result<(), Failure> {
+pub(crate) fn write(path: &Path, contents: impl AsRef<[u8]>, mode: u32, is_forced: bool) -> Result<(), Failure> {
+    let contents = contents.as_ref();
     let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| {
-        if is_forced { replace(&resolve(path), text, mode) } else { create(path, text, mode).map(drop) }
+        if is_forced { replace(&resolve(path), contents, mode) } else { create(path, contents, mode).map(drop) }
     });
     written.with_context(|| path.display().to_string()).or_exit(Exit::Io)
 }
 
 /// `create_new` also protects a file that appeared after an earlier check.
-fn create(path: &Path, text: &str, mode: u32) -> io::Result<File> {
+fn create(path: &Path, contents: &[u8], mode: u32) -> io::Result<File> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(contents)?;
     file.sync_all()?;
     Ok(file)
 }
 
 /// Replaces a file atomically, because a running node may read it at any time. A private file gets `mode`, and
 /// any other keeps its permissions.
-fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
     let old = path.metadata().ok();
     if old.as_ref().is_some_and(|old| !old.is_file()) {
         return Err(io::Error::other("is not a regular file"));
     }
     let temporary = path.with_file_name(format!(".quorate-{:016x}.tmp", getrandom::u64()?));
-    let replaced = create(&temporary, text, mode).and_then(|file| {
+    let replaced = create(&temporary, contents, mode).and_then(|file| {
         if let Some(old) = old {
             // The node's account must still be able to read a key that root replaces. Other users cannot give a file
             // away, and then keep it.

@@ -13,6 +13,7 @@ use crate::cli::console::{Console, ResultFile};
 use crate::cli::current_exe;
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::Files;
+use crate::cli::node_config::{self, invalid_config};
 
 /// Run one node of the store
 #[derive(Args, Clone, Debug)]
@@ -52,14 +53,14 @@ impl Serve {
             console.print(&stdout, &Config::example())?;
             return Ok(Exit::Ok);
         }
-        let mut config = self.load().map_err(|problems| invalid_config(&problems))?;
+        let mut config = self.load().map_err(invalid_config)?;
         let configured = config.sections.node.data_dir.clone();
-        locate_data_dir(&mut config).map_err(|problems| invalid_config(&problems))?;
+        locate_data_dir(&mut config).map_err(invalid_config)?;
         if self.print_config {
             console.print(&stdout, &config.with_absolute_paths().print())?;
             return Ok(Exit::Ok);
         }
-        let settings = config.check().map_err(|problems| invalid_config(&problems))?;
+        let settings = config.check().map_err(invalid_config)?;
         let Sections { auth, cluster, record, listen, .. } = &settings.sections;
         Files::default()
             .reads([self.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE))])
@@ -100,22 +101,11 @@ impl Serve {
     fn load(&self) -> Result<Config, Problems> {
         let default_file = Path::new(DEFAULT_FILE);
         let file = self.config.as_deref().or_else(|| default_file.exists().then_some(default_file));
-        let text = match file {
-            None => None,
-            Some(file) => {
-                let with_path = |error: std::io::Error| Problems(vec![format!("{}: {error}", file.display())]);
-                let text = std::fs::read_to_string(file).map_err(with_path)?;
-                Some((file.display().to_string(), text))
-            }
-        };
-        let environment =
-            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-        let file = text.as_ref().map(|(name, text)| (name.as_str(), text.as_str()));
         let mut set = self.set.clone();
         if !self.join.is_empty() {
             set.push(format!("cluster.seeds={}", self.join.join(",")));
         }
-        Config::load(file, environment, &set)
+        node_config::load(file, &set)
     }
 }
 
@@ -147,9 +137,4 @@ fn failure(error: ServeError) -> Failure {
     let exit =
         [Exit::Usage, Exit::Temporary].into_iter().find(|exit| exit.code() == error.exit_code()).unwrap_or(Exit::Io);
     Failure { exit, error: error.into() }
-}
-
-/// Builds a usage error that lists all problems, one per line.
-fn invalid_config(problems: &Problems) -> Failure {
-    Failure::usage(format!("invalid configuration:\n  {}", problems.0.join("\n  ")))
 }

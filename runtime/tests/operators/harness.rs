@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 /// Timeout for anything that must eventually happen.
@@ -41,9 +42,7 @@ impl ProcessCluster {
         let (code, output) = quorate(folder.path(), &["config", "new", "--members", &members]);
         assert_eq!(code, 0, "{output}");
         // The default ports may be in use, so replace them with ports that are free now.
-        let listeners: Vec<_> = (0..3 * names.len()).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let free: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
-        drop(listeners);
+        let free: Vec<_> = (0..3 * names.len()).map(|_| free_address()).collect();
         for name in names {
             let path = folder.path().join(format!("{name}.toml"));
             let mut text = edit(fs::read_to_string(&path).unwrap());
@@ -96,9 +95,7 @@ impl ProcessCluster {
 
     /// Starts a node on newly allocated ports, logging to `<log>.log`. Returns its index.
     pub(crate) fn start_on_free_ports(&mut self, log: &str, arguments: &[&str]) -> usize {
-        let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let free: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
-        drop(listeners);
+        let free: Vec<_> = (0..3).map(|_| free_address()).collect();
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.arg("serve").args(arguments);
         for (port, address) in ["client", "peer", "admin"].into_iter().zip(&free) {
@@ -117,6 +114,23 @@ impl ProcessCluster {
     /// Restarts a node that `start_on_free_ports` started, with the same command.
     pub(crate) fn restart(&mut self, at: usize) {
         self.processes[at] = Some(self.commands.get_mut(&at).unwrap().spawn().unwrap());
+    }
+
+    /// Sends a signal, such as `HUP`, to the node.
+    pub(crate) fn signal(&self, at: usize, signal: &str) {
+        let pid = self.processes[at].as_ref().expect("the node is running").id();
+        assert!(Command::new("kill").args([format!("-{signal}"), pid.to_string()]).status().unwrap().success());
+    }
+
+    /// Runs `quorate cluster` with the admin address of the node `at`. Returns the exit code and output.
+    pub(crate) fn run_cluster_command(&self, at: usize, line: &str) -> (i32, String) {
+        let line = format!("cluster {line} --admin {}", self.admins[at]);
+        quorate(self.folder.path(), &line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// Returns the contents of `<name>.log`.
+    pub(crate) fn log(&self, name: &str) -> String {
+        fs::read_to_string(self.folder.path().join(format!("{name}.log"))).unwrap()
     }
 
     /// Kills the node with SIGKILL and waits for it to exit.
@@ -146,6 +160,13 @@ impl ProcessCluster {
     pub(crate) fn peer_address(&self, at: usize) -> String {
         let report: serde_json::Value = serde_json::from_str(&self.http_get(at, "/v1/members")).unwrap();
         report["members"][at]["peer"].as_str().unwrap().to_owned()
+    }
+
+    /// Returns the peer address of the member `name`, according to the second node.
+    pub(crate) fn peer_address_of(&self, name: &str) -> String {
+        let report: serde_json::Value = serde_json::from_str(&self.http_get(1, "/v1/members")).unwrap();
+        let member = report["members"].as_array().unwrap().iter().find(|member| member["name"] == name);
+        member.unwrap()["peer"].as_str().unwrap().to_owned()
     }
 
     /// Returns the value of one metric series of the node.
@@ -192,6 +213,15 @@ impl Drop for ProcessCluster {
             let _ = process.wait();
         }
     }
+}
+
+/// Returns an unused address. Its port is below the ephemeral range, so that no outgoing connection takes it while its
+/// node is not running.
+pub(crate) fn free_address() -> String {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let candidate = || 10_000 + (std::process::id() % 10 * 1_000 + NEXT.fetch_add(1, Ordering::Relaxed)) % 10_000;
+    let mut addresses = std::iter::repeat_with(|| format!("127.0.0.1:{}", candidate()));
+    addresses.find(|address| TcpListener::bind(address).is_ok()).unwrap()
 }
 
 /// Runs `quorate` and returns its exit code and combined output.

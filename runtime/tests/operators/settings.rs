@@ -30,3 +30,16 @@ fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
     wait_until("n3 serves requests", || log("n3").contains("serving"));
     assert!(!log("n3").contains("lease.wait"), "unchanged settings must not delay the start");
 }
+
+#[test]
+fn reload_reports_as_changed_only_what_it_applies() {
+    let machines = ProcessCluster::start_small(&["n1"]);
+    let path = machines.folder.path().join("n1.toml");
+    let changes = "[limits]\nhints = '1KiB'\nrefill = '5%'\nmax_batch = 7\n[timeouts]\nidle_client = '1h'\n";
+    fs::write(&path, fs::read_to_string(&path).unwrap() + changes).unwrap();
+    machines.signal(0, "HUP");
+    wait_until("the file is reloaded", || machines.log("n1").contains("need a restart"));
+    let log = machines.log("n1");
+    assert!(log.contains("changed: timeouts.idle_client, limits.max_batch\""), "{log}");
+    assert!(log.contains("need a restart: limits.hints, limits.refill\""), "{log}");
+}

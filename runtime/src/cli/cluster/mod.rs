@@ -12,6 +12,7 @@
 //! | `replace` | `quorate cluster replace` and `add`: admits a node that asks to join |
 //! | `recover` | `quorate cluster recover`: disaster recovery after losing a majority |
 //! | `remove` | `quorate cluster remove`: moves a member's data away and removes it |
+//! | `waiting` | shows the progress of a membership change, and what blocks it |
 //! | `lists` | `quorate cluster members`, `ring` and `events` |
 
 mod lists;
@@ -25,6 +26,7 @@ mod replication;
 mod report;
 mod settings;
 mod status;
+mod waiting;
 
 pub(crate) use status::status_screen;
 

@@ -4,10 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use clap::builder::ArgPredicate;
 use futures::future::join_all;
 use serde_json::Value;
 
@@ -18,6 +20,7 @@ use super::replica_status::str_field;
 use super::report::{Report, merge};
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
+use crate::cli::node_config::{self, Credentials, invalid_config};
 use crate::cli::units;
 use quorate_server::client::Reply;
 
@@ -27,7 +30,11 @@ pub(super) struct AdminArgs {
     /// Comma-separated admin addresses (`listen.admin` in the nodes' configuration). One reachable node is enough; the
     /// others are discovered through it
     #[arg(long, default_value = "127.0.0.1:7401", value_delimiter = ',', value_name = "HOST:PORT")]
-    pub(super) admin: Vec<String>,
+    #[arg(default_value_if("config", ArgPredicate::IsPresent, None))]
+    admin: Vec<String>,
+    /// Configuration file of a member, which supplies the admin address and the credentials that no flag sets
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     /// File that contains the admin token; nodes on other machines require it, or a user with the admin right
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
@@ -36,9 +43,13 @@ pub(super) struct AdminArgs {
     pub(super) timeout: Duration,
     #[command(flatten)]
     access: AccessArgs,
+    /// The files are read only once, because they may be pipes.
+    #[arg(skip)]
+    loaded: OnceLock<Box<AdminClient>>,
 }
 
 /// A client of the admin endpoints, with its credentials loaded.
+#[derive(Clone, Debug)]
 pub(super) struct AdminClient {
     /// The addresses to query first.
     pub(super) admin: Vec<String>,
@@ -79,7 +90,7 @@ impl ControlArgs {
 
     /// Sends a command to a member.
     pub(super) async fn send_command(&self, member: &Value, command: &[&[u8]]) -> Result<(), Failure> {
-        send_command(member, command, &self.admins.access.load()?, self.admins.timeout).await
+        send_command(member, command, &self.admins.client()?.access, self.admins.timeout).await
     }
 }
 
@@ -93,11 +104,22 @@ enum QueryError {
 
 impl AdminArgs {
     /// Reads the files that the flags name.
-    pub(super) fn client(&self) -> Result<AdminClient, Failure> {
+    pub(super) fn client(&self) -> Result<&AdminClient, Failure> {
+        if let Some(client) = self.loaded.get() {
+            return Ok(client);
+        }
+        let config = self.config.as_deref().map(|file| node_config::load(Some(file), &[]));
+        let config = config.transpose().map_err(invalid_config)?;
+        let found = config.as_ref().map(Credentials::of).unwrap_or_default();
         let read = |file: &PathBuf| std::fs::read_to_string(file).with_context(|| file.display().to_string());
-        let token = self.token_file.as_ref().map(read).transpose().or_exit(Exit::Io)?;
+        let token = self.token_file.as_ref().or(found.token.as_ref()).map(read).transpose().or_exit(Exit::Io)?;
         let token = token.map(|token| token.trim_end().to_owned());
-        Ok(AdminClient { admin: self.admin.clone(), access: self.access.load()?, token, timeout: self.timeout })
+        let admin = match config {
+            Some(config) if self.admin.is_empty() => vec![config.admin_address()],
+            Some(_) | None => self.admin.clone(),
+        };
+        let client = AdminClient { admin, access: self.access.or(found).load()?, token, timeout: self.timeout };
+        Ok(self.loaded.get_or_init(|| Box::new(client)))
     }
 
     /// Fetches and merges the reports of all nodes, blocking until done.
@@ -196,8 +218,8 @@ fn no_report_error(failures: &[(&String, QueryError)], has_token: bool) -> Failu
                 anyhow::anyhow!("access denied: {details}; check that the token belongs to this cluster")
             }
             None => anyhow::anyhow!(
-                "access denied: {details}; pass the admin token with --token-file FILE, or log in as a user with the \
-                 admin right (--user or --tls-cert)"
+                "access denied: {details}; pass the admin token with --token-file FILE or a member's --config FILE, or \
+                 log in as a user with the admin right (--user or --tls-cert)"
             ),
         };
         return Failure { exit: Exit::Permission, error };

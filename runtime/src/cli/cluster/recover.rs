@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::query::{ControlArgs, POLL_INTERVAL};
 use super::replica_status::{str_field, u64_field};
 use super::report::{Report, can_recover};
+use super::waiting::{Waiting, render, unavailable_member};
 use crate::cli::console::{Console, Format};
 use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::units;
@@ -24,6 +25,9 @@ const MAJORITY_LOST_AFTER: Duration = Duration::from_secs(4);
 /// Use this when the configuration can no longer be changed because a majority of the voters will not return. First
 /// start the lost members, or their replacements, on empty data directories. Then name a surviving member: it becomes
 /// the only voter, admits every node that asks to join, and streams its data to them.
+///
+/// A member that has no replacement must be removed with `quorate cluster remove NAME --lost`, before or while this
+/// command runs. Its replicas then move to the survivors.
 ///
 /// Never do this while the other members may still be running somewhere: that would split the cluster in two.
 ///
@@ -54,6 +58,7 @@ impl Recover {
         let survivor = self.survivor(&report)?.clone();
         let (mut out_of_sync, mut last_progress) = (u64::MAX, Instant::now());
         let mut leader_last_seen = Some(started);
+        let mut waiting = Waiting::new(console, replica_count(&report), "replicas");
         let is_recovered = loop {
             // A node on an empty directory also shows as starting at first.
             if report
@@ -76,7 +81,13 @@ impl Recover {
             let is_not_ready = |member: &&Value| str_field(&member["node"], "state") != "ready";
             let not_ready: Vec<&Value> = report.members().iter().filter(is_not_ready).collect();
             let newcomers = report.value["newcomers"].as_array().into_iter().flatten();
-            for name in not_ready.iter().copied().chain(newcomers).map(|member| str_field(member, "name")) {
+            for name in not_ready
+                .iter()
+                .copied()
+                .filter(|member| member["lost"] != true)
+                .chain(newcomers)
+                .map(|member| str_field(member, "name"))
+            {
                 // Ignore errors: a node that has not asked to join yet will do so later, or is gone.
                 let _ = self.orders.send_command(&survivor, &[b"Q.ADMIT", name.as_bytes()]).await;
             }
@@ -84,6 +95,7 @@ impl Recover {
             if rebuilding != out_of_sync {
                 (out_of_sync, last_progress) = (rebuilding, Instant::now());
             }
+            waiting.update(rebuilding, unavailable_member(&report, None).filter(|_| rebuilding == 0));
             if not_ready.is_empty() && rebuilding == 0 {
                 break true;
             }
@@ -92,34 +104,48 @@ impl Recover {
             }
             if rebuilding > 0 && last_progress.elapsed() >= REBUILD_STALLED_AFTER {
                 // Everything available has been streamed, and no node has the rest. If the command fails, the next
-                // iteration retries it.
-                let _ = self.orders.send_command(&survivor, &[b"Q.RECOVER", b"COPIES"]).await;
+                // iteration retries it. If it succeeds, the moves that start next get their own time to stream.
+                if self.orders.send_command(&survivor, &[b"Q.RECOVER", b"COPIES"]).await.is_ok() {
+                    last_progress = Instant::now();
+                }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
             report = self.orders.report().await?;
         };
-        let output = self.render(console, is_recovered, out_of_sync, started.elapsed());
+        waiting.end();
+        let obstacle = unavailable_member(&report, None).filter(|_| !is_recovered);
+        let output = self.render(console, is_recovered, (out_of_sync, obstacle), started.elapsed());
         Ok((output, if is_recovered { Exit::Ok } else { Exit::Temporary }))
     }
 
-    fn render(&self, console: &Console, is_recovered: bool, out_of_sync: u64, took: Duration) -> String {
+    fn render(
+        &self,
+        console: &Console,
+        is_recovered: bool,
+        (out_of_sync, obstacle): (u64, Option<String>),
+        took: Duration,
+    ) -> String {
         match console.format {
             Format::Text => {
                 let headline = match is_recovered {
                     true => {
                         format!("RECOVERED  every replica has the data of {}; {}", self.name, format_duration(took))
                     }
+                    false if out_of_sync == 0 => {
+                        format!("NOT YET  some members are still not serving after {}", format_elapsed(self.within))
+                    }
                     false => format!(
                         "NOT YET  {out_of_sync} replicas are still not in sync after {}",
                         format_elapsed(self.within)
                     ),
                 };
-                format!("{}\n", console.color_verdict(&headline))
+                render(console, &headline, obstacle.as_deref())
             }
             Format::Json | Format::Jsonl => {
                 let took = took.as_micros() as u64;
                 let document = json!({
                     "schema": "quorate.recover/1", "by": self.name, "whole": is_recovered, "lacking": out_of_sync, "took_us": took,
+                    "blocked_by": obstacle,
                 });
                 format!("{document}\n")
             }
@@ -146,4 +172,9 @@ impl Recover {
             Failure { exit: Exit::Usage, error }
         })
     }
+}
+
+/// Returns the number of replicas that all members hold together.
+fn replica_count(report: &Report) -> u64 {
+    report.members().iter().map(|member| u64_field(member, "partitions")).sum()
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::query::{ControlArgs, POLL_INTERVAL};
 use super::replica_status::{str_field, u64_field};
 use super::report::Report;
+use super::waiting::{Waiting, obstacle, render};
 use crate::cli::console::{Console, Format};
 use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::units;
@@ -56,12 +57,12 @@ impl Remove {
         if self.lost {
             report = self.wait_until_down(report).await?;
         }
-        let mut progress = console.progress(all, "partitions");
+        let mut waiting = Waiting::new(console, all, "partitions");
         // A member that is already leaving can still be declared lost, so `--lost` is always sent once.
         let mut is_requested = false;
         let remaining = loop {
             let Some(remaining) = self.remaining_partitions(&report) else { break None };
-            progress.update(all.saturating_sub(remaining), String::new);
+            waiting.update(remaining, obstacle(&report, None));
             if started.elapsed() >= self.within {
                 break Some(remaining);
             }
@@ -72,7 +73,7 @@ impl Remove {
             tokio::time::sleep(POLL_INTERVAL).await;
             report = self.orders.report().await?;
         };
-        progress.end();
+        let obstacle = waiting.end().filter(|_| remaining.is_some());
         let name = &self.name;
         let output = match (console.format, remaining) {
             (Format::Text, None) => {
@@ -80,7 +81,7 @@ impl Remove {
                     "GONE  {name} is no longer a member and can be stopped; {}",
                     format_duration(started.elapsed())
                 );
-                format!("{}\n", console.color_verdict(&headline))
+                render(console, &headline, None)
             }
             (Format::Text, Some(0)) => {
                 let headline = format!(
@@ -88,18 +89,18 @@ impl Remove {
                     format_elapsed(self.within)
                 );
                 let advice = "It may hold hints for unreachable members. If it will not come back, use --lost";
-                format!("{}\n{advice}\n", console.color_verdict(&headline))
+                render(console, &headline, obstacle.as_deref().or(Some(advice)))
             }
             (Format::Text, Some(remaining)) => {
                 let headline =
                     format!("NOT YET  {name} still holds {remaining} partitions after {}", format_elapsed(self.within));
-                format!("{}\n", console.color_verdict(&headline))
+                render(console, &headline, obstacle.as_deref())
             }
             (Format::Json | Format::Jsonl, remaining) => {
                 let took = started.elapsed().as_micros() as u64;
                 let document = json!({
                     "schema": "quorate.remove/1", "member": name, "gone": remaining.is_none(), "partitions": remaining.unwrap_or(0),
-                    "took_us": took,
+                    "took_us": took, "blocked_by": obstacle,
                 });
                 format!("{document}\n")
             }

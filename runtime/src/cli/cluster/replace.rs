@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use super::query::{ControlArgs, POLL_INTERVAL};
 use super::replica_status::{str_field, u64_field};
-use super::report::Report;
+use super::report::{Report, voter_majority_warning};
+use super::waiting::{Waiting, obstacle, render};
 use crate::cli::console::{Console, Format};
 use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::units;
@@ -38,9 +39,12 @@ pub(crate) struct Replace {
 
 /// Admit a new node, and wait until it is a member
 ///
-/// Start the node first, with an empty data directory and `--join`; it then asks to be admitted. As a member it serves
-/// clients, and partitions move to it until it holds its share; `quorate cluster members` shows the progress. Exits
-/// with 0 when it is a member, and with 75 on timeout.
+/// Start the node first, with an empty data directory and the file from `quorate config join`; it then asks to be
+/// admitted. As a member it serves clients, and partitions move to it until it holds its share; `quorate cluster
+/// members` shows the progress.
+///
+/// Exits with 0 when it is a member, and with 75 on timeout. It is safe to run again. It never gives the place of a
+/// member to another node: that takes `quorate cluster replace`.
 #[derive(Args, Debug)]
 pub(crate) struct Add {
     #[command(flatten)]
@@ -79,37 +83,40 @@ impl Replace {
             let error = anyhow::anyhow!("no member is named {name:?}; the members are {}", names.join(", "));
             return Err(Failure { exit: Exit::Usage, error });
         }
-        self.place.run(console)
+        orders.execute(console, self.place.admit(console, true))
     }
 }
 
 impl Add {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
-        self.place.run(console)
+        self.place.orders.execute(console, self.place.admit(console, false))
     }
 }
 
 impl AdmitArgs {
-    fn run(&self, console: &Console) -> CommandResult {
-        self.orders.execute(console, self.admit(console))
-    }
-
-    async fn admit(&self, console: &Console) -> Result<(String, Exit), Failure> {
+    async fn admit(&self, console: &Console, may_replace: bool) -> Result<(String, Exit), Failure> {
         let started = Instant::now();
         let mut report = self.orders.report().await?;
+        let is_name_taken = !may_replace && !self.member(&report).is_null();
         let (mut last_admit_sent, mut is_rejoining): (Option<Instant>, _) = (None, false);
         let replica_count = u64_field(&report.value["partitions"], "all");
-        let mut progress = console.progress(replica_count, "replicas");
+        let mut waiting = Waiting::new(console, replica_count, "replicas");
         let stage = loop {
             let stage = self.stage(&report);
-            if let Stage::Rebuilding(remaining) = stage {
-                progress.update(replica_count.saturating_sub(remaining), String::new);
+            let member = self.member(&report);
+            // An earlier `add` may have admitted the node a moment ago, so give it time to start serving.
+            let is_overdue = started.elapsed() >= JOIN_REQUEST_WITHIN.min(self.within);
+            if is_name_taken && stage == Stage::NotAdmitted && is_overdue && !is_up(member) {
+                return Err(self.name_taken_error());
             }
+            let remaining = if let Stage::Rebuilding(remaining) = stage { remaining } else { replica_count };
+            waiting.update(remaining, self.obstacle(&report, stage));
             if stage == Stage::InSync || started.elapsed() >= self.within {
                 break stage;
             }
-            let member = self.member(&report);
-            if member["node"]["refused"] == true && !is_rejoining {
+            if !may_replace && !member.is_null() {
+                // It has been admitted. Another command would admit whichever node asks under this name next.
+            } else if member["node"]["refused"] == true && !is_rejoining {
                 is_rejoining = self.request_rejoin(console, &report, started).await?;
             } else if stage == Stage::NotAdmitted
                 && last_admit_sent.is_none_or(|last_admit_sent| last_admit_sent.elapsed() >= ADMIT_RETRY_INTERVAL)
@@ -131,9 +138,35 @@ impl AdmitArgs {
                 Err(failure) => return Err(failure),
             }
         };
-        progress.end();
-        let output = self.render(console, stage, started.elapsed());
+        let obstacle = waiting.end().filter(|_| stage != Stage::InSync);
+        if is_name_taken && stage == Stage::InSync {
+            console.note(format!("{} was a member already; nothing was changed", self.name));
+        }
+        if let Some(note) = self.member(&report)["note"].as_str() {
+            console.print_diagnostic("warning", format_args!("{} {note}", self.name));
+        }
+        let output = self.render(console, stage, obstacle, started.elapsed());
         Ok((output, if stage == Stage::InSync { Exit::Ok } else { Exit::Temporary }))
+    }
+
+    fn name_taken_error(&self) -> Failure {
+        let name = &self.name;
+        Failure::usage(format!(
+            "{name} is already the name of a member, which is not serving; nothing was changed. Give a new node \
+             another name. If that member has lost its data, or another machine is to take its place: quorate cluster \
+             replace {name}"
+        ))
+    }
+
+    fn obstacle(&self, report: &Report, stage: Stage) -> Option<String> {
+        let (name, member) = (&self.name, self.member(report));
+        match stage {
+            Stage::NotAdmitted => voter_majority_warning(report.members()).or_else(|| {
+                let is_down = !member.is_null() && member["state"] == "down";
+                is_down.then(|| format!("the members cannot reach {name} at {}", str_field(member, "peer")))
+            }),
+            Stage::Rebuilding(_) | Stage::InSync => obstacle(report, Some(name)),
+        }
     }
 
     /// Tells a refused member to set its data aside and rejoin, once the others see it as unavailable. Returns `false`
@@ -163,7 +196,7 @@ impl AdmitArgs {
         Err(Failure { exit: Exit::Temporary, error })
     }
 
-    fn render(&self, console: &Console, stage: Stage, took: Duration) -> String {
+    fn render(&self, console: &Console, stage: Stage, obstacle: Option<String>, took: Duration) -> String {
         let Self { name, within, .. } = self;
         let remaining = if let Stage::Rebuilding(remaining) = stage { remaining } else { 0 };
         match console.format {
@@ -182,12 +215,12 @@ impl AdmitArgs {
                         format!("NOT YET  {name} has not been admitted after {}", format_elapsed(*within))
                     }
                 };
-                format!("{}\n", console.color_verdict(&headline))
+                render(console, &headline, obstacle.as_deref())
             }
             Format::Json | Format::Jsonl => {
                 let document = json!({
                     "schema": "quorate.replace/1", "member": name, "has_its_place": stage != Stage::NotAdmitted, "refilling": remaining,
-                    "took_us": took.as_micros() as u64,
+                    "took_us": took.as_micros() as u64, "blocked_by": obstacle,
                 });
                 format!("{document}\n")
             }
@@ -200,11 +233,19 @@ impl AdmitArgs {
     }
 
     fn stage(&self, report: &Report) -> Stage {
-        let node = &self.member(report)["node"];
-        match (str_field(node, "state"), u64_field(node, "refilling")) {
-            ("ready", 0) => Stage::InSync,
-            ("ready", remaining) => Stage::Rebuilding(remaining),
-            _ => Stage::NotAdmitted,
+        let member = self.member(report);
+        let remaining = match &member["node"] {
+            // The node's admin port is unreachable or denies access, so rely on what another member knows. A node that
+            // has lost its data also looks up, but only until it sends its join request.
+            Value::Null if is_up(member) && u64_field(member, "for_us") >= JOIN_REQUEST_WITHIN.as_micros() as u64 => {
+                member["rebuilding"].as_u64()
+            }
+            node => (node["state"] == "ready").then(|| u64_field(node, "refilling")),
+        };
+        match remaining {
+            Some(0) => Stage::InSync,
+            Some(remaining) => Stage::Rebuilding(remaining),
+            None => Stage::NotAdmitted,
         }
     }
 
@@ -224,4 +265,9 @@ impl AdmitArgs {
             || Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no other member is reachable") };
         results.into_iter().next().unwrap_or_else(|| Err(no_member_error()))
     }
+}
+
+/// Returns whether the other members reach a member, and it does not itself report that it is not serving.
+fn is_up(member: &Value) -> bool {
+    member["state"] == "up" && member["node"]["state"] != "blank"
 }

@@ -154,11 +154,12 @@ pub(super) fn text(report: &Report, console: &Console) -> String {
     for member in report.members() {
         let lists = ["troubles", "notes"].map(|field| member["node"][field].as_array());
         let problems = lists.into_iter().flatten().flatten().filter_map(Value::as_str);
+        let problems = problems.chain(member["note"].as_str());
         lines.extend(problems.map(|problem| format!("{}  {problem}", str_field(member, "name"))));
     }
     lines.extend(settings::differences(report.members()));
     lines.extend(report.members().iter().filter_map(advice));
-    lines.extend(voter_majority_warning(report.members()));
+    lines.extend(voter_majority_warning(report.members()).or_else(|| data_loss_warning(report)));
     lines.extend(value["newcomers"].as_array().into_iter().flatten().map(|request| {
         let (name, peer) = (str_field(request, "name"), str_field(request, "peer"));
         format!("{name} at {peer} is waiting to be admitted: quorate cluster add {name}")
@@ -185,6 +186,7 @@ fn advice(member: &Value) -> Option<String> {
     let name = str_field(member, "name");
     match (str_field(member, "state"), member["node"].is_object()) {
         ("up", true) => None,
+        _ if member["lost"] == true => Some(format!("{name} is being removed as lost")),
         // It has disconnected from its peers, and its own report gives the reason.
         _ if member["node"]["refused"] == true => None,
         ("up", false) => Some(match str_field(member, "admin") {
@@ -197,12 +199,16 @@ fn advice(member: &Value) -> Option<String> {
         (_, true) => {
             Some(format!("{name} is running, but the other members cannot reach it: check the network between them"))
         }
+        (_, false) if member["leaving"] == true => Some(format!(
+            "{name} is being removed, but is down: restart it, or if it will not come back: quorate cluster remove \
+             {name} --lost"
+        )),
         (_, false) => Some(format!("{name} is still a member: restart it with the same data directory")),
     }
 }
 
 /// Returns a warning if no majority of the voters is available, so that the membership cannot be changed.
-fn voter_majority_warning(members: &[Value]) -> Option<String> {
+pub(super) fn voter_majority_warning(members: &[Value]) -> Option<String> {
     let voters = || members.iter().filter(|member| member["votes"] == true);
     let is_available = |voter: &Value| voter["state"] == "up" && voter["node"]["state"] != "blank";
     let (available, unavailable): (Vec<&Value>, Vec<&Value>) = voters().partition(|voter| is_available(voter));
@@ -213,6 +219,19 @@ fn voter_majority_warning(members: &[Value]) -> Option<String> {
         let (unavailable, advice) = (names(&unavailable), "if they are permanently lost: quorate cluster recover");
         let survivor_name = survivor.map_or("NAME", |voter| str_field(voter, "name"));
         format!("members cannot be added, replaced or removed: too many voters are unavailable ({unavailable}); {advice} {survivor_name}")
+    })
+}
+
+/// Returns a warning if partitions lack a quorum only because of members that were declared lost.
+pub(super) fn data_loss_warning(report: &Report) -> Option<String> {
+    let (lost, others): (Vec<&Value>, Vec<&Value>) = report.members().iter().partition(|member| member["lost"] == true);
+    let has_no_quorum = u64_field(&report.value["partitions"], "lost") > 0;
+    (has_no_quorum && !lost.is_empty() && others.iter().all(|member| member["state"] == "up")).then(|| {
+        let survivor = others.iter().find(|member| can_recover(member)).map_or("NAME", |it| str_field(it, "name"));
+        format!(
+            "some partitions had most of their replicas on lost members; if they stay without a quorum, continue with \
+             the data that is left: quorate cluster recover {survivor}"
+        )
     })
 }
 

@@ -1,9 +1,10 @@
-//! `quorate config new`: generates the configuration files for a new cluster.
+//! `quorate config`, and its subcommand `new`, which generates the configuration files for a new cluster.
 
+mod join;
+mod member;
 mod tls;
 
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
@@ -14,6 +15,7 @@ use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::Files;
 use crate::cli::new_file::{self, PRIVATE, PUBLIC, refuse_existing};
+use member::Member;
 use tls::{Certificate, Certificates};
 
 /// Generate configuration files
@@ -26,6 +28,7 @@ pub(crate) struct Config {
 #[derive(Subcommand, Debug)]
 enum Action {
     New(New),
+    Join(join::Join),
 }
 
 /// Write a ready-to-run configuration file for each member of a new cluster
@@ -54,13 +57,6 @@ struct New {
     force: bool,
 }
 
-/// A member on the command line: `n1=10.0.0.1`, or only an address.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Member {
-    name: Option<String>,
-    host: String,
-}
-
 /// A file that all members share. An existing one is kept, because it may be in use.
 struct SharedFile {
     path: PathBuf,
@@ -70,29 +66,11 @@ struct SharedFile {
     is_new: bool,
 }
 
-impl FromStr for Member {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (name, host) = text.split_once('=').map_or((None, text), |(name, host)| (Some(name.to_owned()), host));
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        if host.is_empty() || name.as_ref().is_some_and(String::is_empty) {
-            return Err("expected a name and an address, such as n1=10.0.0.1".to_owned());
-        }
-        // A colon is allowed only as part of an IPv6 address.
-        if bare.contains(':') && bare.parse::<std::net::Ipv6Addr>().is_err() {
-            return Err(
-                "give the address without a port; ports are set in the generated files and can be changed there"
-                    .to_owned(),
-            );
-        }
-        Ok(Member { name, host: bare.to_owned() })
-    }
-}
-
 impl Config {
     pub(crate) fn run(self, console: &Console) -> CommandResult {
         match self.action {
             Action::New(new) => new.run(console),
+            Action::Join(join) => join.run(console),
         }
     }
 }
@@ -125,7 +103,7 @@ impl New {
             certificates.write(self.force)?;
         }
         for (at, path) in configs.iter().enumerate() {
-            new_file::write(path, &cluster.file(at), PUBLIC, self.force)?;
+            new_file::write(path, cluster.file(at), PUBLIC, self.force)?;
         }
         let text = match console.format {
             Format::Text => self.describe_output(&cluster, &shared, certificates.as_ref()),
@@ -288,27 +266,4 @@ fn new_secret() -> anyhow::Result<String> {
     getrandom::fill(&mut random_bytes).context("cannot get random numbers from the operating system")?;
     let secret = random_bytes.map(|byte| char::from(SECRET_ALPHABET[usize::from(byte) % SECRET_ALPHABET.len()]));
     Ok(secret.into_iter().chain(['\n']).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn member_parses_with_optional_name() {
-        let member = |name: Option<&str>, host: &str| Member { name: name.map(str::to_owned), host: host.to_owned() };
-        for (text, expected) in [
-            ("n1=10.0.0.1", Some(member(Some("n1"), "10.0.0.1"))),
-            ("10.0.0.1", Some(member(None, "10.0.0.1"))),
-            ("db=db1.example.com", Some(member(Some("db"), "db1.example.com"))),
-            ("n3=[fe80::3]", Some(member(Some("n3"), "fe80::3"))),
-            ("n3=fe80::3", Some(member(Some("n3"), "fe80::3"))),
-            ("n1=10.0.0.1:6379", None),
-            ("n1=", None),
-            ("=10.0.0.1", None),
-            ("", None),
-        ] {
-            assert_eq!(text.parse::<Member>().ok(), expected, "{text}");
-        }
-    }
 }

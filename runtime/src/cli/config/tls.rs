@@ -7,9 +7,7 @@ use quorate_server::tls::{Authority, Identity, Issued, Role};
 
 use crate::cli::cert::{CA_DAYS, CertificateFiles, HOLDER_DAYS, days};
 use crate::cli::exit::{Exit, Failure, OrExit};
-
-/// The user that gets a certificate and the admin right.
-const ADMIN: &str = "admin";
+use crate::cli::node_config::ADMIN;
 
 /// A certificate of the new cluster.
 pub(super) struct Certificate {
@@ -39,10 +37,7 @@ impl Certificates {
         if ca.issued.is_none() && admin.files.paths().iter().all(|path| path.exists()) {
             admin.issued = None;
         }
-        let nodes = cluster.members().map(|(member, host)| {
-            let local = ["localhost", "127.0.0.1"].into_iter().filter(|local| *local != host);
-            issue(Role::Node, member, &std::iter::once(host).chain(local).map(str::to_owned).collect::<Vec<_>>())
-        });
+        let nodes = cluster.members().map(|(member, host)| issue(Role::Node, member, &certificate_hosts(host)));
         Ok(Self { ca, admin, nodes: nodes.collect::<Result<_, _>>()? })
     }
 
@@ -60,6 +55,12 @@ impl Certificates {
             issued.as_ref().map_or(Ok(()), |issued| files.write(issued, is_forced))
         })
     }
+}
+
+/// Returns the names for the certificate of a node at `host`, which must also work on the node's own machine.
+pub(super) fn certificate_hosts(host: &str) -> Vec<String> {
+    let local = ["localhost", "127.0.0.1"].into_iter().filter(|local| *local != host);
+    std::iter::once(host).chain(local).map(str::to_owned).collect()
 }
 
 fn load_or_create_ca(dir: &Path, name: &str) -> Result<(Certificate, Authority), Failure> {

@@ -1,0 +1,90 @@
+//! Tests of what can go wrong when a node joins: a taken name, a wrong region or address, and an unreachable admin port.
+
+use std::collections::BTreeMap;
+use std::net::TcpStream;
+
+use crate::harness::{ProcessCluster, wait_until};
+
+/// Starts the node `name` with the data directory `<name>.new`, on new ports. Returns its index.
+fn start(machines: &mut ProcessCluster, name: &str, settings: &[&str]) -> usize {
+    let own = [
+        format!("node.id={name}"),
+        format!("node.data_dir={name}.new"),
+        format!("cluster.seeds={}", machines.peer_address(0)),
+    ];
+    let settings = own.iter().map(String::as_str).chain(settings.iter().copied());
+    machines.start_on_free_ports(
+        &format!("{name}.new"),
+        &settings.flat_map(|setting| ["--set", setting]).collect::<Vec<_>>(),
+    )
+}
+
+fn add(machines: &ProcessCluster, name: &str) -> String {
+    machines.wait_for_status("the node asks to join", |_, output| output.contains(&format!("cluster add {name}")));
+    let (code, output) = machines.run_cluster_command(0, &format!("add {name} --within 60s"));
+    assert_eq!(code, 0, "{output}");
+    output
+}
+
+#[test]
+fn add_never_gives_away_the_place_of_a_member() {
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
+    let (code, output) = machines.run_cluster_command(0, "add n3");
+    assert!(code == 0 && output.contains("n3 was a member already; nothing was changed"), "{output}");
+    machines.kill(2);
+    let namesake = start(&mut machines, "n3", &[]);
+    wait_until("the namesake asks to join", || machines.log("n1").contains("asks to replace member n3"));
+    let (code, output) = machines.run_cluster_command(0, "add n3");
+    assert!(code == 2 && output.contains("quorate cluster replace n3"), "{output}");
+    machines.kill(namesake);
+    machines.serve_with(2, "n3", &[]);
+    machines.wait_for_status("the member is back", |_, output| output.starts_with("OK"));
+}
+
+#[test]
+fn add_finishes_without_the_admin_port_and_slot_masters_are_balanced() {
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
+    let fourth = start(&mut machines, "n4", &["admin.enabled=false"]);
+    assert!(add(&machines, "n4").starts_with("WHOLE"));
+    let masters = |at: usize| -> BTreeMap<String, u32> {
+        let nodes = machines.send_command(at, "CLUSTER NODES");
+        let slots = |range: &str| {
+            range.split_once('-').map(|(first, last)| last.parse::<u32>().unwrap() + 1 - first.parse::<u32>().unwrap())
+        };
+        let lines = nodes.lines().filter_map(|line| line.split_once(" connected"));
+        let address = |start: &str| start.split(' ').find(|word| word.contains('@')).unwrap().to_owned();
+        lines.map(|(start, ranges)| (address(start), ranges.split_whitespace().filter_map(slots).sum())).collect()
+    };
+    let has_its_share = || machines.http_get(0, "/v1/ring").matches("\"n4\"").count() >= 12;
+    wait_until("n4 holds its share", has_its_share);
+    wait_until("each member is master of a quarter of the slots", || {
+        [0, fourth].into_iter().all(|at| masters(at).into_values().eq([4_096; 4]))
+    });
+}
+
+#[test]
+fn changed_address_or_region_of_a_joined_member_is_named() {
+    let pin_to_region = |file: String| {
+        let keyspaces = file.find("\n[[keyspace]]").unwrap();
+        file[..keyspaces].replace("partitions = 256", "partitions = 16")
+            + "\n[[keyspace]]\nprefix = ''\nregions = { default = 3 }\n"
+    };
+    let mut machines = ProcessCluster::start_with(&["n1", "n2", "n3"], pin_to_region);
+    let fourth = start(&mut machines, "n4", &["node.region=Default"]);
+    let output = add(&machines, "n4");
+    assert!(output.contains("warning: n4 holds no data, because its region is \"Default\""), "{output}");
+    assert!(machines.status().1.contains("\nn4  holds no data"));
+    assert!(!machines.http_get(fourth, "/readyz").contains("not serving"));
+
+    let known_at = machines.peer_address_of("n4");
+    machines.signal(fourth, "TERM");
+    wait_until("n4 has stopped", || TcpStream::connect(&machines.admins[fourth]).is_err());
+    machines.kill(fourth);
+    let moved = start(&mut machines, "n4", &["node.region=default"]);
+    wait_until("the node names both differences", || {
+        TcpStream::connect(&machines.admins[moved]).is_ok() && {
+            let page = machines.http_get(moved, "/readyz");
+            page.contains(&format!("at the peer address {known_at},")) && page.contains("with the region \"Default\"")
+        }
+    });
+}
