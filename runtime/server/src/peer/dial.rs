@@ -81,7 +81,7 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
                 last_reason.clear();
                 serve_and_renew(&*host, (peer, &address), connect_timeout, dialed).await;
             }
-            // A member that is still one is refused for dialing out of turn, which says nothing about the link.
+            // A node that has not been removed is refused for dialing a lower id, which says nothing about the link.
             Err(error) if is_lower && host.peers(|peers| peers.names().applicant.is_empty()) => {
                 debug!(peer = %peer, address, "cannot connect: {error}");
             }
