@@ -68,7 +68,7 @@ fn add_remove_and_replace_preserve_every_key() {
     let cluster = |args: &[&str]| quorate(&folder, &[&["cluster"], args, &["--admin", &admin]].concat());
 
     let (code, output) = cluster(&["add", "n4", "--within", "1s"]);
-    assert!(code != 0, "adding a node that has not requested to join must fail: {output}");
+    assert!(code == 75 && output.contains("no node named n4 asks to join"), "{output}");
     let fourth = machines.join("n4", &seed);
     let output =
         machines.wait_for_status("n4 has requested to join", |_, output| output.contains("quorate cluster add n4"));

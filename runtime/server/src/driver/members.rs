@@ -40,7 +40,10 @@ impl Driver {
     }
 
     pub(super) fn set_members(&mut self, members: Vec<MemberView>) {
-        self.peers.set_members(members.iter().map(|member| (member.id, member.peer.as_str())));
+        // A request may be that of another node, which was offered the same id as the one that is now a member.
+        for disconnected in self.peers.set_members(members.iter().map(|member| (member.id, member.peer.as_str()))) {
+            self.cluster.clear_join_request(disconnected);
+        }
         self.peers.set_member_names(members.iter().map(|member| (member.id, member.name.clone())).collect());
         if let Some(state) = self.node.cluster() {
             let rows = state.rows().all().filter_map(|row| match row {

@@ -19,6 +19,8 @@ use crate::cli::units;
 const ADMIT_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after its start within which an unadmitted node sends its join request.
 const JOIN_REQUEST_WITHIN: Duration = Duration::from_secs(5);
+/// The same for a new node, which may first have to restart because another one took its id.
+const NEW_NODE_ASKS_WITHIN: Duration = Duration::from_secs(30);
 
 /// Readmit a member that lost its data, and wait until its replicas are rebuilt
 ///
@@ -121,12 +123,12 @@ impl AdmitArgs {
             } else if stage == Stage::NotAdmitted
                 && last_admit_sent.is_none_or(|last_admit_sent| last_admit_sent.elapsed() >= ADMIT_RETRY_INTERVAL)
             {
-                let will_ask =
-                    is_rejoining || member["node"]["state"] == "starting" || started.elapsed() < JOIN_REQUEST_WITHIN;
+                let asks_within = if may_replace { JOIN_REQUEST_WITHIN } else { NEW_NODE_ASKS_WITHIN };
+                let will_ask = is_rejoining || member["node"]["state"] == "starting" || started.elapsed() < asks_within;
                 match self.send_admit(&report).await {
                     Ok(()) => last_admit_sent = Some(Instant::now()),
                     // The node may not have asked yet, or an earlier command may already have admitted it.
-                    Err(_) if will_ask || last_admit_sent.is_some() => {}
+                    Err(failure) if failure.exit != Exit::Permission && (will_ask || last_admit_sent.is_some()) => {}
                     Err(failure) => return Err(failure),
                 }
             }
@@ -162,7 +164,11 @@ impl AdmitArgs {
         let (name, member) = (&self.name, self.member(report));
         match stage {
             Stage::NotAdmitted => voter_majority_warning(report.members()).or_else(|| {
-                let is_down = !member.is_null() && member["state"] == "down";
+                let mut newcomers = report.value["newcomers"].as_array().into_iter().flatten();
+                if member.is_null() && newcomers.all(|newcomer| newcomer["name"] != **name) {
+                    return Some(format!("no node named {name} asks to join; check that it runs, and read its log"));
+                }
+                let is_down = member["state"] == "down";
                 is_down.then(|| format!("the members cannot reach {name} at {}", str_field(member, "peer")))
             }),
             Stage::Rebuilding(_) | Stage::InSync => obstacle(report, Some(name)),
