@@ -45,6 +45,21 @@ fn removal_of_a_dead_member_names_the_obstacle_and_the_member_learns_on_its_retu
 }
 
 #[test]
+fn members_that_were_removed_together_learn_of_it_although_they_reach_each_other() {
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3", "n4", "n5"]);
+    for (at, name) in [(3, "n4"), (4, "n5")] {
+        machines.kill(at);
+        machines.wait_for_status("the member is down", |_, output| output.contains(&format!("{name} down")));
+        let (code, output) = machines.run_cluster_command(0, &format!("remove {name} --lost --within 60s"));
+        assert_eq!(code, 0, "{output}");
+    }
+    machines.serve_with(3, "n4", &[]);
+    machines.serve_with(4, "n5", &[]);
+    wait_until_it_knows(&machines, 3);
+    wait_until_it_knows(&machines, 4);
+}
+
+#[test]
 fn cluster_shrinks_to_its_survivors_by_following_the_advice() {
     let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3", "n4", "n5"]);
     let folder = machines.folder.path().to_owned();

@@ -23,6 +23,7 @@ impl Driver {
             }
             self.feed(Input::PeerLost { peer });
         }
+        self.peers.set_leaving(self.cluster.view().is_leaving(self.peers.me()));
         self.peers.review_connections();
         self.cluster.metrics.set_peer_auth(self.peers.authentication_problems(), self.peers.authentication_notes());
         self.cluster.set_peers(self.peers.link_stats());

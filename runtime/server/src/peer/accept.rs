@@ -33,7 +33,7 @@ enum Accepted {
     Peer(NodeId, Box<Established>),
     /// The other side only requested the member list.
     Invited,
-    /// The TLS handshake failed, which has been reported.
+    /// The connection was refused, and that needs no further report.
     Nothing,
 }
 
@@ -109,11 +109,15 @@ async fn handshake<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Accepted,
     handshake.send_hello(own_hello, &own_names).await?;
     let peer = (!hello.is_anonymous()).then_some(hello.from);
     let refusal = host.peers(|peers| check_hello(peers, &greeting)).err();
-    let connection = handshake
-        .finish(&greeting, refusal, |credentials| {
-            host.peers(|peers| peers.check_credentials(credentials, peer, &names.node))
-        })
-        .await?;
+    // A member that suspects its removal dials out of turn, which shows a fault only if this node cannot dial it.
+    // Release 0.1.0 never does so.
+    let is_harmless = !greeting.is_from_old_release()
+        && host.peers(|peers| is_out_of_turn(peers, &greeting) && !peers.is_out_of_reach(hello.from));
+    let check = |credentials: &_| host.peers(|peers| peers.check_credentials(credentials, peer, &names.node));
+    let connection = match handshake.finish(&greeting, refusal, check).await {
+        Err(_) if is_harmless => return Ok(Accepted::Nothing),
+        finished => finished?,
+    };
     let Some(peer) = peer else {
         let invitation = host.peers(|peers| addressed_to(&names.node, peers.invitation(), &peers.newcomers()));
         connection.stream.write_all(&invitation).await?;
@@ -128,7 +132,8 @@ async fn handshake<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Accepted,
 }
 
 /// Returns the reason for refusing a hello, whoever has sent it.
-fn check_hello(peers: &Peers, Greeting { hello, names, .. }: &Greeting) -> Result<(), String> {
+fn check_hello(peers: &Peers, greeting: &Greeting) -> Result<(), String> {
+    let Greeting { hello, names, .. } = greeting;
     let rejected = |error| format!("rejected {names}: {error}");
     if is_invitation_request(hello, peers.bootstrap()).map_err(rejected)? {
         return Ok(());
@@ -139,11 +144,17 @@ fn check_hello(peers: &Peers, Greeting { hello, names, .. }: &Greeting) -> Resul
         peer if is_joining && peers.is_connected(peer) => {
             Err(format!("{names} asks to replace {peer}, which is still connected"))
         }
-        peer if peer > peers.me() && !is_joining && peers.is_known_member(peer) => Err(format!(
+        peer if is_out_of_turn(peers, greeting) => Err(format!(
             "{names} connected as {peer}, but {peer} must not dial this node: the member with the lower id dials, and \
              this node knows {peer} at {}",
             peers.address(peer).unwrap_or_default()
         )),
         _ => Ok(()),
     }
+}
+
+/// Returns whether the hello comes from a member of this cluster that should wait to be dialed.
+fn is_out_of_turn(peers: &Peers, Greeting { hello, names, .. }: &Greeting) -> bool {
+    let sender = hello.accept(peers.bootstrap(), peers.me(), |id| peers.is_known_member(id), None);
+    names.applicant.is_empty() && sender.is_ok_and(|sender| sender > peers.me())
 }

@@ -110,6 +110,12 @@ pub(super) struct Handshake {
     deadline: Instant,
 }
 
+impl Greeting {
+    pub(super) fn is_from_old_release(&self) -> bool {
+        self.offer.is_none()
+    }
+}
+
 impl Handshake {
     pub(super) fn new(side: Side, security: Arc<Security>, (socket, remote): (Socket, Remote)) -> Self {
         let credentials = PeerCredentials {

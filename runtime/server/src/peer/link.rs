@@ -35,8 +35,8 @@ use super::{Outbox, PeerCounters};
 use crate::security::Security;
 use crate::stream::Stream;
 
-/// Heartbeat intervals without any connection after which a node also dials the members that should dial it.
-const CUT_OFF_AFTER: u8 = 2;
+/// Heartbeat intervals without a connection after which a peer is not merely reconnecting.
+const OUT_OF_REACH_AFTER: u8 = 2;
 
 /// The callbacks that peer connections need from the node's host.
 pub trait PeerHost: 'static {
@@ -64,6 +64,8 @@ pub struct Peers {
     member_names: BTreeMap<NodeId, String>,
     /// The nodes that were removed. They may connect, so that they can read of their removal.
     former_members: BTreeSet<NodeId>,
+    /// Whether this node is being removed.
+    is_leaving: bool,
     outbox_bytes_max: usize,
     links: BTreeMap<NodeId, Link>,
     /// Peers with newly queued output.
@@ -140,6 +142,7 @@ impl Peers {
             security: AssertUnwindSafe(Security::with_password(None)),
             member_names: BTreeMap::new(),
             former_members: BTreeSet::new(),
+            is_leaving: false,
             outbox_bytes_max,
             links: BTreeMap::new(),
             dirty: Vec::new(),
@@ -226,6 +229,10 @@ impl Peers {
         self.former_members = former_members;
     }
 
+    pub(crate) fn set_leaving(&mut self, is_leaving: bool) {
+        self.is_leaving = is_leaving;
+    }
+
     pub(super) fn is_former_member(&self, peer: NodeId) -> bool {
         self.former_members.contains(&peer)
     }
@@ -278,11 +285,19 @@ impl Peers {
     }
 
     /// Returns whether to dial a peer with a lower id, which normally dials this node. No member dials a node that
-    /// awaits admission or was removed, and a removed node can tell only that it has no connection at all.
+    /// awaits admission or was removed. A node suspects the latter if it is leaving or reaches no majority.
     pub(super) fn should_dial_lower(&self, peer: NodeId) -> bool {
-        let is_cut_off = |link: &Link| link.disconnected_ticks >= CUT_OFF_AFTER && link.refusal.is_none();
-        self.links.get(&peer).is_some_and(|link| link.connection.is_none())
-            && (!self.names.applicant.is_empty() || self.links.values().all(is_cut_off))
+        let Some(link) = self.links.get(&peer).filter(|link| link.connection.is_none()) else { return false };
+        let members = || self.links.values().filter(|link| !link.is_non_member);
+        let has_majority =
+            || 2 * (members().filter(|link| link.connection.is_some()).count() + 1) > members().count() + 1;
+        !self.names.applicant.is_empty()
+            || self.is_out_of_reach(peer) && link.refusal.is_none() && (self.is_leaving || !has_majority())
+    }
+
+    /// Returns whether `peer` has been disconnected for longer than a reconnection takes.
+    pub(super) fn is_out_of_reach(&self, peer: NodeId) -> bool {
+        self.links.get(&peer).is_some_and(|link| link.disconnected_ticks >= OUT_OF_REACH_AFTER)
     }
 
     /// Returns the address of a peer.
