@@ -71,10 +71,10 @@ fn ports(Sections { listen, .. }: &Sections) -> [(&'static str, &str, &str); 3] 
 
 /// Returns the peer, client and admin addresses that a node without a `[[member]]` entry advertises.
 pub(super) fn advertised(sections: &Sections) -> [String; 3] {
-    let ports = ports(sections);
-    let peer = if ports[0].2.is_empty() { ports[0].1 } else { ports[0].2 };
+    let listen = &sections.listen;
+    let peer = if listen.advertise_peer.is_empty() { &listen.peer } else { &listen.advertise_peer };
     let peer_host = peer.rsplit_once(':').map(|(host, _)| host);
-    ports.map(|(_, listening, configured)| match (split_address(listening), peer_host) {
+    ports(sections).map(|(_, listening, configured)| match (split_address(listening), peer_host) {
         _ if !configured.is_empty() => configured.to_owned(),
         (Some((host, port)), Some(peer_host)) if is_unspecified(&host) => format!("{peer_host}:{port}"),
         _ => listening.to_owned(),

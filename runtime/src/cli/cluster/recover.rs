@@ -81,13 +81,7 @@ impl Recover {
             let is_not_ready = |member: &&Value| str_field(&member["node"], "state") != "ready";
             let not_ready: Vec<&Value> = report.members().iter().filter(is_not_ready).collect();
             let newcomers = report.value["newcomers"].as_array().into_iter().flatten();
-            for name in not_ready
-                .iter()
-                .copied()
-                .filter(|member| member["lost"] != true)
-                .chain(newcomers)
-                .map(|member| str_field(member, "name"))
-            {
+            for name in not_ready.iter().copied().chain(newcomers).map(|member| str_field(member, "name")) {
                 // Ignore errors: a node that has not asked to join yet will do so later, or is gone.
                 let _ = self.orders.send_command(&survivor, &[b"Q.ADMIT", name.as_bytes()]).await;
             }

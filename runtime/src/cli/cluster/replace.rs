@@ -117,7 +117,7 @@ impl AdmitArgs {
                 break stage;
             }
             if !may_replace && !member.is_null() {
-                // It has been admitted. Another command would admit whichever node asks under this name next.
+                // It has been admitted. Another `Q.ADMIT` would admit whichever node asks under this name next.
             } else if member["node"]["refused"] == true && !is_rejoining {
                 is_rejoining = self.request_rejoin(console, &report, started).await?;
             } else if stage == Stage::NotAdmitted
