@@ -32,6 +32,8 @@ use crate::alarms::{AlarmKind, Alarms};
 use crate::atomic_file::sync_parent_dir;
 use crate::last_segment::LastSegmentMarker;
 
+/// The entry in a log directory that keeps release 0.1.0 from opening it. The module `marker` creates it.
+pub(crate) const VERSION_GUARD: &str = "cluster-version-2.new";
 /// Chunks up to this length are gathered in one buffer before they are written.
 const GATHER_BYTES_MAX: usize = 2_048;
 /// Chunk size for zero-filling a segment. Each chunk is synced separately, because log writes stall while the disk is
@@ -254,7 +256,7 @@ impl FileDisk {
         let lock = DirectoryLock::acquire(path)?;
         for entry in fs::read_dir(path).map_err(|error| io_error("list", error))? {
             let entry = entry.map_err(|error| io_error("list", error))?.path();
-            if entry.extension().is_some_and(|extension| extension == "new") {
+            if entry.extension().is_some_and(|extension| extension == "new") && !entry.ends_with(VERSION_GUARD) {
                 fs::remove_file(&entry).map_err(|error| io_error("clean up", error))?;
             }
         }

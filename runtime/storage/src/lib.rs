@@ -19,7 +19,7 @@
 //! | `fault`            | classifies the errors and panics of `lsm-tree`                             |
 //! | `alarms`           | active storage alarms, for logs, health checks and metrics                 |
 //! | `reserve`          | free space, and the space reserved for a full disk                         |
-//! | `marker`           | the file that names the formats of a data directory                        |
+//! | `marker`           | the formats and the disk version of a data directory                       |
 //! | `format_1`         | the records, facts and files of release 303aaef                            |
 //! | `migration`        | crash-safe migration from format 1 to the current formats                  |
 //! | `inspect`          | examines a data directory without changing it                              |

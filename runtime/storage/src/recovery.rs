@@ -22,7 +22,8 @@ use std::io;
 use std::path::Path;
 
 use quorate_console::{error, warn};
-use quorate_core::io::storage_op::{Fact, StoreError};
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::storage_op::{DurableState, Fact, StoreError};
 use quorate_core::storage::store::{OpenError, Opened, Store, Tree};
 use quorate_core::storage::wal::{self, Disk, DiskError};
 use xxhash_rust::xxh3::xxh3_128;
@@ -304,13 +305,14 @@ fn check_tables(folder: &Path, backup: Option<&MetadataBackup>) -> Result<(), Fa
     Ok(())
 }
 
-/// Returns whether every keyspace has more than one replica.
+/// Returns whether every partition of every keyspace has more than one replica.
 fn is_fully_replicated(backup: &MetadataBackup) -> bool {
-    let identity = backup.own.iter().find_map(|(_, value)| match Fact::decode(value) {
-        Some(Fact::Identity(identity)) => Some(identity),
-        _ => None,
-    });
-    identity.is_some_and(|identity| identity.founding.keyspaces().iter().all(|keyspace| keyspace.n > 1))
+    let mut facts = DurableState::default();
+    // The backup also holds lost ranges, whose bytes may happen to decode.
+    let stored =
+        backup.own.iter().filter_map(|(name, value)| Fact::decode(value).filter(|fact| fact.row().encode() == name));
+    stored.for_each(|fact| facts.learn(fact));
+    facts.identity.is_some_and(|identity| ClusterState::recover(identity.founding, facts.cluster).replicas_min() > 1)
 }
 
 /// Checks the parts of a tree that the library trusts when it opens it.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::future::poll_fn;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -32,6 +32,7 @@ use super::replica_requests::ReplicaRequestTracker;
 use super::scans::Listings;
 use super::service_calls::ServiceCalls;
 use super::stalls::StallMonitor;
+use super::upgrade::Upgrade;
 use super::{Driver, LoopProgress, NodeFigures};
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerHost, Peers};
@@ -88,7 +89,7 @@ impl Host {
         let SessionLimits { batch_max, all_bytes_max, .. } = endpoint.limits.get();
         service.set_limits(batch_max, all_bytes_max);
         let clock = Clock::start();
-        let driver = Driver {
+        let mut driver = Driver {
             clock,
             now: clock.now(),
             in_iteration: false,
@@ -118,11 +119,21 @@ impl Host {
             should_transfer_leadership: false,
             replace_after: Duration::ZERO,
             lease_mismatches: Vec::new(),
+            upgrade: Upgrade::default(),
             notice_logger: NoticeLogger::default(),
             stalls: StallMonitor::default(),
             loop_progress: Arc::default(),
         };
+        if let Some(state) = driver.node.cluster() {
+            driver.cluster.set_state(state.clone());
+        }
+        driver.publish_versions();
         Rc::new(Self { driver: RefCell::new(driver), wakeup, service, lingering: Cell::new(0) })
+    }
+
+    /// Sets the directory that records the disk version.
+    pub(crate) fn set_data_dir(&self, data_dir: Option<PathBuf>) {
+        self.driver.borrow_mut().upgrade.data_dir = data_dir;
     }
 
     /// Starts recording all inputs of the node. Must be called before the first input.
@@ -312,7 +323,7 @@ impl PeerHost for Host {
     fn lost(&self, peer: NodeId) {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
-        driver.cluster.clear_join_request(peer);
+        driver.cluster.on_disconnected(peer);
         driver.cluster.set_peers(driver.peers.link_stats());
         driver.feed(Input::PeerLost { peer });
     }
@@ -321,6 +332,7 @@ impl PeerHost for Host {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
         driver.cluster.set_peers(driver.peers.link_stats());
+        driver.cluster.set_supported_version(peer, driver.peers.supported_version_of(peer));
         driver.feed(Input::PeerBack { peer });
     }
 

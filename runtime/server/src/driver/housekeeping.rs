@@ -1,5 +1,5 @@
-//! The driver's once-per-second tasks: peer heartbeats, session timeouts, automatic replacement of members, and
-//! metrics.
+//! The driver's once-per-second tasks: peer heartbeats, session timeouts, automatic replacement of members, upgrades,
+//! address changes and metrics.
 
 use quorate_console::{info, warn};
 use quorate_core::IdentityStatus;
@@ -25,7 +25,10 @@ impl Driver {
         }
         self.peers.set_leaving(self.cluster.view().is_leaving(self.peers.me()));
         self.peers.review_connections();
-        self.cluster.metrics.set_peer_auth(self.peers.authentication_problems(), self.peers.authentication_notes());
+        let mut problems = self.peers.authentication_problems();
+        problems.extend(self.upgrade.problem.clone());
+        let notes = [self.peers.authentication_notes(), self.peers.version_notes()].concat();
+        self.cluster.metrics.set_peer_auth(problems, notes);
         self.cluster.set_peers(self.peers.link_stats());
         self.cluster.set_awaited(self.node.awaited_members());
         self.cluster.set_standing(self.node.standing());
@@ -86,6 +89,7 @@ impl Driver {
     pub(super) fn run_housekeeping(&mut self) {
         self.next_housekeeping = self.now.monotonic + INTERVAL;
         self.clients.on_tick(self.now.monotonic);
+        self.retry_upgrade();
         self.watch_peers();
         self.watch_lease_settings();
         self.readmit_members_with_lost_disk();

@@ -2,7 +2,6 @@
 //! and metrics.
 
 use quorate_console::warn;
-use quorate_core::cluster::ClusterRow;
 use quorate_core::io::effect::{ConfigurationNotice, IdentityNotice};
 
 use super::Driver;
@@ -17,6 +16,7 @@ impl Driver {
             // Update the state before the members, because the id offered to the next joining node is derived from it.
             self.cluster.set_state(state.clone());
         }
+        self.publish_versions();
         match notice {
             // A removed node stays in its own member list, so that it can report its removal.
             ConfigurationNotice::Member { node, present: false, .. } if *node == self.peers.me() => {}
@@ -42,14 +42,11 @@ impl Driver {
     pub(super) fn set_members(&mut self, members: Vec<MemberView>) {
         // A request may be that of another node, which was offered the same id as the one that is now a member.
         for disconnected in self.peers.set_members(members.iter().map(|member| (member.id, member.peer.as_str()))) {
-            self.cluster.clear_join_request(disconnected);
+            self.cluster.on_disconnected(disconnected);
         }
         self.peers.set_member_names(members.iter().map(|member| (member.id, member.name.clone())).collect());
         if let Some(state) = self.node.cluster() {
-            let rows = state.rows().all().filter_map(|row| match row {
-                ClusterRow::Member(row) => Some(row.member.id),
-                _ => None,
-            });
+            let rows = state.member_rows().map(|row| row.member.id);
             self.peers.set_former_members(rows.filter(|node| !state.is_member(*node)).collect());
         }
         self.cluster.set_members(members);

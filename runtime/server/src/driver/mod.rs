@@ -35,6 +35,7 @@ mod service_calls;
 mod stalls;
 mod traffic;
 mod turn;
+mod upgrade;
 
 pub use accept::{accept_clients, accept_internal};
 pub use host::Host;
@@ -66,6 +67,7 @@ use replica_requests::ReplicaRequestTracker;
 use scans::Listings;
 use service_calls::ServiceCalls;
 use stalls::StallMonitor;
+use upgrade::Upgrade;
 
 /// The event loop's progress counter, readable from other threads.
 #[derive(Debug, Default)]
@@ -136,6 +138,7 @@ struct Driver {
     replace_after: Duration,
     /// The members that were last logged as having different lease settings.
     lease_mismatches: Vec<NodeId>,
+    upgrade: Upgrade,
     notice_logger: NoticeLogger,
     changes: ChangeReporter,
     leadership: LeaderTracker,

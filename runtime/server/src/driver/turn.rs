@@ -121,6 +121,9 @@ impl Driver {
                 self.on_storage_completion(token, outcome);
             }
             self.resume_listings();
+            if self.immediate_completions.is_empty() {
+                self.advance_upgrade();
+            }
             if let Some((token, outcome)) = self.immediate_completions.pop_front() {
                 self.on_storage_completion(token, outcome);
             } else if let Some((call, request)) = self.follow_up_calls.pop_front() {

@@ -100,7 +100,8 @@ async fn handshake<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Accepted,
     socket::configure(&socket)?;
     let security = host.peers(|peers| peers.security());
     let Some(connection) = security.accept(socket, Port::Peer).await else { return Ok(Accepted::Nothing) };
-    let mut handshake = Handshake::new(Side::Acceptor, security, connection);
+    let announcement = host.peers(|peers| peers.announcement());
+    let mut handshake = Handshake::new(Side::Acceptor, security, connection).with_announcement(announcement);
     let greeting = handshake.read_hello().await?;
     let Greeting { hello, names, .. } = &greeting;
     let (own_hello, own_names) =

@@ -148,7 +148,8 @@ async fn attempt<H: PeerHost>(
     let security = host.peers(|peers| peers.security());
     let certificate = security.dialing_certificate();
     let connection = security.connect_to_peer(socket).await?;
-    let mut handshake = Handshake::new(Side::Dialer, security, connection);
+    let announcement = host.peers(|peers| peers.announcement());
+    let mut handshake = Handshake::new(Side::Dialer, security, connection).with_announcement(announcement);
     if is_renewal {
         handshake.set_renewal();
     }

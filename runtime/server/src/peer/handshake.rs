@@ -18,9 +18,11 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::wire::{FrameError, Hello, Names};
 use tokio::time::{Instant, timeout_at};
 
+use super::announcement::Announcement;
 use super::trust::{PeerCredentials, Proof};
 use crate::security::{Remote, Security};
 use crate::stream::Stream;
@@ -45,6 +47,13 @@ struct Offer {
     /// The dialer has a working connection, and is only replacing it.
     #[prost(bool, tag = "4")]
     is_renewal: bool,
+    /// This field and the following ones hold the [`Announcement`].
+    #[prost(uint32, tag = "5")]
+    supported_version: u32,
+    #[prost(uint32, tag = "6")]
+    disk_version: u32,
+    #[prost(string, optional, tag = "7")]
+    moved_to: Option<String>,
 }
 
 /// A message after the hellos. On the wire, it follows its length as two little-endian bytes.
@@ -106,6 +115,7 @@ pub(super) struct Handshake {
     side: Side,
     security: Arc<Security>,
     connection: Established,
+    announcement: Announcement,
     sent_hello: Bytes,
     deadline: Instant,
 }
@@ -113,6 +123,15 @@ pub(super) struct Handshake {
 impl Greeting {
     pub(super) fn is_from_old_release(&self) -> bool {
         self.offer.is_none()
+    }
+
+    pub(super) fn announcement(&self) -> Announcement {
+        let version = |number| ClusterVersion(number).max(ClusterVersion::INITIAL);
+        self.offer.as_ref().map_or(Announcement::ABSENT, |offer| Announcement {
+            supported_version: version(offer.supported_version),
+            disk_version: version(offer.disk_version),
+            moved_to: offer.moved_to.clone(),
+        })
     }
 }
 
@@ -124,6 +143,8 @@ impl Handshake {
             is_open_to_clients: false,
             is_joining: false,
             requested_name: None,
+            name: String::new(),
+            announcement: Announcement::ABSENT,
         };
         let connection = Established {
             stream: Stream::from_socket(socket),
@@ -131,7 +152,19 @@ impl Handshake {
             credentials,
             is_renewal: false,
         };
-        Self { side, security, connection, sent_hello: Bytes::new(), deadline: Instant::now() + TIMEOUT }
+        Self {
+            side,
+            security,
+            connection,
+            announcement: Announcement::EMPTY_NODE,
+            sent_hello: Bytes::new(),
+            deadline: Instant::now() + TIMEOUT,
+        }
+    }
+
+    /// Sets the announcement in this node's hello.
+    pub(super) fn with_announcement(self, announcement: Announcement) -> Self {
+        Self { announcement, ..self }
     }
 
     /// Marks the connection as the replacement of one that still works.
@@ -147,6 +180,9 @@ impl Handshake {
             has_secret: self.security.cluster_secret().is_some(),
             is_open_to_clients: !self.security.requires_client_authentication(),
             is_renewal: self.connection.is_renewal,
+            supported_version: self.announcement.supported_version.0,
+            disk_version: self.announcement.disk_version.0,
+            moved_to: self.announcement.moved_to.clone(),
         };
         self.sent_hello = hello.encode_with_extension(names, offer.encode_to_vec());
         self.write(&self.sent_hello).await
@@ -184,6 +220,7 @@ impl Handshake {
             names.applicant.split(' ').next().filter(|_| !names.applicant.is_empty()).map(String::from);
         credentials.is_joining = hello.is_anonymous() || credentials.requested_name.is_some();
         credentials.is_open_to_clients = offer.as_ref().is_some_and(|offer| offer.is_open_to_clients);
+        (credentials.name, credentials.announcement) = (names.node.clone(), greeting.announcement());
         if let Some(reason) = refusal {
             // The reason is this node's own, so it stands whether or not it reaches the peer.
             let _ = self.refuse(greeting, &reason).await;

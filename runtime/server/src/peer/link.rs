@@ -8,6 +8,7 @@
 //! and dropped, like one for a disconnected peer.
 
 mod authentication;
+mod versions;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +67,7 @@ pub struct Peers {
     former_members: BTreeSet<NodeId>,
     /// Whether this node is being removed.
     is_leaving: bool,
+    versions: versions::Versions,
     outbox_bytes_max: usize,
     links: BTreeMap<NodeId, Link>,
     /// Peers with newly queued output.
@@ -97,7 +99,7 @@ struct Link {
     join_request: String,
     /// Whether the peer is a non-member. Its link exists only while it is connected.
     is_non_member: bool,
-    /// Why authentication failed the last time, unless a connection has been established since.
+    /// Why the peer was refused the last time, unless a connection has been established since.
     refusal: Option<String>,
 }
 
@@ -143,6 +145,7 @@ impl Peers {
             member_names: BTreeMap::new(),
             former_members: BTreeSet::new(),
             is_leaving: false,
+            versions: versions::Versions::default(),
             outbox_bytes_max,
             links: BTreeMap::new(),
             dirty: Vec::new(),

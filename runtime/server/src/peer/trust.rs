@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::types::id::NodeId;
 
+use super::announcement::Announcement;
 use crate::security::{Remote, Security};
 use crate::tls::Port;
 
@@ -45,6 +46,9 @@ pub(super) struct PeerCredentials {
     pub(super) is_joining: bool,
     /// The name under which the peer asks to join, if it does.
     pub(super) requested_name: Option<String>,
+    /// The name in the peer's hello.
+    pub(super) name: String,
+    pub(super) announcement: Announcement,
 }
 
 impl PeerCredentials {

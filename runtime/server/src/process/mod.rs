@@ -138,8 +138,9 @@ pub enum ServeError {
     },
     /// The configuration has changed since the cluster was bootstrapped.
     #[error("the configured members, partitions or keyspaces differ from those that the data in {} was bootstrapped \
-         with. Restore the original configuration: use quorate cluster add and remove to change members; the other \
-         settings cannot be changed", data_dir.display())]
+         with. The file describes only the bootstrap, so restore its original values. Then use quorate cluster add and \
+         remove to change members, and quorate cluster keyspace to change keyspaces and their replicas; the number of \
+         partitions cannot be changed", data_dir.display())]
     OtherFounding {
         /// The affected directory.
         data_dir: PathBuf,
@@ -289,8 +290,8 @@ async fn serve_local<T>(
     let settings = Settings { founding: bootstrap, ..settings };
     let timeouts = &settings.sections.timeouts;
     let cluster = Rc::new(Cluster::new(settings.view(), metrics));
-    let keyspaces = cluster.view().keyspaces();
     let host = create_host(&settings, (node, engine), &cluster, wakeup, &security);
+    let keyspaces = cluster.view().keyspaces();
     let peer_task = spawn_local(run_peer_connections(
         Rc::clone(&host),
         Rc::clone(&cluster),
@@ -351,7 +352,9 @@ fn create_host(
         notes.iter().for_each(|note| warn!(ev = "config", "{note}"));
     }
     let endpoint = Rc::new(settings.endpoint(Rc::clone(cluster)));
+    let data_dir = matches!(engine, Engine::Disk(_)).then(|| settings.data_dir().to_owned());
     let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
+    host.set_data_dir(data_dir);
     start_recording(&host, settings);
     host.set_members(settings.members.clone(), &settings.applicant);
     limit_clients(&host, settings.sections.limits.max_clients);

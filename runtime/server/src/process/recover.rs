@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_console::warn;
 use quorate_core::Node;
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
 use quorate_core::storage::store::Opened;
 use quorate_core::storage::wal::Lost;
@@ -60,7 +61,8 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let seed = entropy()?;
     let Settings { me, founding: configured, node: config, .. } = settings;
     let bootstrap = settings.sections.cluster.bootstrap && !quarantine::has_earlier_incarnation(settings.data_dir());
-    let bootstrap_node = || Node::bootstrap(*me, configured.clone(), config.clone(), seed);
+    let bootstrap_node =
+        || Node::bootstrap(*me, configured.clone(), config.clone(), seed).with_disk_version(ClusterVersion::LATEST);
     let empty_node = || Node::join(*me, configured.clone(), config.clone(), seed);
     let options = match &settings.engine {
         EngineSettings::Memory => {
@@ -116,7 +118,8 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
         None if bootstrap && recovered == LogPosition(0) => bootstrap_node(),
         None => empty_node(),
     };
-    marker::write(settings.data_dir())?;
+    let disk_version = marker::raise(settings.data_dir(), node.disk_version())?;
+    let node = node.with_disk_version(disk_version);
     // If bootstrap has just restarted, the configuration's values apply instead of the stored ones.
     let effective = stored_config
         .filter(|stored_config| may_keep_stored_keyspaces(settings, stored_config))

@@ -261,7 +261,7 @@ impl Exchange {
                 // One coordinator's writes to a key are ordered by their timestamps. They must be serialized here if
                 // the timestamp is chosen after a query, or if the second write depends on the outcome of the first.
                 let view = self.endpoint.cluster.view();
-                if view.bootstrap().keyspace(key).is_some_and(|keyspace| keyspace.rules().versions != Versions::Clock) {
+                if view.keyspace(key).is_some_and(|(_, keyspace)| keyspace.rules().versions != Versions::Clock) {
                     return false;
                 }
             }

@@ -9,6 +9,7 @@ mod member_changes;
 mod node_state;
 mod regions;
 mod topology;
+mod versions;
 
 pub use topology::{ClusterView, KeyPlacement, MemberView};
 
@@ -18,7 +19,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorate_core::IdentityStatus;
-use quorate_core::cluster::ClusterState;
+use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::types::id::{Key, NodeId};
 use quorate_core::types::keyspace::Versions;
 use tokio::sync::{Notify, watch};
@@ -57,6 +58,9 @@ pub struct Cluster {
     rejoin_requested: Notify,
     /// The addresses of the host names in the members' client addresses.
     resolved: RefCell<BTreeMap<String, IpAddr>>,
+    /// The highest cluster version that each connected node supports.
+    supported_versions: RefCell<BTreeMap<NodeId, ClusterVersion>>,
+    requested_disk_version: Cell<ClusterVersion>,
     partitions: Cell<PartitionHealth>,
     stats: Cell<NodeStats>,
     /// Publishes the view to other threads.
@@ -68,7 +72,7 @@ pub struct Cluster {
 impl Cluster {
     /// Creates the shared state. Every member is assumed reachable until the host reports otherwise.
     pub fn new(view: ClusterView, metrics: Arc<Metrics>) -> Self {
-        metrics.name_keyspaces(view.bootstrap().keyspaces());
+        metrics.name_keyspaces(&view.keyspaces_by_number());
         let cluster = Self {
             published_view: watch::Sender::new(Arc::new(view.clone())),
             view: RefCell::new(view),
@@ -79,6 +83,8 @@ impl Cluster {
             standing: watch::Sender::new(IdentityStatus::Starting),
             rejoin_requested: Notify::new(),
             resolved: RefCell::default(),
+            supported_versions: RefCell::default(),
+            requested_disk_version: Cell::new(ClusterVersion::INITIAL),
             partitions: Cell::default(),
             stats: Cell::default(),
             metrics,
@@ -112,7 +118,7 @@ impl Cluster {
         let mut unreachable = self.unreachable.borrow_mut();
         unreachable.retain(|member| now.contains(member));
         unreachable.extend(now.difference(&before));
-        *view = ClusterView::from_state(view.name.clone(), me, view.state.clone(), members);
+        view.set_members(me, members);
         self.published_view.send_replace(Arc::new(view.clone()));
         drop((view, unreachable));
         self.update_health();
@@ -120,7 +126,9 @@ impl Cluster {
 
     /// Replaces the cluster state.
     pub fn set_state(&self, state: ClusterState) {
-        self.view.borrow_mut().state = state;
+        if self.view.borrow_mut().set_state(state) {
+            self.metrics.name_keyspaces(&self.view().keyspaces_by_number());
+        }
         self.published_view.send_replace(Arc::new(self.view().clone()));
         self.update_health();
     }
@@ -156,6 +164,12 @@ impl Cluster {
         let has_changed = self.unreachable.replace(unreachable) != *self.unreachable.borrow();
         self.peer_stats.replace(peer_stats);
         if has_changed { self.update_health() } else { self.publish() }
+    }
+
+    /// Forgets what a node announced on a connection that has closed.
+    pub(crate) fn on_disconnected(&self, node: NodeId) {
+        self.clear_join_request(node);
+        self.set_supported_version(node, None);
     }
 
     /// Sets the members that bootstrap is still waiting for.

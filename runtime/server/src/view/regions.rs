@@ -34,13 +34,14 @@ impl ClusterView {
 
     /// Returns a note if every keyspace keeps its replicas in other regions than that of this member.
     pub(crate) fn unused_region_note(&self, member: NodeId) -> Option<String> {
-        let (region, keyspaces) = (self.state.region(member)?, self.bootstrap().keyspaces());
+        let (region, keyspaces) = (self.state.region(member)?, self.state.keyspaces());
         let is_unused = keyspaces.iter().all(|each| !each.regions.is_empty() && !each.regions.contains_key(region));
         let used: BTreeSet<&String> = keyspaces.iter().flat_map(|keyspace| keyspace.regions.keys()).collect();
         is_unused.then(|| {
             format!(
-                "holds no data, because its region is {region:?} and the keyspaces use only {:?}. To change its \
-                 region, remove it and add it again with an empty data directory",
+                "holds no data, because its region is {region:?} and the keyspaces use only {:?}. Place replicas \
+                 there with quorate cluster keyspace. To change its region instead, remove it and add it again with an \
+                 empty data directory",
                 Vec::from_iter(used)
             )
         })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::cluster::placement::{SLOTS, partition_of_slot, slot};
-use quorate_core::cluster::{ChainMembers, ClusterRow, ClusterState, KeyLocation, ReplicaSlot};
+use quorate_core::cluster::{ChainMembers, ClusterState, KeyLocation, ReplicaSlot};
 use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
 use quorate_core::types::keyspace::{Keyspace, Levels, Rules, Versions};
@@ -103,6 +103,8 @@ pub struct ClusterView {
     pub(super) state: ClusterState,
     pub(super) members: Vec<MemberView>,
     hex_ids: Vec<String>,
+    /// The number of each of the state's keyspaces. See [`Self::keyspace`].
+    keyspace_numbers: Vec<usize>,
 }
 
 impl ClusterView {
@@ -112,17 +114,45 @@ impl ClusterView {
     /// # Panics
     /// If `me` is not in `members`, or a member is listed twice.
     pub fn new(name: String, me: NodeId, bootstrap: BootstrapConfig, members: Vec<MemberView>) -> Self {
-        Self::from_state(name, me, ClusterState::bootstrapped(bootstrap), members)
+        let keyspace_numbers = (0..bootstrap.keyspaces().len()).collect();
+        let state = ClusterState::bootstrapped(bootstrap);
+        let mut view = Self { me: 0, name, state, members: Vec::new(), hex_ids: Vec::new(), keyspace_numbers };
+        view.set_members(me, members);
+        view
     }
 
-    pub(super) fn from_state(name: String, me: NodeId, state: ClusterState, mut members: Vec<MemberView>) -> Self {
+    pub(super) fn set_members(&mut self, me: NodeId, mut members: Vec<MemberView>) {
         members.sort_by_key(|member| member.id);
         assert!(members.windows(2).all(|pair| pair[0].id < pair[1].id), "member IDs must be unique");
-        let me = members.iter().position(|member| member.id == me).expect("this node is a member");
-        let hex_ids = members.iter().map(|member| hex_id(&name, &member.name)).collect();
-        Self { me, name, state, members, hex_ids }
+        self.me = members.iter().position(|member| member.id == me).expect("this node is a member");
+        self.hex_ids = members.iter().map(|member| hex_id(&self.name, &member.name)).collect();
+        self.members = members;
     }
 
+    /// Replaces the cluster state. Returns whether keyspaces were added.
+    pub(super) fn set_state(&mut self, state: ClusterState) -> bool {
+        let before = std::mem::replace(&mut self.state, state);
+        if before.keyspaces().len() == self.state.keyspaces().len() {
+            return false;
+        }
+        let mut unused = self.keyspace_numbers.len()..;
+        let number = |keyspace: &Keyspace| {
+            let known = before.keyspaces().iter().position(|known| known.prefix == keyspace.prefix);
+            known.map(|at| self.keyspace_numbers[at]).or_else(|| unused.next())
+        };
+        self.keyspace_numbers = self.state.keyspaces().iter().filter_map(number).collect();
+        true
+    }
+
+    pub(super) fn keyspaces_by_number(&self) -> Vec<Keyspace> {
+        let numbered: BTreeMap<_, _> = self.keyspace_numbers.iter().zip(self.state.keyspaces()).collect();
+        numbered.into_values().cloned().collect()
+    }
+
+    /// Returns the current cluster state.
+    pub fn state(&self) -> &ClusterState {
+        &self.state
+    }
     /// Returns the cluster's name.
     pub fn name(&self) -> &str {
         &self.name
@@ -131,14 +161,15 @@ impl ClusterView {
     pub fn bootstrap(&self) -> &BootstrapConfig {
         self.state.bootstrap()
     }
-    /// Returns the keyspace of `key` and its index in the bootstrap configuration.
+    /// Returns the keyspace of `key` and its number, which stays the same while the process runs. The number is the
+    /// index in the bootstrap configuration; added keyspaces get the following ones.
     pub fn keyspace(&self, key: &[u8]) -> Option<(usize, &Keyspace)> {
-        let number = self.bootstrap().keyspace_number(key)?;
-        Some((number, &self.bootstrap().keyspaces()[number]))
+        let at = self.state.keyspace_number(key)?;
+        Some((self.keyspace_numbers[at], &self.state.keyspaces()[at]))
     }
     /// Describes all keyspaces on one line, for example `"" lww n=3 r=2 w=2, "lin:" register n=3`.
     pub fn keyspaces(&self) -> String {
-        self.bootstrap().keyspaces().iter().map(Self::describe_keyspace).collect::<Vec<_>>().join(", ")
+        self.state.keyspaces().iter().map(Self::describe_keyspace).collect::<Vec<_>>().join(", ")
     }
     /// Returns a short description of a keyspace.
     pub fn describe_keyspace(keyspace: &Keyspace) -> String {
@@ -219,10 +250,7 @@ impl ClusterView {
     }
     /// Returns the description of the cluster for a peer that knows only this node's address.
     pub fn invitation(&self) -> Invitation {
-        let known = self.state.rows().all().filter_map(|row| match row {
-            ClusterRow::Member(row) => Some(row.member.id.0),
-            _ => None,
-        });
+        let known = self.state.member_rows().map(|row| row.member.id.0);
         let initial_members = self.bootstrap().members().iter().map(|member| member.id.0);
         let last = known.chain(initial_members).max().unwrap_or_default();
         let members = self.members.iter().map(|member| (member.id.0, member.address()));
@@ -251,8 +279,8 @@ impl ClusterView {
         self.members.binary_search_by_key(&id, |member| member.id).ok()
     }
 
-    /// Returns the replicas of a slot's partition in the group with the highest replication factor. Clients that are
-    /// unaware of keyspaces are directed to these replicas.
+    /// Returns the replicas of a slot's partition in the first group, which had the most replicas at bootstrap.
+    /// Clients that are unaware of keyspaces are directed to these replicas.
     fn replicas_of_slot(&self, slot: u16) -> impl Iterator<Item = NodeId> + '_ {
         let partition = partition_of_slot(slot, self.state.partitions());
         self.state.replicas(GroupId(0), partition).old_replicas().map(|replica| replica.node)
@@ -309,13 +337,16 @@ impl ClusterView {
     }
 
     /// Returns the ranges of consecutive slots that share a replica set, as `(first, last, replicas)`. Replicas are
-    /// indices into [`Self::members`], and each member comes first in about the same number of slots.
+    /// indices into [`Self::members`], and each member comes first in about the same number of slots. A member that
+    /// is being drained comes first only where no other can.
     pub fn slot_ranges(&self) -> Vec<(u16, u16, Vec<usize>)> {
         let slots_each = SLOTS / self.state.partitions();
         let firsts = (0..SLOTS).step_by(usize::from(slots_each));
         let replicas_of = |slot| self.replicas_of_slot(slot).filter_map(|replica| self.index_of(replica)).collect();
         let mut replica_sets: Vec<Vec<usize>> = firsts.clone().map(replicas_of).collect();
-        balance_first_replicas(&mut replica_sets, self.members.len());
+        let is_drained = |member: &MemberView| self.state.weight(member.id) == 0;
+        let handicap = |member| if is_drained(member) { 2 * usize::from(SLOTS) } else { 0 };
+        balance_first_replicas(&mut replica_sets, self.members.iter().map(handicap).collect());
         let mut ranges: Vec<(u16, u16, Vec<usize>)> = Vec::new();
         for (first, replicas) in firsts.zip(replica_sets) {
             let last = first + (slots_each - 1);
@@ -330,8 +361,8 @@ impl ClusterView {
 
 /// Reorders replica sets until no member is first in two more of them than another replica of one of those sets.
 /// Rebalancing evens out the replicas but not their order, and cluster clients send everything to the first one.
-fn balance_first_replicas(replica_sets: &mut [Vec<usize>], member_count: usize) {
-    let mut loads = vec![0_usize; member_count];
+/// `loads` has the count with which each member starts.
+fn balance_first_replicas(replica_sets: &mut [Vec<usize>], mut loads: Vec<usize>) {
     replica_sets.iter().filter_map(|replicas| replicas.first()).for_each(|&first| loads[first] += 1);
     let mut has_changed = true;
     // Each swap lowers the sum of the squared loads, so this ends.

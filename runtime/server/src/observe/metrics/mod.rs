@@ -43,6 +43,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use quorate_console::failure_counts::FailureCounts;
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::effect::Outcome;
 use quorate_storage::Space;
 use quorate_storage::alarms::{AlarmKind, Alarms};
@@ -87,7 +88,7 @@ macro_rules! metrics {
             /// The ways in which the configuration differs from the values that this node was admitted with.
             pub(crate) admission_notes: OnceLock<Vec<String>>,
             pub(crate) security: SecurityMetrics,
-            /// The problems with the authentication of other members, and the notes about it.
+            /// The problems with the authentication and the versions of the members, and the notes about them.
             peer_auth: Mutex<(Vec<String>, Vec<String>)>,
             /// The active storage alarms.
             pub troubles: Alarms,
@@ -173,6 +174,8 @@ metrics! {
         "Siblings found per read in keyspaces that keep siblings; high values mean that clients do not merge them";
     node_state: Family<StateLabel, Gauge>, "quorate_node_state", "1 for this node's current state, otherwise 0";
     pub epoch: Gauge, "quorate_cluster_epoch", "Epoch of the cluster configuration";
+    cluster_version: Gauge, "quorate_cluster_version", "Cluster version that this node has applied";
+    disk_version: Gauge, "quorate_disk_version", "Cluster version that a release must support to use this node's data";
     pub config_term: Gauge, "quorate_config_term", "Raft term of the configuration log; each new leader starts a new term";
     pub leader_changes: Counter, "quorate_config_leader_changes", "Leader changes of the configuration log seen by this node";
     pub commit_lag: Gauge, "quorate_config_commit_lag_entries",
@@ -282,6 +285,16 @@ impl Metrics {
         self.connections(Api::Resp).dec();
     }
 
+    pub(crate) fn set_versions(&self, cluster: ClusterVersion, disk: ClusterVersion) {
+        self.cluster_version.set(cluster.0.into());
+        self.disk_version.set(disk.0.into());
+    }
+
+    /// Returns this node's durable disk version, or the initial one until its storage is open.
+    pub fn disk_version(&self) -> ClusterVersion {
+        ClusterVersion(self.disk_version.get() as u32).max(ClusterVersion::INITIAL)
+    }
+
     /// Sets the free and total disk space.
     pub fn set_space(&self, space: Space) {
         for (kind, bytes) in [("free", space.free_bytes), ("total", space.total_bytes)] {
@@ -360,7 +373,7 @@ impl Metrics {
         *self.peer_auth.lock().unwrap_or_else(PoisonError::into_inner) = (problems, notes);
     }
 
-    /// Returns the problems with the authentication of other members, and the notes about it.
+    /// Returns the problems with the authentication and the versions of the members, and the notes about them.
     pub(crate) fn peer_auth(&self) -> (Vec<String>, Vec<String>) {
         self.peer_auth.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 use quorate_console::failure_counts::{FailureKind, SLOW_MICROS};
 use quorate_core::types::keyspace::Keyspace;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// Number of keyspaces with their own series. Any further ones share one series, which bounds the label cardinality.
 const LABELLED_KEYSPACES_MAX: usize = 16;
@@ -18,8 +18,8 @@ const LABELLED_KEYSPACES_MAX: usize = 16;
 pub(super) struct RequestSeries {
     requests: Vec<OnceLock<Counter>>,
     durations: Vec<OnceLock<Histogram>>,
-    /// Prefix and mode of each keyspace, in the order of the bootstrap configuration.
-    keyspaces: OnceLock<Vec<(String, &'static str)>>,
+    /// Prefix and mode of each keyspace, by its number.
+    keyspaces: Mutex<Vec<(String, &'static str)>>,
 }
 
 impl Default for RequestSeries {
@@ -29,17 +29,17 @@ impl Default for RequestSeries {
         Self {
             requests: std::iter::repeat_with(OnceLock::new).take(requests_max).collect(),
             durations: std::iter::repeat_with(OnceLock::new).take(durations_max).collect(),
-            keyspaces: OnceLock::new(),
+            keyspaces: Mutex::default(),
         }
     }
 }
 
 impl Metrics {
-    /// Registers the keyspaces by which requests are labelled. Called once, at startup.
+    /// Registers the keyspaces by which requests are labelled. A later call may only append to the list.
     pub fn name_keyspaces(&self, keyspaces: &[Keyspace]) {
         let labels_of = |keyspace: &Keyspace| (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
-        // Keyspaces never change, so a second call would set the same value.
-        let _ = self.cells.keyspaces.set(keyspaces.iter().map(labels_of).collect());
+        *self.cells.keyspaces.lock().unwrap_or_else(PoisonError::into_inner) =
+            keyspaces.iter().map(labels_of).collect();
     }
 
     /// Counts one completed RESP request. `keyspace` is the index of its keyspace, or `None` for a multi-key request.
@@ -60,8 +60,8 @@ impl Metrics {
         let column = keyspace.map_or(0, |number| number.min(LABELLED_KEYSPACES_MAX) + 1);
         let duration_cell = &self.cells.durations[row * (LABELLED_KEYSPACES_MAX + 2) + column];
         let histogram = duration_cell.get_or_init(|| {
-            let known = self.cells.keyspaces.get().zip(keyspace).and_then(|(known, number)| known.get(number));
-            let (keyspace, mode) = match known {
+            let known = self.cells.keyspaces.lock().unwrap_or_else(PoisonError::into_inner);
+            let (keyspace, mode) = match keyspace.and_then(|number| known.get(number)) {
                 Some((prefix, mode)) if column <= LABELLED_KEYSPACES_MAX => (prefix.clone(), *mode),
                 Some(_) => (String::new(), "others"),
                 None => (String::new(), "several"),

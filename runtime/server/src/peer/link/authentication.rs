@@ -30,6 +30,11 @@ impl Peers {
         self.member_names = names;
     }
 
+    /// Returns the credentials of the current connection to `peer`.
+    pub(super) fn credentials(&self, peer: NodeId) -> Option<&PeerCredentials> {
+        Some(&self.links.get(&peer)?.connection.as_ref()?.credentials)
+    }
+
     /// Checks the credentials of a new connection, and remembers a refusal for the status report.
     pub(in crate::peer) fn check_credentials(
         &mut self,
@@ -38,6 +43,7 @@ impl Peers {
         name: &str,
     ) -> Result<(), String> {
         let verdict = credentials.check(&self.security, &self.member_names, (peer, name));
+        let verdict = verdict.and_then(|()| self.check_version(credentials, peer));
         if let (Err(reason), Some(link)) = (&verdict, peer.and_then(|peer| self.links.get_mut(&peer))) {
             link.refusal = Some(reason.clone());
         }

@@ -7,7 +7,6 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::reply::Writer;
 use crate::view::{ClusterView, MemberView};
-use quorate_core::types::keyspace::{Keyspace, Levels, Regional};
 use std::rc::Rc;
 
 /// Handles `Q.CLUSTER`.
@@ -47,21 +46,8 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
         writer.bulk(b"members");
         writer.array(view.members().len());
         view.members().iter().for_each(|member| write_member(writer, member, &view, &health));
-        let smallest_quorum = view.bootstrap().keyspaces().iter().map(write_quorum).min().unwrap_or(1);
-        write_number_fields(writer, &[("write_quorum_min", smallest_quorum.into())]);
+        write_number_fields(writer, &[("write_quorum_min", view.state().write_quorum_min().into())]);
     });
-}
-
-/// Returns a lower bound on the number of replicas that hold a write acknowledged at the keyspace's default level.
-fn write_quorum(keyspace: &Keyspace) -> u8 {
-    match (keyspace.rules().levels, keyspace.level) {
-        (Levels::Majority, _) => keyspace.n / 2 + 1,
-        (Levels::PerRequest, None) => keyspace.w,
-        (Levels::PerRequest, Some(Regional::LocalOne)) => 1,
-        (Levels::PerRequest, Some(Regional::LocalQuorum | Regional::EachQuorum)) => {
-            keyspace.regions.values().min().map_or(1, |replicas| replicas / 2 + 1)
-        }
-    }
 }
 
 fn write_member(writer: &mut Writer<'_>, member: &MemberView, view: &ClusterView, health: &Health) {

@@ -1,0 +1,93 @@
+//! The host's part in an upgrade: raises the disk version, and finalizes the cluster version once the hellos show that
+//! every member has done so. A new cluster is in that state from its start.
+
+use std::path::PathBuf;
+
+use quorate_console::{info, warn};
+use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::io::input::Input;
+use quorate_core::types::id::Epoch;
+use quorate_storage::marker;
+
+use super::Driver;
+
+#[derive(Debug, Default)]
+pub(super) struct Upgrade {
+    /// The directory that records the disk version. The memory engine has none, nor has an engine that a program
+    /// opened by itself.
+    pub(super) data_dir: Option<PathBuf>,
+    /// Why the last attempt to raise the disk version failed.
+    pub(super) problem: Option<String>,
+    /// The epoch at which finalization was last considered.
+    considered_at: Option<Epoch>,
+}
+
+impl Driver {
+    /// Takes the steps that have become due. Called in every iteration, so that a new cluster has its final epoch as
+    /// early as possible.
+    pub(super) fn advance_upgrade(&mut self) {
+        if self.upgrade.problem.is_none() {
+            self.raise_disk_version();
+        }
+        let epoch = self.node.cluster().map(ClusterState::epoch);
+        if std::mem::replace(&mut self.upgrade.considered_at, epoch) != epoch {
+            self.propose_finalization();
+        }
+    }
+
+    /// Repeats the steps that failed or had to wait for a member.
+    pub(super) fn retry_upgrade(&mut self) {
+        self.raise_disk_version();
+        self.propose_finalization();
+        // A handshake that was in progress during finalization may have let an older release in.
+        self.publish_versions();
+    }
+
+    /// Passes the node's versions on to the peer connections and the metrics.
+    pub(super) fn publish_versions(&mut self) {
+        let version = self.node.cluster().map_or(ClusterVersion::INITIAL, ClusterState::version);
+        self.cluster.metrics.set_versions(version, self.node.disk_version());
+        self.peers.set_disk_version(self.node.disk_version());
+        for disconnected in self.peers.set_cluster_version(version) {
+            self.cluster.on_disconnected(disconnected);
+        }
+    }
+
+    fn raise_disk_version(&mut self) {
+        let Some(state) = self.node.cluster() else { return };
+        let wanted = self.node.wanted_disk_version().unwrap_or(state.version());
+        let wanted = wanted.max(self.cluster.requested_disk_version()).min(ClusterVersion::LATEST);
+        if wanted <= self.node.disk_version() {
+            return;
+        }
+        if let Some(Err(error)) = self.upgrade.data_dir.as_ref().map(|data_dir| marker::raise(data_dir, wanted)) {
+            let problem = format!("cannot raise the disk version to {wanted}: {error}; trying again every second");
+            if self.upgrade.problem.as_ref() != Some(&problem) {
+                warn!(ev = "disk.error", "{problem}");
+            }
+            self.upgrade.problem = Some(problem);
+            return;
+        }
+        self.upgrade.problem = None;
+        info!(ev = "disk.upgrade", "raised the disk version to {wanted}; older releases cannot use this node's data");
+        self.feed(Input::disk_version_raised(wanted));
+        self.publish_versions();
+    }
+
+    fn propose_finalization(&mut self) {
+        let (me, (term, leader)) = (self.peers.me(), self.node.leader());
+        let Some(state) = self.node.cluster().filter(|_| leader == Some(me)) else { return };
+        // An entry that is not applied yet may be the previous proposal.
+        if state.last_applied().term != term || self.node.last_entry().is_some_and(|last| last.epoch > state.epoch()) {
+            return;
+        }
+        let disk_version = |member| match member == me {
+            true => Some(self.node.disk_version()),
+            false => self.peers.disk_version_of(member).filter(|_| self.cluster.is_reachable(member)),
+        };
+        if let Some(finalization) = state.finalization(disk_version) {
+            let change = finalization.into_change(state.epoch());
+            self.feed(Input::Propose { change });
+        }
+    }
+}

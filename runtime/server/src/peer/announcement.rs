@@ -1,0 +1,22 @@
+//! The versions and the changed address that a node announces in its hello.
+
+use quorate_core::cluster::ClusterVersion;
+
+/// A node's description of itself at the time of a handshake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Announcement {
+    /// The highest cluster version that its release supports.
+    pub(super) supported_version: ClusterVersion,
+    pub(super) disk_version: ClusterVersion,
+    /// Its peer address, if it has ever changed an address.
+    pub(super) moved_to: Option<String>,
+}
+
+impl Announcement {
+    /// The meaning of a hello that announces nothing.
+    pub(super) const ABSENT: Self =
+        Self { supported_version: ClusterVersion::INITIAL, disk_version: ClusterVersion::INITIAL, moved_to: None };
+    /// The announcement of this release on an empty data directory.
+    pub(super) const EMPTY_NODE: Self =
+        Self { supported_version: ClusterVersion::LATEST, disk_version: ClusterVersion::INITIAL, moved_to: None };
+}

@@ -1,0 +1,97 @@
+//! Cluster versions on the links: announces this node's, reports those of its peers, and keeps out every node whose
+//! release does not support the cluster's version.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use quorate_console::warn;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::types::id::NodeId;
+
+use super::Peers;
+use crate::peer::announcement::Announcement;
+use crate::peer::trust::PeerCredentials;
+
+/// How long the status reports a refused node that is not a member. A node that still runs tries again sooner.
+const REFUSAL_TTL: Duration = Duration::from_secs(10);
+const REFUSALS_MAX: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct Versions {
+    cluster: ClusterVersion,
+    disk: ClusterVersion,
+    /// The reasons for which nodes that are not members were refused, each with its latest time.
+    refusals: BTreeMap<String, Instant>,
+}
+
+impl Default for Versions {
+    fn default() -> Self {
+        Self { cluster: ClusterVersion::INITIAL, disk: ClusterVersion::INITIAL, refusals: BTreeMap::new() }
+    }
+}
+
+impl Versions {
+    fn refusal(&self, PeerCredentials { name, announcement, .. }: &PeerCredentials) -> Option<String> {
+        (announcement.supported_version < self.cluster).then(|| {
+            format!(
+                "{} runs a release that supports only cluster version {}, but this cluster has version {}; start it \
+                 with a newer release",
+                name.escape_debug(),
+                announcement.supported_version,
+                self.cluster
+            )
+        })
+    }
+}
+
+impl Peers {
+    pub(crate) fn set_disk_version(&mut self, version: ClusterVersion) {
+        self.versions.disk = version;
+    }
+
+    /// Sets the version that peers must support. Disconnects those that do not, and returns them.
+    pub(crate) fn set_cluster_version(&mut self, version: ClusterVersion) -> Vec<NodeId> {
+        self.versions.cluster = version;
+        let mut outdated = Vec::new();
+        for (&peer, link) in &mut self.links {
+            let Some(connection) = &link.connection else { continue };
+            let Some(reason) = self.versions.refusal(&connection.credentials) else { continue };
+            warn!(ev = "peer.refused", peer = %peer, "closed a connection: {reason}");
+            link.refusal = Some(reason);
+            connection.wake();
+            outdated.push((peer, connection.number));
+        }
+        outdated.into_iter().filter_map(|(peer, number)| self.detach(peer, number).then_some(peer)).collect()
+    }
+
+    /// Returns the highest cluster version that a connected peer supports.
+    pub(crate) fn supported_version_of(&self, peer: NodeId) -> Option<ClusterVersion> {
+        Some(self.credentials(peer)?.announcement.supported_version)
+    }
+
+    /// Returns the disk version that a member had when it connected. A node that asks to replace the member has
+    /// another disk, so it does not count.
+    pub(crate) fn disk_version_of(&self, peer: NodeId) -> Option<ClusterVersion> {
+        Some(self.credentials(peer).filter(|credentials| !credentials.is_joining)?.announcement.disk_version)
+    }
+
+    /// Describes each node that recently could not join because of its release.
+    pub(crate) fn version_notes(&mut self) -> Vec<String> {
+        self.versions.refusals.retain(|_, at| at.elapsed() < REFUSAL_TTL);
+        self.versions.refusals.keys().map(|reason| format!("refused a joining node: {reason}")).collect()
+    }
+
+    pub(in crate::peer) fn announcement(&self) -> Announcement {
+        Announcement { disk_version: self.versions.disk, ..Announcement::EMPTY_NODE }
+    }
+
+    /// Refuses an authenticated peer whose release is too old.
+    pub(super) fn check_version(&mut self, credentials: &PeerCredentials, peer: Option<NodeId>) -> Result<(), String> {
+        let Some(reason) = self.versions.refusal(credentials) else { return Ok(()) };
+        // A member's refusal is kept in its link.
+        if !peer.is_some_and(|peer| self.is_known_member(peer)) && self.versions.refusals.len() < REFUSALS_MAX {
+            self.versions.refusals.insert(reason.clone(), Instant::now());
+        }
+        Err(reason)
+    }
+}
