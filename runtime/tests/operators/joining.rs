@@ -63,7 +63,7 @@ fn add_finishes_without_the_admin_port_and_slot_masters_are_balanced() {
 }
 
 #[test]
-fn changed_address_or_region_of_a_joined_member_is_named() {
+fn changed_region_of_a_joined_member_is_named() {
     let pin_to_region = |file: String| {
         let keyspaces = file.find("\n[[keyspace]]").unwrap();
         file[..keyspaces].replace("partitions = 256", "partitions = 16")
@@ -80,11 +80,7 @@ fn changed_address_or_region_of_a_joined_member_is_named() {
     machines.signal(fourth, "TERM");
     wait_until("n4 has stopped", || TcpStream::connect(&machines.admins[fourth]).is_err());
     machines.kill(fourth);
-    let moved = start(&mut machines, "n4", &["node.region=default"]);
-    wait_until("the node names both differences", || {
-        TcpStream::connect(&machines.admins[moved]).is_ok() && {
-            let page = machines.http_get(moved, "/readyz");
-            page.contains(&format!("at the peer address {known_at},")) && page.contains("with the region \"Default\"")
-        }
-    });
+    start(&mut machines, "n4", &["node.region=default"]);
+    wait_until("n4 is known at its new address", || machines.peer_address_of("n4") != known_at);
+    machines.wait_for_status("n4 names the difference", |_, output| output.contains("with the region \"Default\""));
 }

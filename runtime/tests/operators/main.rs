@@ -1,6 +1,7 @@
 //! End-to-end tests of operator tasks on the real binary: configuring, serving, managing and monitoring a cluster.
 #![cfg(all(feature = "store", unix))]
 
+mod addresses;
 mod bench;
 mod config;
 mod data_loss;
@@ -20,3 +21,4 @@ mod sloppy;
 mod stale_data;
 mod status;
 mod status_page;
+mod versions;

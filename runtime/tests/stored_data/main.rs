@@ -7,6 +7,7 @@
 mod check_config;
 mod client;
 mod expected;
+mod finalization;
 mod fixture;
 mod frames;
 mod interrupted;

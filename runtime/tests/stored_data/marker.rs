@@ -14,7 +14,12 @@ fn marker_names_the_formats_of_c59d46f() {
 
 #[test]
 fn unknown_marker_is_refused_before_any_write() {
-    for (commit, marker) in [("c59d46f", "log 2, tree 4\n"), ("c59d46f", "log 2, tree 3\nmore\n"), ("303aaef", "")] {
+    for (commit, marker) in [
+        ("c59d46f", "log 2, tree 4\n"),
+        ("c59d46f", "log 2, tree 3\nmore\n"),
+        ("c59d46f", "log 2, tree 3, cluster 3\n"),
+        ("303aaef", ""),
+    ] {
         let fixture = Fixture::unpack(commit, "single");
         fs::write(fixture.path("n1.data/FORMAT"), marker).unwrap();
         // A normal start would modify or delete each of these.
@@ -24,7 +29,7 @@ fn unknown_marker_is_refused_before_any_write() {
         let before = fixture.checksums("n1.data");
         for arguments in ["", "--check-config"] {
             let output = fixture.run(&format!("serve --config n1.toml {arguments}"));
-            output.expect(74, "this release reads \"log 2, tree 3\"; nothing was changed");
+            output.expect(74, "this release reads up to \"log 2, tree 3, cluster 2\"; nothing was changed");
         }
         assert_eq!(fixture.checksums("n1.data"), before);
     }

@@ -2,7 +2,7 @@
 //! restart.
 
 use super::Status;
-use crate::observe::epoch_history::{EpochChange, PartitionSteps};
+use crate::observe::epoch_history::{EpochChange, HistoryEntry, PartitionSteps};
 use crate::observe::log_tail::{LogLine, log_tail};
 use serde_json::{Value, json};
 
@@ -25,18 +25,18 @@ pub(super) fn log_line(line: &LogLine) -> Value {
 }
 
 pub(super) fn epochs(status: &Status) -> Value {
-    let changes: Vec<Value> = status.metrics.epochs.changes().iter().map(change).collect();
+    let changes: Vec<Value> = status.metrics.epochs.entries().iter().map(change).collect();
     let cluster = status.cluster();
     json!({ "schema": "quorate.epochs/1", "epoch": cluster.epoch(), "seen_by": cluster.own_name(), "changes": changes })
 }
 
-fn change(change: &EpochChange) -> Value {
-    let EpochChange { time, after, epoch, term, members, voters, steps } = change;
+fn change(entry: &HistoryEntry) -> Value {
+    let EpochChange { time, after, epoch, term, members, voters, steps } = &entry.change;
     let PartitionSteps { moves_begun, moves_done, moves_aborted, copies_out, copies_joining, copies_counted } = steps;
     let members = members.iter().map(|(name, member_change)| json!({ "name": name, "change": member_change.label() }));
     json!({
-        "epoch": epoch, "after": after, "time": time, "summary": change.to_string(), "term": term,
-        "members": members.collect::<Vec<_>>(), "voters": voters,
+        "epoch": epoch, "after": after, "time": time, "summary": entry.to_string(), "term": term,
+        "members": members.collect::<Vec<_>>(), "voters": voters, "amendments": entry.amendments,
         "moves": { "begun": moves_begun, "done": moves_done, "aborted": moves_aborted },
         "copies": { "out": copies_out, "joining": copies_joining, "counted": copies_counted },
     })

@@ -265,7 +265,7 @@ async fn readyz(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
         writeln!(text, "bootstrap needs every member to connect once; waiting for {}", health.awaited.join(", "))
             .expect(STRING_WRITE_IS_INFALLIBLE);
     }
-    for note in status.metrics.admission_notes.get().into_iter().flatten().filter(|_| !is_ready) {
+    for note in status.metrics.admission_notes().iter().filter(|_| !is_ready) {
         writeln!(text, "{note}").expect(STRING_WRITE_IS_INFALLIBLE);
     }
     let summary = match (is_ready, health.describe_problems()) {

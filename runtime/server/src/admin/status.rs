@@ -125,7 +125,7 @@ fn node(status: &Status, health: &Health) -> Value {
     let (peer_problems, mut notes) = metrics.peer_auth();
     problems.extend(peer_problems.into_iter().chain(status.security.reload_problem()));
     notes.extend(status.security.expiry_notes());
-    notes.extend(metrics.admission_notes.get().into_iter().flatten().cloned());
+    notes.extend(metrics.admission_notes());
     let mut settings = metrics.shared_settings.get().cloned().unwrap_or_default();
     settings.extend(status.security.cluster_wide_settings());
     if !status.is_alive(Instant::now()) {

@@ -93,8 +93,8 @@ const MEMBERS: &str = "\n\
      the replicas of\n\
      # a key are spread across them as far as possible. Latency within a region is assumed to be low.";
 pub(super) const KEYSPACES: &str = "\n\
-     # Keyspaces set the replication of keys by prefix; the longest matching prefix wins. They cannot be changed \
-     after bootstrap.\n\
+     # Keyspaces set the replication of keys by prefix; the longest matching prefix wins.\n\
+     # After bootstrap, leave them as they are and use quorate cluster keyspace.\n\
      # mode: lww (last write wins), register (linearizable), siblings (concurrent writes are all kept) or chain \
      (linearizable, with\n\
      # compare-and-set). n: number of replicas; defaults to cluster.rf. r, w: read and write quorum sizes; a \

@@ -63,10 +63,12 @@ fn page() -> String {
     }
     let default_keyspaces = KeyspaceEntry::defaults().map(|entry| format!("`{:?}` ({})", entry.prefix, entry.mode));
     let keyspaces = format!(
-        "Set only in the file, and fixed at bootstrap. Without entries, a new cluster gets {}.",
+        "Set only in the file. The entries describe the bootstrap and must stay as they were; later \
+         [changes](changes.md) are in the Raft log. Without entries, a new cluster gets {}.",
         default_keyspaces.join(", ")
     );
-    let members = "One entry per initial member. Set only in the file, and the same on all of them.";
+    let members = "One entry per initial member. Set only in the file, and the same on all of them, except for \
+         [addresses](deployment.md#changing-an-address).";
     for (name, summary, rows) in [("member", members, MEMBER_ROWS), ("keyspace", keyspaces.as_str(), KEYSPACE_ROWS)] {
         page += &format!("\n## `[[{name}]]`\n\n{summary}\n\n{TABLE_HEADER}");
         page.extend(rows.iter().map(|(key, default, description)| row(key, default, description)));

@@ -1,13 +1,14 @@
 //! Reports cluster configuration changes to the epoch history, the log and the metrics.
 //!
-//! Changes of members or voters are logged immediately. One operator command can cause hundreds of partition move
-//! steps, so those are aggregated and logged once per second.
+//! Changes of members, voters or settings are logged immediately. One operator command can cause hundreds of partition
+//! move steps, so those are aggregated and logged once per second.
 
 use quorate_console::info;
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::id::NodeId;
 
-use crate::observe::epoch_history::{EpochChange, MemberChange, PartitionSteps, is_moving};
+use super::amendments;
+use crate::observe::epoch_history::{EpochChange, HistoryEntry, MemberChange, PartitionSteps, is_moving};
 use crate::observe::log_tail::timestamp;
 use crate::observe::metrics::{Metrics, PeerChange};
 use crate::view::{Cluster, MemberView};
@@ -42,30 +43,32 @@ impl ChangeReporter {
             admitted.map_or_else(|| cluster.view().name_of(node), |member| member.name)
         };
         let change = EpochChange::between(&before, last, timestamp(), name);
-        metrics.epochs.push(change.clone());
-        if change.concerns_members() {
+        let entry = HistoryEntry { change, amendments: amendments::describe(&before, last, name) };
+        metrics.epochs.push_entry(entry.clone());
+        if entry.is_notable() {
             self.flush_log(metrics);
-            return log(&change, metrics);
+            return log(&entry, metrics);
         }
         self.unlogged = Some(match self.unlogged.take() {
-            Some(unlogged) => unlogged.followed_by(change),
-            None => change,
+            Some(unlogged) => unlogged.followed_by(entry.change),
+            None => entry.change,
         });
     }
 
     /// Logs the aggregated changes.
     pub(super) fn flush_log(&mut self, metrics: &Metrics) {
         if let Some(unlogged) = self.unlogged.take() {
-            log(&unlogged, metrics);
+            log(&HistoryEntry { change: unlogged, amendments: Vec::new() }, metrics);
         }
     }
 }
 
-fn log(change: &EpochChange, metrics: &Metrics) {
+fn log(entry: &HistoryEntry, metrics: &Metrics) {
+    let change = &entry.change;
     let EpochChange { epoch, members, steps: PartitionSteps { moves_begun, moves_done, .. }, .. } = change;
     match change.epoch - change.after {
-        1 => info!(ev = "epoch.change", epoch, "{change}"),
-        changes => info!(ev = "epoch.change", epoch, changes, "{change}"),
+        1 => info!(ev = "epoch.change", epoch, "{entry}"),
+        changes => info!(ev = "epoch.change", epoch, changes, "{entry}"),
     }
     for (name, _) in members.iter().filter(|(_, member_change)| *member_change == MemberChange::Left) {
         metrics.peer_changes(PeerChange::Left).inc();

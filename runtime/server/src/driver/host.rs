@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::future::poll_fn;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use super::scans::Listings;
 use super::service_calls::ServiceCalls;
 use super::stalls::StallMonitor;
 use super::upgrade::Upgrade;
-use super::{Driver, LoopProgress, NodeFigures};
+use super::{Driver, LoopProgress, NodeFigures, OwnAddress};
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerHost, Peers};
 use crate::recorder::Recorder;
@@ -120,6 +120,7 @@ impl Host {
             replace_after: Duration::ZERO,
             lease_mismatches: Vec::new(),
             upgrade: Upgrade::default(),
+            own_address: None,
             notice_logger: NoticeLogger::default(),
             stalls: StallMonitor::default(),
             loop_progress: Arc::default(),
@@ -132,8 +133,15 @@ impl Host {
     }
 
     /// Sets the directory that records the disk version.
-    pub(crate) fn set_data_dir(&self, data_dir: Option<PathBuf>) {
-        self.driver.borrow_mut().upgrade.data_dir = data_dir;
+    pub(crate) fn set_data_dir(&self, data_dir: &Path) {
+        self.driver.borrow_mut().upgrade.data_dir = Some(data_dir.to_owned());
+    }
+
+    /// Makes this node tell the cluster if its addresses have changed. Must be called before the first handshake.
+    pub(crate) fn set_own_address(&self, own_address: OwnAddress) {
+        let driver = &mut *self.driver.borrow_mut();
+        driver.own_address = Some(own_address);
+        driver.publish_own_address();
     }
 
     /// Starts recording all inputs of the node. Must be called before the first input.

@@ -90,6 +90,7 @@ impl Driver {
         self.next_housekeeping = self.now.monotonic + INTERVAL;
         self.clients.on_tick(self.now.monotonic);
         self.retry_upgrade();
+        self.publish_own_address();
         self.watch_peers();
         self.watch_lease_settings();
         self.readmit_members_with_lost_disk();

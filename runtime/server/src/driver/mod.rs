@@ -20,6 +20,7 @@
 
 mod accept;
 mod admission;
+mod amendments;
 mod callers;
 mod clients;
 mod clock;
@@ -29,6 +30,7 @@ mod housekeeping;
 mod leadership;
 mod members;
 mod notices;
+mod own_address;
 mod replica_requests;
 mod scans;
 mod service_calls;
@@ -39,6 +41,7 @@ mod upgrade;
 
 pub use accept::{accept_clients, accept_internal};
 pub use host::Host;
+pub(crate) use own_address::OwnAddress;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -139,6 +142,8 @@ struct Driver {
     /// The members that were last logged as having different lease settings.
     lease_mismatches: Vec<NodeId>,
     upgrade: Upgrade,
+    /// `None` for a node that does not announce address changes, such as one that keeps no data across restarts.
+    own_address: Option<OwnAddress>,
     notice_logger: NoticeLogger,
     changes: ChangeReporter,
     leadership: LeaderTracker,

@@ -291,7 +291,7 @@ fn log_configuration_notice(notice: &ConfigurationNotice) {
             debug!(ev = "cluster.partition", %group, %partition, %epoch, "learned a partition's new replica set from a peer");
         }
         ConfigurationNotice::Member { node, address, present: true } => {
-            info!(ev = "cluster.member", peer = %node, address, "a member joined or rejoined");
+            info!(ev = "cluster.member", peer = %node, address, "a member joined, rejoined or changed its address");
         }
         ConfigurationNotice::Gap { wanted } => {
             warn!(ev = "cluster.gap", %wanted, "received a configuration change before its predecessors");

@@ -7,7 +7,7 @@
 //! separately.
 //!
 //! State: at most [`CHANGES_MAX`] changes, in memory. Partition steps, which come by the hundred, do not evict
-//! membership changes.
+//! membership changes or amendments.
 
 use crate::observe::eviction::eviction_index;
 use quorate_core::cluster::{ClusterState, ReplicaSlot, Replicas, Stage};
@@ -21,7 +21,15 @@ pub const CHANGES_MAX: usize = 256;
 
 /// The most recent configuration changes, oldest first.
 #[derive(Debug, Default)]
-pub struct EpochHistory(Mutex<VecDeque<EpochChange>>);
+pub struct EpochHistory(Mutex<VecDeque<HistoryEntry>>);
+
+/// A configuration change, with the effects for which [`EpochChange`] has no field.
+#[derive(Clone, Debug)]
+pub(crate) struct HistoryEntry {
+    pub(crate) change: EpochChange,
+    /// A description of each changed setting: the cluster version, an address, a weight or a keyspace.
+    pub(crate) amendments: Vec<String>,
+}
 
 /// The effect of one configuration change, or of several consecutive ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,17 +85,38 @@ pub struct PartitionSteps {
 impl EpochHistory {
     /// Records a change, evicting an older one if the history is full.
     pub fn push(&self, change: EpochChange) {
+        self.push_entry(HistoryEntry { change, amendments: Vec::new() });
+    }
+
+    pub(crate) fn push_entry(&self, entry: HistoryEntry) {
         let mut changes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        changes.push_back(change);
+        changes.push_back(entry);
         if changes.len() > CHANGES_MAX {
-            let at = eviction_index(&changes, EpochChange::concerns_members);
+            let at = eviction_index(&changes, HistoryEntry::is_notable);
             changes.remove(at);
         }
     }
 
     /// Returns the recorded changes, oldest first.
     pub fn changes(&self) -> Vec<EpochChange> {
+        self.entries().into_iter().map(|entry| entry.change).collect()
+    }
+
+    pub(crate) fn entries(&self) -> Vec<HistoryEntry> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+    }
+}
+
+impl HistoryEntry {
+    /// Returns whether the change is more than partition steps or a new term.
+    pub(crate) fn is_notable(&self) -> bool {
+        self.change.concerns_members() || !self.amendments.is_empty()
+    }
+}
+
+impl fmt::Display for HistoryEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.change.describe(&self.amendments, f)
     }
 }
 
@@ -132,10 +161,8 @@ impl EpochChange {
             ..next
         }
     }
-}
 
-impl fmt::Display for EpochChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn describe(&self, amendments: &[String], f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let PartitionSteps { moves_begun, moves_done, moves_aborted, copies_out, copies_joining, copies_counted } =
             self.steps;
         let (partitions, copies) = (["partition", "partitions"], ["replica", "replicas"]);
@@ -153,8 +180,15 @@ impl fmt::Display for EpochChange {
         let members = self.members.iter().map(|(name, change)| format!("{name} {}", change.describe()));
         let voters = self.voters.iter().map(|voters| format!("the voters are {}", voters.join(", ")));
         let term = self.term.iter().map(|term| format!("a new leader started term {term}"));
-        let parts: Vec<String> = term.chain(members).chain(voters).chain(steps).collect();
+        let parts: Vec<String> =
+            term.chain(members).chain(voters).chain(amendments.iter().cloned()).chain(steps).collect();
         if parts.is_empty() { f.write_str("nothing changed") } else { f.write_str(&parts.join("; ")) }
+    }
+}
+
+impl fmt::Display for EpochChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.describe(&[], f)
     }
 }
 
@@ -199,7 +233,8 @@ impl PartitionSteps {
             return Self::default();
         }
         let previous = |replica: &ReplicaSlot| before.old_replicas().find(|previous| previous.node == replica.node);
-        let has_moved = after.old_replicas().any(|replica| previous(&replica).is_none());
+        let has_moved = after.old_replicas().any(|replica| previous(&replica).is_none())
+            || after.old_replicas().count() < before.old_replicas().count();
         let is_newly_out_of_sync =
             |replica: &ReplicaSlot| !replica.counted && previous(replica).is_some_and(|previous| previous.counted);
         let is_newly_in_sync =
@@ -228,9 +263,10 @@ impl PartitionSteps {
     }
 }
 
-/// Returns whether a partition is moving to a member that is not yet one of its replicas.
+/// Returns whether a partition is moving to a member that is not yet one of its replicas, or to fewer replicas.
 pub fn is_moving(replicas: Replicas<'_>) -> bool {
     replicas.move_targets().next().is_some()
+        || (1..replicas.old_replicas().count()).contains(&replicas.new_replicas().count())
 }
 
 #[cfg(test)]

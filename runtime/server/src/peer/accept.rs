@@ -113,7 +113,11 @@ async fn handshake<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Accepted,
     // A member that suspects its removal dials out of turn, which shows a fault only if this node cannot dial it.
     // Release 0.1.0 never does so.
     let is_harmless = !greeting.is_from_old_release()
-        && host.peers(|peers| is_out_of_turn(peers, &greeting) && !peers.is_out_of_reach(hello.from));
+        && host.peers(|peers| match suspected_copy(peers, &greeting) {
+            // A member that restarts quickly at a new address only has to try again.
+            Some(_) => !peers.is_connected(hello.from),
+            None => is_out_of_turn(peers, &greeting) && !peers.is_out_of_reach(hello.from),
+        });
     let check = |credentials: &_| host.peers(|peers| peers.check_credentials(credentials, peer, &names.node));
     let connection = match handshake.finish(&greeting, refusal, check).await {
         Err(_) if is_harmless => return Ok(Accepted::Nothing),
@@ -141,7 +145,15 @@ fn check_hello(peers: &Peers, greeting: &Greeting) -> Result<(), String> {
     }
     let is_joining = !names.applicant.is_empty();
     let is_peer = |id| is_joining || peers.is_known_member(id) || peers.is_former_member(id);
-    match hello.accept(peers.bootstrap(), peers.me(), is_peer, None).map_err(rejected)? {
+    let peer = hello.accept(peers.bootstrap(), peers.me(), is_peer, None).map_err(rejected)?;
+    if let Some(address) = suspected_copy(peers, greeting) {
+        return Err(format!(
+            "{names} connected from the new address {}, but was just running at {}; if it still is, stop the copy",
+            address.escape_debug(),
+            peers.address(peer).unwrap_or_default()
+        ));
+    }
+    match peer {
         peer if is_joining && peers.is_connected(peer) => {
             Err(format!("{names} asks to replace {peer}, which is still connected"))
         }
@@ -155,7 +167,17 @@ fn check_hello(peers: &Peers, greeting: &Greeting) -> Result<(), String> {
 }
 
 /// Returns whether the hello comes from a member of this cluster that should wait to be dialed.
-fn is_out_of_turn(peers: &Peers, Greeting { hello, names, .. }: &Greeting) -> bool {
+fn is_out_of_turn(peers: &Peers, greeting: &Greeting) -> bool {
+    let Greeting { hello, names, .. } = greeting;
+    if greeting.announcement().moved_to.is_some() && (greeting.is_renewal() || !peers.is_connected(hello.from)) {
+        return false;
+    }
     let sender = hello.accept(peers.bootstrap(), peers.me(), |id| peers.is_known_member(id), None);
     names.applicant.is_empty() && sender.is_ok_and(|sender| sender > peers.me())
+}
+
+/// Returns the new address in a hello, if the member may still be running at its old one.
+fn suspected_copy(peers: &Peers, greeting: &Greeting) -> Option<String> {
+    let moved_to = greeting.announcement().moved_to;
+    moved_to.filter(|address| !greeting.is_renewal() && peers.may_be_copy(greeting.hello.from, address))
 }

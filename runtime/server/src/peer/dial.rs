@@ -73,16 +73,24 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
                 continue;
             }
         }
-        match attempt(&*host, (peer, &address), connect_timeout, false).await {
+        if host.peers(|peers| peers.is_connected_after_move(peer)) {
+            tokio::time::sleep(BACKOFF_MAX).await;
+            continue;
+        }
+        match find(&*host, (peer, &address), connect_timeout).await {
+            // Both sides dialed at once, and the lower id's connection wins.
+            Ok(_) if is_lower && host.peers(|peers| peers.is_connected_after_move(peer)) => continue,
             // The peer's address changed during the attempt, so this connection goes to the wrong place.
             Ok(_) if host.peers(|peers| peers.address(peer)) != Some(address.clone()) => continue,
-            Ok(dialed) => {
+            Ok((address, dialed)) => {
                 attempts = 0;
                 last_reason.clear();
                 serve_and_renew(&*host, (peer, &address), connect_timeout, dialed).await;
             }
             // A node that has not been removed is refused for dialing a lower id, which says nothing about the link.
-            Err(error) if is_lower && host.peers(|peers| peers.names().applicant.is_empty()) => {
+            Err(error)
+                if is_lower && host.peers(|peers| peers.names().applicant.is_empty() && !peers.is_move_pending()) =>
+            {
                 debug!(peer = %peer, address, "cannot connect: {error}");
             }
             Err(error) => {
@@ -100,6 +108,26 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
         tokio::time::sleep(backoff(attempts, jitter.hash_one(attempts))).await;
         attempts = attempts.saturating_add(1);
     }
+}
+
+/// Connects to `peer` at its known address, or else at an alternative one. Returns the address that worked, or the
+/// error at the known one.
+async fn find<H: PeerHost>(
+    host: &H,
+    (peer, known): (NodeId, &str),
+    connect_timeout: Duration,
+) -> Result<(String, Dialed), HandshakeError> {
+    let error = match attempt(host, (peer, known), connect_timeout, false).await {
+        Ok(dialed) => return Ok((known.to_owned(), dialed)),
+        Err(error) => error,
+    };
+    for address in host.peers(|peers| peers.alternative_addresses(peer)) {
+        match attempt(host, (peer, &address), connect_timeout, false).await {
+            Ok(dialed) => return Ok((address, dialed)),
+            Err(error) => debug!(peer = %peer, address, "cannot connect at a configured address either: {error}"),
+        }
+    }
+    Err(error)
 }
 
 /// Serves a connection and its renewals until one of them ends.

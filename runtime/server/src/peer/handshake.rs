@@ -125,6 +125,10 @@ impl Greeting {
         self.offer.is_none()
     }
 
+    pub(super) fn is_renewal(&self) -> bool {
+        self.offer.as_ref().is_some_and(|offer| offer.is_renewal)
+    }
+
     pub(super) fn announcement(&self) -> Announcement {
         let version = |number| ClusterVersion(number).max(ClusterVersion::INITIAL);
         self.offer.as_ref().map_or(Announcement::ABSENT, |offer| Announcement {

@@ -8,6 +8,7 @@
 //! and dropped, like one for a disconnected peer.
 
 mod authentication;
+mod relocation;
 mod versions;
 
 use std::cell::Cell;
@@ -68,6 +69,7 @@ pub struct Peers {
     /// Whether this node is being removed.
     is_leaving: bool,
     versions: versions::Versions,
+    relocation: relocation::Relocation,
     outbox_bytes_max: usize,
     links: BTreeMap<NodeId, Link>,
     /// Peers with newly queued output.
@@ -146,6 +148,7 @@ impl Peers {
             former_members: BTreeSet::new(),
             is_leaving: false,
             versions: versions::Versions::default(),
+            relocation: relocation::Relocation::default(),
             outbox_bytes_max,
             links: BTreeMap::new(),
             dirty: Vec::new(),
@@ -195,11 +198,11 @@ impl Peers {
                 return false;
             };
             link.is_non_member = false;
-            if link.address != address {
-                address.clone_into(&mut link.address);
+            if link.address != address && link.moved_to() != Some(address) {
                 link.outbox.clear();
                 link.connection.take().into_iter().for_each(|connection| disconnect(*peer, connection));
             }
+            address.clone_into(&mut link.address);
             true
         });
         self.counters.lost += lost.len() as u64;
@@ -295,6 +298,7 @@ impl Peers {
         let has_majority =
             || 2 * (members().filter(|link| link.connection.is_some()).count() + 1) > members().count() + 1;
         !self.names.applicant.is_empty()
+            || self.should_announce_move(peer)
             || self.is_out_of_reach(peer) && link.refusal.is_none() && (self.is_leaving || !has_majority())
     }
 

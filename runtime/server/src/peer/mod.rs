@@ -1,9 +1,9 @@
 //! Peer transport: one TCP connection per pair of nodes, dialed by the member with the lower id.
 //!
 //! One connection serves both directions, so TCP acknowledgements piggyback on replies. The dialing side is fixed, so
-//! two members never connect to each other simultaneously. Only a node that awaits admission or was removed may dial a
-//! lower id. Each side first sends a [`quorate_core::io::wire::Hello`]. A peer that fails this handshake is logged by
-//! name, counted and disconnected.
+//! that two members do not connect to each other simultaneously. Only a node that awaits admission, was removed or has
+//! changed its address may dial a lower id. Each side first sends a [`quorate_core::io::wire::Hello`]. A peer that
+//! fails this handshake is logged by name, counted and disconnected.
 //!
 //! | file         | contents                                                               |
 //! |--------------|------------------------------------------------------------------------|

@@ -13,6 +13,7 @@
 //! another process is using it, or if the log has lost data that no other node holds. Each error states the problem,
 //! the location and the remedy.
 
+mod address_record;
 mod admission_record;
 mod daemon;
 mod data_dir;
@@ -282,7 +283,7 @@ async fn serve_local<T>(
         }
         Ok::<_, ServeError>((settings, recovered))
     };
-    let (settings, Recovered { node, engine, replayed, bootstrap }) = tokio::select! {
+    let (settings, Recovered { node, engine, replayed, was_member, bootstrap }) = tokio::select! {
         biased;
         reason = &mut stop => return Ok(Stopped::Asked(reason)),
         started = start => started?,
@@ -290,7 +291,7 @@ async fn serve_local<T>(
     let settings = Settings { founding: bootstrap, ..settings };
     let timeouts = &settings.sections.timeouts;
     let cluster = Rc::new(Cluster::new(settings.view(), metrics));
-    let host = create_host(&settings, (node, engine), &cluster, wakeup, &security);
+    let host = create_host(&settings, (node, engine, was_member), &cluster, wakeup, &security);
     let keyspaces = cluster.view().keyspaces();
     let peer_task = spawn_local(run_peer_connections(
         Rc::clone(&host),
@@ -336,7 +337,7 @@ async fn serve_local<T>(
 /// Assembles the driver of a recovered node.
 fn create_host(
     settings: &Settings,
-    (node, engine): (Node, Engine<FileDisk>),
+    (node, engine, was_member): (Node, Engine<FileDisk>, bool),
     cluster: &Rc<Cluster>,
     wakeup: Arc<Notify>,
     security: &Arc<Security>,
@@ -344,7 +345,9 @@ fn create_host(
     let names =
         Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), ..Names::default() };
     let peers = Peers::new(settings.me, settings.founding.clone(), settings.sections.limits.peer_buffer.bytes());
-    let peers = peers.with_names(names).with_security(Arc::clone(security));
+    let mut peers = peers.with_names(names).with_security(Arc::clone(security));
+    let listed = settings.members.iter().map(|member| (member.id, member.peer.clone()));
+    peers.set_configured_addresses(listed.collect(), settings.seeds.clone());
     cluster.set_standing(node.standing());
     if let Some(row) = node.cluster().and_then(|state| state.member_row(settings.me)) {
         let notes =
@@ -352,11 +355,14 @@ fn create_host(
         notes.iter().for_each(|note| warn!(ev = "config", "{note}"));
     }
     let endpoint = Rc::new(settings.endpoint(Rc::clone(cluster)));
-    let data_dir = matches!(engine, Engine::Disk(_)).then(|| settings.data_dir().to_owned());
+    let is_durable = matches!(engine, Engine::Disk(_));
     let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
-    host.set_data_dir(data_dir);
     start_recording(&host, settings);
     host.set_members(settings.members.clone(), &settings.applicant);
+    if is_durable {
+        host.set_data_dir(settings.data_dir());
+        host.set_own_address(address_record::update(settings, was_member));
+    }
     limit_clients(&host, settings.sections.limits.max_clients);
     host.set_replace_after(settings.sections.cluster.replace_after.0);
     host

@@ -10,7 +10,7 @@ use quorate_console::warn;
 /// The permission bits of the group and of others.
 const NOT_OWNER: u32 = 0o077;
 /// The names that a node creates, in full and by prefix. The data directory may hold other files, and keeps its mode.
-const OWN_NAMES: [&str; 6] = ["log", "tree", "FORMAT", "members", "lease-settings", "peer-auth"];
+const OWN_NAMES: [&str; 7] = ["log", "tree", "FORMAT", "members", "addresses", "lease-settings", "peer-auth"];
 const OWN_PREFIXES: [&str; 2] = ["tree.", "aside-"];
 
 /// Makes every file that this process creates private, including those that the LSM library creates.

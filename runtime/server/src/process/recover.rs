@@ -26,6 +26,8 @@ pub(super) struct Recovered {
     pub(super) node: Node,
     pub(super) engine: Engine<FileDisk>,
     pub(super) replayed: u64,
+    /// Whether the node had become a member before this start.
+    pub(super) was_member: bool,
     /// The cluster's bootstrap configuration. If the node's configuration lists no keyspaces, these come from the data
     /// directory.
     pub(super) bootstrap: BootstrapConfig,
@@ -50,7 +52,13 @@ pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms
         Err(error) if error.is_data_loss() && settings.members.len() > 1 => {
             alarms.raise(AlarmKind::Damaged, settings.data_dir(), None, error.to_string());
             let engine = Engine::Memory(MemoryStore::default());
-            Ok(Recovered { node: Node::fenced(), engine, replayed: 0, bootstrap: settings.founding.clone() })
+            Ok(Recovered {
+                node: Node::fenced(),
+                engine,
+                replayed: 0,
+                was_member: false,
+                bootstrap: settings.founding.clone(),
+            })
         }
         opened => opened,
     }
@@ -69,7 +77,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
             check_no_disk_data(settings.data_dir())?;
             let node = if bootstrap { bootstrap_node() } else { empty_node() };
             let engine = Engine::Memory(MemoryStore::default());
-            return Ok(Recovered { node, engine, replayed: 0, bootstrap: configured.clone() });
+            return Ok(Recovered { node, engine, replayed: 0, was_member: false, bootstrap: configured.clone() });
         }
         EngineSettings::Lsm(options) => options,
     };
@@ -124,7 +132,8 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let effective = stored_config
         .filter(|stored_config| may_keep_stored_keyspaces(settings, stored_config))
         .unwrap_or_else(|| configured.clone());
-    Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, bootstrap: effective })
+    let was_member = facts.identity.is_some_and(|identity| identity.stage == IdentityStage::Member);
+    Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, was_member, bootstrap: effective })
 }
 
 /// Migrates a data directory of format 1. A directory that the node would reject is left unchanged.

@@ -56,6 +56,11 @@ impl MemberView {
         })
     }
 
+    /// Returns the client address as `host:port`, without the brackets that an IPv6 host may have.
+    pub(crate) fn client(&self) -> String {
+        format!("{}:{}", self.host.trim_matches(['[', ']']), self.port)
+    }
+
     /// Formats the address string stored in a configuration change; the inverse of [`Self::from_address`].
     pub fn address(&self) -> String {
         let Self { name, host, port, peer, admin, .. } = self;

@@ -87,6 +87,8 @@ macro_rules! metrics {
             pub(crate) shared_settings: OnceLock<BTreeMap<String, String>>,
             /// The ways in which the configuration differs from the values that this node was admitted with.
             pub(crate) admission_notes: OnceLock<Vec<String>>,
+            /// Describes a change of this node's address that is not in effect.
+            address_note: Mutex<Option<String>>,
             pub(crate) security: SecurityMetrics,
             /// The problems with the authentication and the versions of the members, and the notes about them.
             peer_auth: Mutex<(Vec<String>, Vec<String>)>,
@@ -120,6 +122,7 @@ macro_rules! metrics {
                     not_serving: Mutex::new(None),
                     shared_settings: OnceLock::new(),
                     admission_notes: OnceLock::new(),
+                    address_note: Mutex::new(None),
                     troubles: Alarms::default(),
                     load: Load::default(),
                     bad_ends: FailureCounts::default(),
@@ -367,6 +370,18 @@ impl Metrics {
     /// Returns the reason why this node's clock is not trusted, if any.
     fn clock_problem(&self) -> Option<String> {
         self.clock_doubt.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns whether the note has changed.
+    pub(crate) fn set_address_note(&self, note: Option<String>) -> bool {
+        let mut current = self.address_note.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut *current, note) != *current
+    }
+
+    /// Describes the ways in which the configuration differs from what the cluster knows about this node.
+    pub(crate) fn admission_notes(&self) -> Vec<String> {
+        let address = self.address_note.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        address.into_iter().chain(self.admission_notes.get().into_iter().flatten().cloned()).collect()
     }
 
     pub(crate) fn set_peer_auth(&self, problems: Vec<String>, notes: Vec<String>) {

@@ -82,7 +82,11 @@ impl Peers {
     }
 
     pub(in crate::peer) fn announcement(&self) -> Announcement {
-        Announcement { disk_version: self.versions.disk, ..Announcement::EMPTY_NODE }
+        Announcement {
+            disk_version: self.versions.disk,
+            moved_to: self.own_moved_to().cloned(),
+            ..Announcement::EMPTY_NODE
+        }
     }
 
     /// Refuses an authenticated peer whose release is too old.
