@@ -1,6 +1,6 @@
 //! The host's interface to a node: constructors, the input handler and read-only queries.
 
-use crate::cluster::ClusterState;
+use crate::cluster::{ClusterState, ClusterVersion};
 use crate::io::effect::{Effects, FenceReason, IdentityNotice, Unavailable};
 use crate::io::input::Input;
 use crate::io::message::Sender;
@@ -17,11 +17,13 @@ use crate::protocol::coordinator::Coordinator;
 use crate::protocol::data_loss::DataLoss;
 use crate::protocol::hints::Hints;
 use crate::protocol::identity::{Identity, IdentityStatus};
+use crate::protocol::prefix_check::PrefixCheck;
 use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
 use crate::protocol::replica::Replica;
 use crate::protocol::swim::Membership;
 use crate::protocol::ttl::Expiry;
+use crate::protocol::version_gate::VersionGate;
 use crate::router::Protocols;
 use crate::state::clock_skew::ClockSkew;
 use crate::state::context::{Context, NodeState};
@@ -31,6 +33,7 @@ use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::ReadLease;
 use crate::state::timestamps::TimestampAllocator;
+use crate::types::codec;
 use crate::types::config::{BootstrapConfig, Config};
 use crate::types::id::{Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, Term};
 use crate::types::row::RowValue;
@@ -64,7 +67,7 @@ struct InitializedNode {
     shared: NodeState,
     protocols: Protocols,
     /// Last, so that node recordings without it still open.
-    #[serde(default, deserialize_with = "LeaseGuard::deserialize_if_present")]
+    #[serde(default, deserialize_with = "codec::if_present")]
     lease_guard: LeaseGuard,
 }
 
@@ -206,10 +209,37 @@ impl Node {
             expiry,
             chain,
             data_loss,
+            version_gate: VersionGate::recover(&shared.cluster),
+            prefix_check: PrefixCheck::recover(&shared),
         };
         Self {
             now: Instant::ZERO,
             role: Role::Initialized(Box::new(InitializedNode { shared, protocols, lease_guard: LeaseGuard::new() })),
+        }
+    }
+
+    /// Sets the cluster version that the disk's format allows. Report a later raise with [`Input::disk_version_raised`].
+    #[must_use]
+    pub fn with_disk_version(mut self, version: ClusterVersion) -> Self {
+        if let Role::Initialized(node) = &mut self.role {
+            node.protocols.version_gate.on_disk_raised(version);
+        }
+        self
+    }
+
+    /// Returns the highest cluster version whose rows this node may store.
+    pub fn disk_version(&self) -> ClusterVersion {
+        match &self.role {
+            Role::Initialized(node) => node.protocols.version_gate.disk_version(),
+            Role::Fenced { .. } => ClusterVersion::INITIAL,
+        }
+    }
+
+    /// Returns the version to which the host must raise the disk's format before this node can follow the cluster.
+    pub fn wanted_disk_version(&self) -> Option<ClusterVersion> {
+        match &self.role {
+            Role::Initialized(node) => node.protocols.version_gate.wanted_disk_version(),
+            Role::Fenced { .. } => None,
         }
     }
 
@@ -229,7 +259,9 @@ impl Node {
     /// Returns when the host should next deliver [`Input::Tick`]. Early or extra ticks are harmless.
     pub fn next_deadline(&self) -> Option<Instant> {
         match &self.role {
-            Role::Initialized(node) => node.shared.timers.next_deadline(),
+            Role::Initialized(node) => {
+                node.shared.timers.next_deadline().into_iter().chain(node.protocols.prefix_check.deadline()).min()
+            }
             Role::Fenced { is_reported } => (!is_reported).then_some(self.now),
         }
     }

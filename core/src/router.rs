@@ -3,9 +3,9 @@
 //! This is the only wiring between protocols: a protocol returns whatever another one needs to know, and the router
 //! passes it on.
 
-use crate::cluster::{Change, ClusterState};
+use crate::cluster::{Change, ClusterState, Extension};
 use crate::io::input::Input;
-use crate::io::message::{Body, Sender};
+use crate::io::message::{Body, ForwardMessage, Sender};
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::Timer;
 use crate::protocol::anti_entropy::Repair;
@@ -16,12 +16,15 @@ use crate::protocol::coordinator::{Caller, Coordinator, EpochMismatch};
 use crate::protocol::data_loss::DataLoss;
 use crate::protocol::hints::{self, Hints};
 use crate::protocol::identity::{Identity, IdentityStatus};
+use crate::protocol::prefix_check::PrefixCheck;
 use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
 use crate::protocol::replica::Replica;
 use crate::protocol::swim::Membership;
 use crate::protocol::ttl::Expiry;
+use crate::protocol::version_gate::VersionGate;
 use crate::state::context::{Context, ToSelf};
+use crate::types::codec;
 use crate::types::id::{EntryId, Epoch, NodeId, Owner, StoreToken, Term};
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +44,10 @@ pub(crate) struct Protocols {
     pub(crate) expiry: Expiry,
     pub(crate) chain: Chain,
     pub(crate) data_loss: DataLoss,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    pub(crate) version_gate: VersionGate,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    pub(crate) prefix_check: PrefixCheck,
 }
 
 impl Protocols {
@@ -104,11 +111,27 @@ impl Protocols {
                 while let Some(timer) = cx.shared.timers.pop_due(cx.now.monotonic) {
                     self.on_timeout(cx, timer);
                 }
+                if self.prefix_check.deadline().is_some_and(|deadline| deadline <= cx.instant()) {
+                    self.check_prefix(cx);
+                }
             }
         }
     }
 
+    fn check_prefix(&mut self, cx: &mut Context<'_>) {
+        let is_busy = self.coordinator.has_reserved_keys(cx.shared) || self.chain.has_reserved_keys(cx.shared);
+        if let Some(confirmation) = self.prefix_check.on_timeout(cx, is_busy) {
+            self.on_propose(cx, confirmation);
+        }
+    }
+
     fn on_propose(&mut self, cx: &mut Context<'_>, change: Change) {
+        if let Some(Extension::DiskRaised(version)) = change.extension() {
+            return self.version_gate.on_disk_raised(version);
+        }
+        if !self.version_gate.may_propose(&cx.shared.cluster, &change) {
+            return;
+        }
         match (self.identity.status(), &change) {
             (IdentityStatus::Member, _) => {
                 if matches!(change, Change::Alone(_)) {
@@ -150,10 +173,15 @@ impl Protocols {
                     self.configuration.on_replica_behind(cx, from, group, partition)
                 }
             },
+            // The write names a quorum that may be too small. Its sender catches up, and resends it.
+            Body::Forward(ForwardMessage::Write { .. }) if cx.shared.cluster.has_outdated_replica_counts(sender.1) => {
+                self.config_log.on_fetch(cx, from, sender.1)
+            }
             Body::Forward(message) => self.coordinator.on_forward(cx, from, message),
             Body::Repair(message) => self.repair.on_message(cx, from, message),
             Body::Membership(message) => self.membership.on_message(cx, from, message),
             Body::Chain(message) => self.chain.on_message(cx, from, message),
+            Body::ConfigLog(message) if !self.version_gate.admits(&message) => {}
             Body::ConfigLog(message) => {
                 self.config_log.on_message(cx, from, message);
                 self.apply_committed(cx);
@@ -208,6 +236,7 @@ impl Protocols {
                 self.cleanup.on_reconfigured(cx, &partitions);
                 self.coordinator.on_reconfigured(cx, &partitions);
                 self.chain.on_reconfigured(cx, &partitions);
+                self.prefix_check.on_reconfigured(cx);
                 self.config_log.on_applied(cx);
                 self.apply_committed(cx);
             }
@@ -220,6 +249,8 @@ impl Protocols {
             Owner::Hints => self.hints.on_stored(cx, token, outcome),
             Owner::Repair => self.repair.on_stored(cx, token, outcome),
             Owner::Expiry => self.expiry.on_stored(cx, token, outcome),
+            // `Owner` is a released enum, so two protocols share this one.
+            Owner::Vacate if self.prefix_check.owns(token) => self.prefix_check.on_stored(cx, outcome),
             Owner::Vacate => self.cleanup.on_stored(cx, token, outcome),
             Owner::Chain => self.chain.on_stored(cx, token, outcome),
             Owner::Losses => self.data_loss.on_stored(cx, token, &outcome),

@@ -1,18 +1,14 @@
-//! Rebalancing: plans partition moves so that every member holds an equal share of the replicas.
+//! Rebalancing: starts and aborts partition moves, until every member holds replicas in proportion to its weight.
 //!
-//! Leaving members are drained first. Then a member that holds at least two more replicas than another gives one away,
-//! provided that this does not worsen the spread over failure domains. A cluster whose membership never changed
-//! therefore moves nothing, and a replica that has to move does so only once.
+//! `planner.rs` chooses the moves. A cluster whose members and layout never changed moves nothing.
 //!
 //! The plan is a pure function of the cluster metadata and of which members are up.
 
-use super::{Change, ClusterState, PartitionChange, ReplicaSlot, Replicas, Stage, Step};
-use crate::types::config::Member;
-use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
+use super::planner::Planner;
+use super::{Change, ClusterState, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step};
+use crate::types::id::{Epoch, GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Versions};
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 
 /// Maximum number of partitions in one change, so that the change fits in a log record.
 pub(crate) const PARTITIONS_PER_CHANGE_MAX: usize = 256;
@@ -28,27 +24,11 @@ pub(crate) fn sources_needed(keyspace: &Keyspace, replica_count: usize, in_sync_
     }
 }
 
-/// A member that could hold replicas.
-struct Candidate<'a> {
-    member: &'a Member,
-    is_up: bool,
-    is_leaving: bool,
-    /// Number of the group's replicas that it holds, or will hold once the current moves complete.
-    load: usize,
-}
-
-impl Candidate<'_> {
-    /// Returns whether the member can take more replicas.
-    fn can_accept(&self) -> bool {
-        self.is_up && !self.is_leaving
-    }
-}
-
 impl ClusterState {
     /// Returns the next change toward equal shares and drained leaving members, or `None` if there is nothing to do. At
     /// most `moves_max` partitions move concurrently, and only members that are up receive replicas.
     pub fn next_moves(&self, moves_max: usize, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
-        if moves_max == 0 || self.rows.members.is_empty() && self.rows.partitions.is_empty() {
+        if moves_max == 0 || self.has_bootstrap_placement() {
             return None;
         }
         let moving = self.rows.partitions.values().filter(|config| config.stage() == Stage::WriteBoth);
@@ -59,10 +39,15 @@ impl ClusterState {
             in_progress += usize::from(config.replicas().old_replicas().all(can_stream));
             // Abort a move whose target is gone or down: every quorum depends on it. Another target will be chosen.
             let is_gone = |replica: ReplicaSlot| {
-                !self.is_member(replica.node) || self.is_leaving(replica.node) || !is_up(replica.node)
+                !self.is_member(replica.node) || self.is_draining(replica.node) || !is_up(replica.node)
             };
+            // A smaller set may have no quorum without one of its replicas, while the old set still has.
+            let is_weakened = config.replicas().is_shrinking() && !config.replicas().new_replicas().all(can_stream);
             // Also abort a move with several targets: a target reports completion, and it cannot know about the others.
-            if config.replicas().move_targets().any(is_gone) || config.replicas().move_targets().count() > 1 {
+            if is_weakened
+                || config.replicas().move_targets().any(is_gone)
+                || config.replicas().move_targets().count() > 1
+            {
                 let (group, partition) = (config.group, config.partition);
                 aborts.push(PartitionChange { group, partition, step: Step::Abort });
             }
@@ -73,8 +58,8 @@ impl ClusterState {
         }
         let free_slots = moves_max.saturating_sub(in_progress);
         let mut steps = Vec::new();
-        for (group, _) in self.groups() {
-            self.plan_group_moves(group, free_slots, &is_up, &mut steps);
+        for (group, _) in self.groups().filter(|_| !self.is_rebalancing_paused()) {
+            Planner::new(self, group, &is_up).plan(free_slots, &mut steps);
         }
         if !steps.is_empty() {
             return Some(Change::Partitions(steps));
@@ -97,7 +82,9 @@ impl ClusterState {
             }
             let step = match replicas.stage() {
                 // Aborting would not help: the rebalancer would start the same move again.
-                Stage::WriteBoth if self.replaces_lost_member(replicas, &is_up) => Step::UseNew,
+                Stage::WriteBoth if replicas.is_shrinking() || self.replaces_lost_member(replicas, &is_up) => {
+                    Step::UseNew
+                }
                 Stage::WriteBoth => Step::Abort,
                 Stage::Settled => {
                     let replicas = replicas.old_replicas().filter(|replica| !replica.counted && is_up(replica.node));
@@ -129,7 +116,7 @@ impl ClusterState {
     }
 
     /// Returns whether enough replicas are in sync to rebuild a lost one.
-    fn can_rebuild(&self, group: GroupId, replicas: Replicas<'_>) -> bool {
+    pub(crate) fn can_rebuild(&self, group: GroupId, replicas: Replicas<'_>) -> bool {
         let (all, in_sync_count) =
             (replicas.old_replicas().count(), replicas.old_replicas().filter(|replica| replica.counted).count());
         let needed = self.keyspaces_of(group).map(|keyspace| sources_needed(keyspace, all, in_sync_count));
@@ -141,125 +128,49 @@ impl ClusterState {
         self.all_partitions().any(|(group, partition)| self.replicas(group, partition).replica_on(node).is_some())
     }
 
-    fn plan_group_moves(
-        &self,
-        group: GroupId,
-        free_slots: usize,
-        is_up: &impl Fn(NodeId) -> bool,
-        steps: &mut Vec<PartitionChange>,
-    ) {
-        let mut candidates: BTreeMap<NodeId, Candidate<'_>> = BTreeMap::new();
-        for member in self.members() {
-            let (is_up, is_leaving) = (is_up(member.id), self.is_leaving(member.id));
-            candidates.insert(member.id, Candidate { member, is_up, is_leaving, load: 0 });
-        }
-        let replicas_of = |partition| self.applied_replicas(group, PartitionId(partition));
-        for partition in 0..self.partitions() {
-            let replicas = replicas_of(partition);
-            let is_moving = replicas.stage() == Stage::WriteBoth;
-            let remaining = replicas.old_replicas().filter(|_| !is_moving);
-            for replica in remaining.chain(replicas.new_replicas()) {
-                candidates.entry(replica.node).and_modify(|candidate| candidate.load += 1);
-            }
-        }
-        // Fast path: almost always the group is balanced, and the partitions need no second pass.
-        let Some(least) = candidates.values().filter(|one| one.can_accept()).map(|one| one.load).min() else { return };
-        if !candidates.values().any(|one| one.load > 0 && one.is_leaving || one.load >= least + 2) {
-            return;
-        }
-        // Prefer moves to the least loaded members, so that a replica does not have to move twice.
-        let before = steps.len();
-        for only_to_least_loaded in [true, false] {
-            for partition in 0..self.partitions() {
-                if steps.len() >= free_slots || !only_to_least_loaded && steps.len() > before {
-                    return;
-                }
-                if let Some(replicas) =
-                    self.improved_replicas(group, replicas_of(partition), &mut candidates, only_to_least_loaded)
-                {
-                    let step = Step::WriteBoth { homes: replicas };
-                    steps.push(PartitionChange { group, partition: PartitionId(partition), step });
-                }
-            }
-        }
+    /// Returns whether no partition moves, and none would if all members were up and the rebalancer were running.
+    pub fn is_balanced(&self) -> bool {
+        self.moves().next().is_none() && self.ideal_moves(1).is_empty()
     }
 
-    /// Returns the partition's replica set with one member replaced, if that improves the balance.
-    fn improved_replicas(
-        &self,
-        group: GroupId,
-        replicas: Replicas<'_>,
-        candidates: &mut BTreeMap<NodeId, Candidate<'_>>,
-        only_to_least_loaded: bool,
-    ) -> Option<Vec<NodeId>> {
-        // Every in-sync replica must be up, because it is a source. A rebuild in progress must finish first, unless its
-        // member is leaving.
-        let is_ready = |replica: ReplicaSlot| {
-            let entry = candidates.get(&replica.node);
-            entry.is_some_and(|candidate| if replica.counted { candidate.is_up } else { candidate.is_leaving })
-        };
-        if replicas.stage() != Stage::Settled || !replicas.old_replicas().all(is_ready) {
-            return None;
+    /// Returns the next moves if all members were up and in sync. No move may be in progress.
+    pub(super) fn ideal_moves(&self, moves_max: usize) -> Vec<PartitionChange> {
+        let mut steps = Vec::new();
+        for (group, _) in self.groups().filter(|_| !self.has_bootstrap_placement()) {
+            Planner::ideal(self, group).plan(moves_max, &mut steps);
         }
-        let replicas: Vec<&Candidate<'_>> =
-            replicas.old_replicas().filter_map(|replica| candidates.get(&replica.node)).collect();
-        let mut by_priority = replicas.clone();
-        by_priority
-            .sort_unstable_by_key(|candidate| (Reverse((candidate.is_leaving, candidate.load)), candidate.member.id));
-        let is_region_pinned = self.keyspaces_of(group).any(|keyspace| !keyspace.regions.is_empty());
-        let acceptors = candidates.values().filter(|candidate| candidate.can_accept());
-        let (least, share) = (acceptors.clone().map(|candidate| candidate.load).min()?, acceptors.count());
-        let share = candidates.values().map(|candidate| candidate.load).sum::<usize>() / share;
-        let replacement = |source: &Candidate<'_>| {
-            let rest =
-                || replicas.iter().map(|candidate| candidate.member).filter(|member| member.id != source.member.id);
-            let is_eligible = |candidate: &&Candidate<'_>| {
-                let is_new = replicas.iter().all(|replica| replica.member.id != candidate.member.id);
-                candidate.can_accept()
-                    && is_new
-                    && (!is_region_pinned || candidate.member.region == source.member.region)
-            };
-            let eligible = candidates.values().filter(is_eligible);
-            let target = eligible.min_by_key(|candidate| {
-                (domain_conflicts(candidate.member, rest()), candidate.load, candidate.member.id)
-            })?;
-            let keeps_spread = domain_conflicts(target.member, rest()) <= domain_conflicts(source.member, rest());
-            let is_direct = target.load == least && source.load > share;
-            let improves_balance =
-                target.load + 2 <= source.load && keeps_spread && (is_direct || !only_to_least_loaded);
-            (source.is_leaving || improves_balance).then_some((source.member.id, target.member.id))
-        };
-        let (source, target) = by_priority.into_iter().find_map(replacement)?;
-        let replicas = replicas
-            .iter()
-            .map(|candidate| if candidate.member.id == source { target } else { candidate.member.id })
-            .collect();
-        candidates.entry(source).and_modify(|candidate| candidate.load -= 1);
-        candidates.entry(target).and_modify(|candidate| candidate.load += 1);
-        Some(replicas)
+        steps
     }
-}
 
-/// Returns how many of `others` share the member's region, zone and rack.
-fn domain_conflicts<'a>(member: &Member, others: impl Iterator<Item = &'a Member>) -> [usize; 3] {
-    let mut shared = [0; 3];
-    for other in others.filter(|other| other.region == member.region) {
-        let is_in_zone = other.zone == member.zone;
-        let is_in_rack = is_in_zone && other.rack == member.rack;
-        [true, is_in_zone, is_in_rack]
-            .into_iter()
-            .zip(&mut shared)
-            .for_each(|(is_shared, level)| *level += usize::from(is_shared));
+    /// Returns the partitions that are moving. A chain member that rejoins its own chain is no move.
+    pub(super) fn moves(&self) -> impl Iterator<Item = &PartitionConfig> {
+        let is_move = |replicas: Replicas<'_>| replicas.is_shrinking() || replicas.move_targets().next().is_some();
+        self.rows.partitions.values().filter(move |config| is_move(config.replicas()))
     }
-    shared
+
+    /// Returns whether a member must give up all its replicas.
+    pub(super) fn is_draining(&self, node: NodeId) -> bool {
+        self.is_leaving(node) || self.weight(node) == 0
+    }
+
+    /// Returns whether nothing that affects placement has changed since bootstrap.
+    fn has_bootstrap_placement(&self) -> bool {
+        let layout = self.layout();
+        self.member_rows().next().is_none()
+            && self.rows.partitions.is_empty()
+            && layout.weights.is_empty()
+            && !layout.was_resized
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::types::config::BootstrapConfig;
+    use crate::types::config::Member;
     use crate::types::id::{ClusterId, EntryId, Incarnation, Term};
     use crate::types::keyspace::Mode;
+    use alloc::collections::BTreeMap;
     use alloc::collections::BTreeSet;
     use alloc::format;
     use alloc::string::{String, ToString};

@@ -81,7 +81,13 @@ impl ClusterState {
                         let stays = |node: &NodeId| replicas.new_replicas().any(|replica| replica.node == *node);
                         replicas.chain().serving.into_iter().filter(|node| !stays(node)).collect()
                     }
-                    Step::WriteBoth { .. } | Step::Abort | Step::Count { .. } => Vec::new(),
+                    Step::WriteBoth { homes: kept } => {
+                        let replicas = self.replicas(*group, *partition);
+                        let is_dropped =
+                            |node: &NodeId| kept.len() < usize::from(replicas.size()) && !kept.contains(node);
+                        replicas.chain().serving.into_iter().filter(is_dropped).collect()
+                    }
+                    Step::Abort | Step::Count { .. } => Vec::new(),
                 })
                 .collect(),
             Change::Admit { member, .. } => serves(member.id),

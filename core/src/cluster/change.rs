@@ -4,13 +4,13 @@
 //! change still occupies its log entry, and advances only the epoch.
 
 use super::chain;
+use super::layout::ClusterVersion;
 use super::{
     AdmittedIncarnation, ClusterRow, ClusterState, MemberRow, MemberStage, PartitionConfig, ReplicaSlot, Stage, Voter,
     Voters,
 };
 use crate::types::config::{BootstrapConfig, Member};
 use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId};
-use crate::types::keyspace::Keyspace;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -36,7 +36,7 @@ pub enum Change {
         /// The node.
         node: NodeId,
     },
-    /// Applies steps to partitions, all or nothing.
+    /// Applies steps to partitions, all or nothing. Also carries an amendment; see [`super::Amendment::into_change`].
     Partitions(Vec<PartitionChange>),
     /// Sets the Raft voters, sorted by id. Exactly one voter must be added or removed.
     Voters(Vec<Voter>),
@@ -69,7 +69,8 @@ pub struct PartitionChange {
 pub enum Step {
     /// Starts a move. Requests now go to both the old and the new replica set, and need a quorum in each.
     WriteBoth {
-        /// The new replica set in order of preference: distinct members, as many as in the old set.
+        /// The new replica set in order of preference: distinct members, as many as in the old set. From cluster
+        /// version 2 on, it can also be the old set with one member more or less.
         homes: Vec<NodeId>,
     },
     /// Completes the move: the new replica set replaces the old one.
@@ -167,8 +168,16 @@ impl ClusterState {
             Ok(rows) => (rows, None),
             Err(error) => (Vec::new(), Some(error)),
         };
+        if error.is_none() && matches!(change, Change::Admit { .. } | Change::Leave { .. } | Change::Remove { .. }) {
+            rows.extend(self.members_changed_row(entry.epoch));
+        }
         rows.push(ClusterRow::Read(entry));
         (rows, error)
+    }
+
+    /// Returns whether a change would have an effect as the next one.
+    pub(crate) fn is_valid_next(&self, change: &Change) -> bool {
+        self.change_rows(self.epoch().next(), change).is_ok()
     }
 
     /// Returns whether the subject of a change has been modified after epoch `known`.
@@ -177,7 +186,8 @@ impl ClusterState {
             |node| self.admitted_incarnation(node).is_some_and(|admitted| admitted.admitted > known);
         match change {
             Change::Nothing | Change::Alone(_) => false,
-            Change::Admit { member, .. } => was_admitted_since(member.id),
+            // The proposer has checked the node's build against the cluster version that it knew.
+            Change::Admit { member, .. } => was_admitted_since(member.id) || self.layout().finalized_at > known,
             Change::Remove { node } | Change::Leave { node, .. } => was_admitted_since(*node),
             Change::Partitions(steps) => steps.iter().any(|step| {
                 let config = self.rows.partitions.get(&(step.group, step.partition));
@@ -188,6 +198,9 @@ impl ClusterState {
     }
 
     fn change_rows(&self, epoch: Epoch, change: &Change) -> Result<Vec<ClusterRow>, ChangeError> {
+        if let Some(extension) = change.extension() {
+            return self.extension_rows(epoch, &extension).ok_or(ChangeError::Stale);
+        }
         match change {
             Change::Nothing => Ok(Vec::new()),
             Change::Admit { member, address, incarnation } => self.admit_rows(epoch, member, address, *incarnation),
@@ -222,6 +235,9 @@ impl ClusterState {
         let node = member.id;
         if !self.is_member(node) && self.members_len() == BootstrapConfig::MEMBERS_LIMIT {
             return Err(ChangeError::TooManyMembers);
+        }
+        if node == Self::RESERVED_NODE && self.version() > ClusterVersion::INITIAL {
+            return Err(ChangeError::NotAMember { node });
         }
         if self.was_admitted(node, incarnation) {
             return Err(ChangeError::AdmittedBefore);
@@ -258,15 +274,7 @@ impl ClusterState {
         if self.is_leaving(node) && (self.is_lost(node) || !is_lost) {
             return Err(ChangeError::Leaving { node });
         }
-        let stays = |member: &&Member| member.id != node && !self.is_leaving(member.id);
-        let in_region = |region: &str| self.members().filter(stays).filter(|member| member.region == region).count();
-        let staying = self.members().filter(stays).count();
-        let fits = |keyspace: &Keyspace| {
-            let mut regions = keyspace.regions.iter();
-            usize::from(keyspace.n) <= staying
-                && regions.all(|(region, &copies)| usize::from(copies) <= in_region(region))
-        };
-        if !self.keyspaces().iter().all(fits) {
+        if self.check_capacity(self.layout(), Some(node)).is_err() {
             return Err(ChangeError::TooFewMembers);
         }
         let stage = if is_lost { MemberStage::Lost } else { MemberStage::Leaving };
@@ -276,7 +284,7 @@ impl ClusterState {
     }
 
     /// Returns a member's row with its stage set to `stage`.
-    fn member_row_with_stage(&self, node: NodeId, stage: MemberStage) -> MemberRow {
+    pub(super) fn member_row_with_stage(&self, node: NodeId, stage: MemberStage) -> MemberRow {
         let bootstrap_member = || self.bootstrap().members().iter().find(|member| member.id == node);
         match self.member_row(node) {
             Some(row) => MemberRow { stage, ..row.clone() },
@@ -297,6 +305,10 @@ impl ClusterState {
         if self.partitions_of(node).next().is_some() {
             return Err(ChangeError::StillAHome { node });
         }
+        // A keyspace that is being added needs its members too.
+        if self.reservation().is_some() && self.check_capacity(self.layout(), Some(node)).is_err() {
+            return Err(ChangeError::TooFewMembers);
+        }
         Ok([ClusterRow::Member(self.member_row_with_stage(node, MemberStage::Left))].into())
     }
 
@@ -307,6 +319,12 @@ impl ClusterState {
             && let Some(&node) = replicas.iter().find(|node| !self.is_member(**node))
         {
             return Err(ChangeError::NotAMember { node });
+        }
+        if let (Step::WriteBoth { homes: nodes }, Stage::Settled) = (step, config.stage())
+            && nodes.len() != config.old.len()
+            && self.layout().was_resized
+        {
+            return config.resized(epoch, nodes, self.is_chain(group));
         }
         if self.is_chain(group) {
             return chain::apply_step(config, epoch, step);
@@ -325,6 +343,10 @@ impl ClusterState {
                 if !is_change || !config.is_valid(config.old.len() as u8) {
                     return Err(ChangeError::Homes { partition });
                 }
+            }
+            (Step::UseNew, _) if config.replicas().is_shrinking() => config.finish_shrinking(),
+            (Step::Count { node, life: since }, _) if config.replicas().reconciling_since(*node) == Some(*since) => {
+                config.mark_reconciled(*node)
             }
             (Step::UseNew, Stage::WriteBoth) => config.old = core::mem::take(&mut config.new),
             (Step::Abort, Stage::WriteBoth) => config.new.clear(),

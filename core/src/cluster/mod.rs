@@ -16,21 +16,35 @@
 //! Sources: a single configuration log, with gossip only for liveness, follows van Renesse and Schneider, *Chain
 //! Replication* (OSDI 2004), section 3. Per-partition epochs follow Scylla's tablets.
 
+mod amend;
+mod amendment;
 mod balance;
 mod chain;
 mod change;
+mod envelope;
+mod layout;
+mod level;
 mod partition;
 pub mod placement;
+mod planner;
+mod preview;
 pub mod quorum;
 mod regions;
+mod reservation;
+mod resize;
 mod voters;
 
 #[doc(hidden)]
 pub use crate::compat::cluster_aliases::*;
+pub use amendment::{Amendment, AmendmentError};
 pub(crate) use balance::{PARTITIONS_PER_CHANGE_MAX, sources_needed};
 pub use chain::ChainMembers;
 pub use change::{Change, ChangeError, PartitionChange, Step};
+pub(crate) use envelope::Extension;
+pub use layout::{ClusterVersion, Reservation};
+pub(crate) use level::Scaling;
 pub use partition::{PartitionConfig, ReplicaSlot, Replicas, Stage};
+pub use preview::Preview;
 pub use voters::{Voter, Voters};
 
 use crate::cluster::placement::Placement;
@@ -43,13 +57,34 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Reverse;
+use layout::{Layout, ResolvedLayout};
 use serde::{Deserialize, Serialize};
 
 /// The cluster metadata at one epoch. Clones share their data until it is modified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "StoredState")]
 pub struct ClusterState {
     base: Shared<StaticMetadata>,
     rows: Shared<ClusterRows>,
+    /// Derived from the other fields.
+    #[serde(skip_serializing)]
+    resolved: Shared<ResolvedLayout>,
+}
+
+#[derive(Deserialize)]
+struct StoredState {
+    base: Shared<StaticMetadata>,
+    rows: Shared<ClusterRows>,
+}
+
+impl TryFrom<StoredState> for ClusterState {
+    type Error = &'static str;
+
+    fn try_from(StoredState { base, rows }: StoredState) -> Result<Self, Self::Error> {
+        let initial = || Some(Layout::bootstrapped(&base)).filter(Layout::is_well_formed);
+        let layout = rows.layout_row().map_or_else(initial, MemberRow::layout).ok_or("the layout is malformed")?;
+        Ok(Self { base, rows, resolved: Shared::new(layout.resolve()) })
+    }
 }
 
 /// Values derived from the bootstrap configuration alone.
@@ -58,7 +93,7 @@ struct StaticMetadata {
     bootstrap: BootstrapConfig,
     /// The placement groups by id. Ids are assigned in descending order of replica count.
     groups: Vec<Group>,
-    /// The group of each keyspace, in the order of the bootstrap configuration. Cached because every message needs it.
+    /// The group of each keyspace, in the order of the bootstrap configuration.
     keyspace_groups: Vec<GroupId>,
     /// Whether the members span more than one region.
     has_regions: bool,
@@ -319,7 +354,8 @@ impl ClusterState {
         let groups = group_keys.iter().map(group).collect();
         let has_regions = members.windows(2).any(|pair| pair[0].region != pair[1].region);
         let voters = Voters::bootstrapped(members);
-        Self { base: Shared::new(StaticMetadata { bootstrap, groups, keyspace_groups, has_regions, voters }), rows }
+        let base = Shared::new(StaticMetadata { bootstrap, groups, keyspace_groups, has_regions, voters });
+        Self::try_from(StoredState { base, rows }).expect("only a valid layout is persisted")
     }
 
     /// Starts epochs and terms at an offset; see `Config::epochs_from`.
@@ -361,7 +397,11 @@ impl ClusterState {
 
     /// Merges a row; see [`ClusterRows::learn`].
     pub fn learn(&mut self, row: ClusterRow) {
+        let is_layout = matches!(&row, ClusterRow::Member(row) if row.is_envelope());
         self.rows.make_mut().learn(row);
+        if is_layout && let Some(row) = self.rows.layout_row() {
+            self.resolved = Shared::new(row.layout().expect("a layout is validated before it is learned").resolve());
+        }
     }
 
     /// Returns whether a node is currently a member.
@@ -393,7 +433,12 @@ impl ClusterState {
 
     /// Returns a member's row, or `None` for a bootstrap member that no change has affected.
     pub fn member_row(&self, node: NodeId) -> Option<&MemberRow> {
-        self.rows.members.get(&node)
+        self.rows.members.get(&node).filter(|row| !row.is_envelope())
+    }
+
+    /// Returns the rows of all current and former members that a change has affected, sorted by id.
+    pub fn member_rows(&self) -> impl Iterator<Item = &MemberRow> {
+        self.rows.members.values().filter(|row| !row.is_envelope())
     }
 
     /// Returns the incarnation of a member that a change last admitted, or `None` if it still has its bootstrap
@@ -430,14 +475,19 @@ impl ClusterState {
         self.is_leaving(node) && !self.is_replica(node) && !votes()
     }
 
-    /// Returns the keyspaces, longest prefix first.
+    /// Returns the keyspaces, longest prefix first. While a replica count changes, they have the new one.
     pub fn keyspaces(&self) -> &[Keyspace] {
-        self.base.bootstrap.keyspaces()
+        &self.resolved.keyspaces
     }
 
     /// Returns the keyspace of a key, or `None` if no prefix matches.
     pub fn keyspace(&self, key: &Key) -> Option<&Keyspace> {
-        self.base.bootstrap.keyspace(key.bytes())
+        self.keyspace_number(key.bytes()).map(|at| &self.keyspaces()[at])
+    }
+
+    /// Returns the index of a key's keyspace in [`Self::keyspaces`]. It can change when a keyspace is added.
+    pub fn keyspace_number(&self, key: &[u8]) -> Option<usize> {
+        self.keyspaces().iter().position(|keyspace| keyspace.matches_key(key))
     }
 
     /// Returns Q, the number of partitions that the slot space is divided into.
@@ -447,17 +497,17 @@ impl ClusterState {
 
     /// Returns the placement groups in id order, each with its replica count.
     pub fn groups(&self) -> impl Iterator<Item = (GroupId, u8)> + '_ {
-        self.base.groups.iter().enumerate().map(|(at, group)| (GroupId(at as u8), group.n))
+        self.layout().groups.iter().enumerate().map(|(at, group)| (GroupId(at as u8), group.n))
     }
 
     /// Returns whether a group uses chain replication.
     pub fn is_chain(&self, group: GroupId) -> bool {
-        self.base.groups[usize::from(group.0)].is_chain
+        self.layout().groups.get(usize::from(group.0)).is_some_and(|group| group.is_chain)
     }
 
     /// Returns whether any group uses chain replication.
     pub fn has_chains(&self) -> bool {
-        self.base.groups.iter().any(|group| group.is_chain)
+        self.layout().groups.iter().any(|group| group.is_chain)
     }
 
     /// Returns whether no change has been applied or learned from a peer since bootstrap.
@@ -467,7 +517,7 @@ impl ClusterState {
 
     /// Returns the keyspaces of a group.
     pub fn keyspaces_of(&self, group: GroupId) -> impl Iterator<Item = &Keyspace> {
-        let of_group = self.keyspaces().iter().zip(&self.base.keyspace_groups).filter(move |(_, of)| **of == group);
+        let of_group = self.keyspaces().iter().zip(&self.layout().keyspaces).filter(move |(_, (_, of))| *of == group);
         of_group.map(|(keyspace, _)| keyspace)
     }
 
@@ -483,14 +533,17 @@ impl ClusterState {
 
     /// Returns all partitions of all groups.
     pub fn all_partitions(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
-        let of_group = |(group, _)| (0..self.partitions()).map(move |at| (group, PartitionId(at)));
-        self.groups().flat_map(of_group)
+        self.groups().flat_map(|(group, _)| self.partitions_in(group))
+    }
+
+    fn partitions_in(&self, group: GroupId) -> impl Iterator<Item = (GroupId, PartitionId)> + use<> {
+        (0..self.partitions()).map(move |at| (group, PartitionId(at)))
     }
 
     /// Returns a key's keyspace and partition, or `None` if it is in no keyspace.
     pub fn locate(&self, key: &Key) -> Option<KeyLocation<'_>> {
-        let at = self.base.bootstrap.keyspace_number(key.bytes())?;
-        let (keyspace, group) = (&self.keyspaces()[at], self.base.keyspace_groups[at]);
+        let at = self.keyspace_number(key.bytes())?;
+        let (keyspace, group) = (&self.keyspaces()[at], self.layout().keyspaces[at].1);
         Some(KeyLocation { keyspace, group, partition: self.partition_of(key) })
     }
 
@@ -499,10 +552,10 @@ impl ClusterState {
         placement::partition_of_slot(placement::slot(key.bytes()), self.partitions())
     }
 
-    /// Returns a partition's replicas and their epoch.
+    /// Returns a partition's replicas and their epoch. A group that has not been added yet has none.
     ///
     /// # Panics
-    /// If the group or partition does not exist.
+    /// If the partition does not exist.
     pub fn replicas(&self, group: GroupId, partition: PartitionId) -> Replicas<'_> {
         match self.rows.newest(group, partition) {
             Some(config) => config.replicas(),
@@ -516,7 +569,8 @@ impl ClusterState {
     }
 
     fn bootstrap_replicas(&self, group: GroupId, partition: PartitionId) -> Replicas<'_> {
-        Replicas::bootstrapped(self.base.groups[usize::from(group.0)].placement.replicas(partition))
+        let group = self.base.groups.get(usize::from(group.0));
+        Replicas::bootstrapped(group.map_or(&[], |group| group.placement.replicas(partition)))
     }
 
     /// Returns a partition's configuration as an owned value, for sending.
@@ -535,13 +589,32 @@ impl ClusterState {
 
     /// Returns whether the partition exists.
     pub fn has_partition(&self, group: GroupId, partition: PartitionId) -> bool {
-        usize::from(group.0) < self.base.groups.len() && partition.0 < self.partitions()
+        usize::from(group.0) < self.layout().groups.len() && partition.0 < self.partitions()
     }
 
     /// Returns whether a partition configuration from a peer is valid for this cluster.
     pub fn is_valid_config(&self, config: &PartitionConfig) -> bool {
-        let Some(group) = self.base.groups.get(usize::from(config.group.0)) else { return false };
-        config.partition.0 < self.partitions() && config.is_valid(group.n)
+        let Some(group) = self.layout().groups.get(usize::from(config.group.0)) else { return false };
+        // A peer may know of a resized partition before this node knows the new replica count.
+        let is_resizable = self.version() > ClusterVersion::INITIAL;
+        config.partition.0 < self.partitions()
+            && if is_resizable { config.is_well_formed() } else { config.is_valid(group.n) }
+    }
+
+    /// Returns whether rows from a peer are a complete snapshot of this cluster, up to the entry `applied`.
+    pub(crate) fn is_valid_snapshot(&self, applied: EntryId, rows: &[ClusterRow]) -> bool {
+        let mut state = self.clone();
+        let is_valid = |row: &ClusterRow| match row {
+            // The layout precedes the partitions, whose groups it defines.
+            ClusterRow::Member(member) if member.is_envelope() => {
+                member.layout().map(|_| state.learn(row.clone())).is_some()
+            }
+            ClusterRow::Partition(config) => state.is_valid_config(config),
+            ClusterRow::Learned(_) => false,
+            ClusterRow::Member(_) | ClusterRow::Replaced(..) | ClusterRow::Voters(_) => true,
+            ClusterRow::Read(last) => *last == applied,
+        };
+        rows.last() == Some(&ClusterRow::Read(applied)) && rows.iter().all(is_valid)
     }
 }
 

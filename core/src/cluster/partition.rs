@@ -2,6 +2,7 @@
 
 use super::ClusterState;
 use crate::cluster::quorum::{Requirement, Tally, Target};
+use crate::types::config::BootstrapConfig;
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,10 @@ impl PartitionConfig {
 
     /// Replaces a node's lost or unusable replica with a new generation that is out of sync.
     pub(super) fn start_new_generation(&mut self, node: NodeId, generation: Epoch) {
+        // The remaining replicas may no longer be a quorum, or may have lost what they fetched.
+        if self.replicas().is_shrinking() {
+            self.new.clear();
+        }
         for replica in self.old.iter_mut().chain(&mut self.new).filter(|replica| replica.node == node) {
             *replica = ReplicaSlot { node, life: generation, counted: false };
         }
@@ -64,10 +69,17 @@ impl PartitionConfig {
     /// Returns whether the configuration is well-formed: `n` distinct replicas on each side, and no generation newer
     /// than its epoch.
     pub fn is_valid(&self, n: u8) -> bool {
+        self.is_well_formed() && self.replicas().sizes().all(|size| size == n)
+    }
+
+    /// Like [`Self::is_valid`], for any replica count.
+    pub(super) fn is_well_formed(&self) -> bool {
         let side = |replicas: &[ReplicaSlot]| {
             let distinct =
                 replicas.iter().enumerate().all(|(at, replica)| replicas[..at].iter().all(|h| h.node != replica.node));
-            replicas.len() == usize::from(n) && distinct && replicas.iter().all(|replica| replica.life <= self.epoch)
+            (1..=usize::from(BootstrapConfig::RF_LIMIT)).contains(&replicas.len())
+                && distinct
+                && replicas.iter().all(|replica| replica.life <= self.epoch)
         };
         self.epoch > ClusterState::BOOTSTRAP_EPOCH && side(&self.old) && (self.new.is_empty() || side(&self.new))
     }
@@ -130,6 +142,21 @@ impl<'a> Replicas<'a> {
         if self.new.len() == 0 { Stage::Settled } else { Stage::WriteBoth }
     }
 
+    /// Returns the number of current replicas; during a move, of the old set.
+    pub(crate) fn size(self) -> u8 {
+        self.old.len() as u8
+    }
+
+    /// Returns the size of each replica set.
+    pub(super) fn sizes(self) -> impl Iterator<Item = u8> {
+        [self.size(), self.new.len() as u8].into_iter().filter(|size| *size > 0)
+    }
+
+    /// Returns whether the partition is moving to a subset of its replicas.
+    pub fn is_shrinking(self) -> bool {
+        (1..self.old.len()).contains(&self.new.len())
+    }
+
     /// Returns whether anti-entropy compares the replicas of two nodes: both are in sync and the partition is not
     /// moving.
     pub(crate) fn is_anti_entropy_pair(self, one: NodeId, other: NodeId) -> bool {
@@ -176,23 +203,33 @@ impl<'a> Replicas<'a> {
 
     /// Returns whether each replica set has at least `needed` in-sync replicas.
     pub fn can_reach_quorum(self, needed: u8) -> bool {
-        let side = |replicas: ReplicaList<'a>| match replicas {
-            ReplicaList::Bootstrap(nodes) => nodes.len() >= usize::from(needed),
-            ReplicaList::Rows(replicas) => {
-                replicas.iter().filter(|replica| replica.counted).count() >= usize::from(needed)
-            }
+        self.can_reach_quorum_by_size(|_| needed)
+    }
+
+    pub(crate) fn can_reach_quorum_by_size(self, needed_of: impl Fn(u8) -> u8) -> bool {
+        let side = |replicas: ReplicaList<'a>| {
+            let in_sync = match replicas {
+                ReplicaList::Bootstrap(nodes) => nodes.len(),
+                ReplicaList::Rows(replicas) => replicas.iter().filter(|replica| replica.counted).count(),
+            };
+            in_sync >= usize::from(needed_of(replicas.len() as u8))
         };
         side(self.old) && (self.stage() == Stage::Settled || side(self.new))
     }
 
     /// Returns a tally that targets all replicas and needs `needed` acks from the in-sync replicas of each set.
     pub fn tally(self, needed: u8) -> Tally {
+        self.tally_by_size(|_| needed)
+    }
+
+    /// Like [`Self::tally`], with the acks needed from each set as a function of its size.
+    pub(super) fn tally_by_size(self, needed_of: impl Fn(u8) -> u8) -> Tally {
         match self.stage() {
             Stage::Settled => {
                 let targets: Vec<Target> = self.old.iter().map(|replica| Target::replica(replica.node)).collect();
                 let in_sync = self.old.iter().enumerate().filter(|(_, replica)| replica.counted);
                 let set = in_sync.fold(0, |bits, (index_of, _)| bits | 1 << index_of);
-                Tally::new(targets, Requirement { set, needed }, Vec::new())
+                Tally::new(targets, Requirement { set, needed: needed_of(self.size()) }, Vec::new())
             }
             Stage::WriteBoth => {
                 let targets: Vec<Target> = self.replicas().map(|replica| Target::replica(replica.node)).collect();
@@ -201,7 +238,7 @@ impl<'a> Replicas<'a> {
                     let index_of = |replica: ReplicaSlot| targets.iter().position(|target| target.node == replica.node);
                     let set = in_sync
                         .fold(0, |bits, replica| bits | 1 << index_of(replica).expect("every replica is a target"));
-                    Requirement { set, needed }
+                    Requirement { set, needed: needed_of(replicas.len() as u8) }
                 };
                 let (old, new) = (side(self.old), side(self.new));
                 Tally::new(targets, old, alloc::vec![new])

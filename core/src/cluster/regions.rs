@@ -7,7 +7,8 @@
 //! Sources: scylladb#6905 (a request waited for one of zero replicas), scylladb#994 (the new side of a move was left
 //! out).
 
-use super::{ClusterState, ReplicaSlot, Replicas, Stage};
+use super::level::Scaling;
+use super::{ClusterState, MemberRow, ReplicaSlot, Replicas, Stage};
 use crate::cluster::quorum::{Requirement, Tally, Target};
 use crate::types::config::Member;
 use crate::types::id::{GroupId, NodeId, PartitionId};
@@ -30,7 +31,9 @@ impl ClusterState {
 
     /// Returns whether the members span more than one region. Most clusters can skip all region lookups.
     pub fn has_regions(&self) -> bool {
-        self.base.has_regions || !self.rows.members.is_empty() && self.regions().len() > 1
+        let first = self.base.bootstrap.members().first().map(|member| &member.region);
+        let is_elsewhere = |row: &MemberRow| row.is_member() && Some(&row.member.region) != first;
+        self.base.has_regions || self.rows.members.values().any(is_elsewhere) && self.regions().len() > 1
     }
 
     fn regions(&self) -> BTreeSet<&str> {
@@ -47,9 +50,20 @@ impl ClusterState {
         coordinator: NodeId,
         is_read: bool,
     ) -> Option<Tally> {
+        self.scaled_tally(partition, (need, Scaling::Fixed), coordinator, is_read)
+    }
+
+    /// Like [`Self::tally`], for a level that depends on the size of each replica set.
+    pub(crate) fn scaled_tally(
+        &self,
+        partition: (GroupId, PartitionId),
+        (need, scaling): (Need, Scaling),
+        coordinator: NodeId,
+        is_read: bool,
+    ) -> Option<Tally> {
         let replicas = self.replicas(partition.0, partition.1);
         match need {
-            Need::Homes(replica_ids) => Some(replicas.tally(replica_ids)),
+            Need::Homes(count) => Some(replicas.tally_by_size(|size| scaling.needed(count, size))),
             Need::Regional(regional) => self.regional_tally(replicas, regional, coordinator, is_read),
         }
     }

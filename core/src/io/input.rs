@@ -1,6 +1,6 @@
 //! Inputs: every event that the host can deliver to a node.
 
-use crate::cluster::Change;
+use crate::cluster::{Change, ClusterVersion, Extension};
 use crate::io::message::Message;
 use crate::io::storage_op::StoreOutcome;
 use crate::types::chain_update::Attempt;
@@ -85,6 +85,13 @@ pub enum Input {
     /// Starts anti-entropy now: this node compares its data with each other replica in turn, without waiting for their
     /// scheduled rounds.
     Compare,
+}
+
+impl Input {
+    /// Returns the input that reports a durably raised disk format. Builds below that version now refuse the disk.
+    pub fn disk_version_raised(version: ClusterVersion) -> Self {
+        Self::Propose { change: Extension::DiskRaised(version).into_change() }
+    }
 }
 
 /// A client request.

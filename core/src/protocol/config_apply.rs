@@ -221,7 +221,7 @@ impl Configuration {
                     }
                 }
                 ClusterRow::Member(member) => {
-                    if cx.shared.cluster.member_row(member.member.id) != Some(member) {
+                    if !member.is_envelope() && cx.shared.cluster.member_row(member.member.id) != Some(member) {
                         changed.members.push(member.member.id);
                     }
                 }

@@ -5,6 +5,8 @@
 //! | `identity` | bootstrap, joining, and fencing of a node whose disk has lost data |
 //! | `raft` | the Raft log of configuration changes |
 //! | `config_apply` | applying committed configuration changes |
+//! | `version_gate` | keeping newer rows off a disk with an older format |
+//! | `prefix_check` | the search for keys of a keyspace that is being added |
 //! | `swim` | SWIM failure detection |
 //! | `coordinator` | quorum reads and writes, on the node that received the request |
 //! | `replica` | the replica's side of quorum reads and writes |
@@ -25,9 +27,11 @@ pub(crate) mod coordinator;
 pub(crate) mod data_loss;
 pub(crate) mod hints;
 pub(crate) mod identity;
+pub(crate) mod prefix_check;
 pub(crate) mod raft;
 pub(crate) mod rebuild;
 pub(crate) mod region_relay;
 pub(crate) mod replica;
 pub(crate) mod swim;
 pub(crate) mod ttl;
+pub(crate) mod version_gate;

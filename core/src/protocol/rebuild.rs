@@ -12,6 +12,9 @@
 //! copy. When enough sources have finished, the replica proposes [`Step::Count`] to mark itself in sync, and repeats
 //! the proposal until it commits.
 //!
+//! A remaining replica of a shrinking partition reconciles in the same way, from all the others, and stays in sync
+//! meanwhile.
+//!
 //! State: the partitions being rebuilt here, and the sources that have finished each. After a restart the requests are
 //! sent again.
 //!
@@ -66,14 +69,14 @@ impl Rebuild {
             return;
         }
         let replicas = shared.cluster.replicas(partition_ref.0, partition_ref.1);
-        match replicas.replica_on(shared.me) {
-            Some(replica) if replicas.needs_rebuild(shared.me) => {
+        match replicas.pending_transfer(shared.me) {
+            Some(generation) => {
                 let pending_replica = self.pending.entry(partition_ref).or_default();
-                if pending_replica.generation != replica.life {
-                    *pending_replica = PendingReplica { generation: replica.life, ..PendingReplica::default() };
+                if pending_replica.generation != generation {
+                    *pending_replica = PendingReplica { generation, ..PendingReplica::default() };
                 }
             }
-            Some(_) | None => drop(self.pending.remove(&partition_ref)),
+            None => drop(self.pending.remove(&partition_ref)),
         }
     }
 
@@ -119,10 +122,15 @@ impl Rebuild {
             }
             let replicas = cx.shared.cluster.replicas(group, partition);
             let is_move_target = replicas.move_targets().any(|replica| replica.node == cx.shared.me);
-            if replicas.stage() != Stage::Settled && !is_move_target {
+            let is_reconciling = replicas.reconciling_since(cx.shared.me).is_some();
+            if replicas.stage() != Stage::Settled && !is_move_target && !is_reconciling {
                 continue;
             }
-            let Sources { all, needed } = sources(cx.shared, group, replicas);
+            let Sources { all, mut needed } = sources(cx.shared, group, replicas);
+            // If too many replicas are lost, only an operator can decide to continue with the rest.
+            if is_reconciling && cx.shared.cluster.can_rebuild(group, replicas) {
+                needed = all.len();
+            }
             let completed_count =
                 all.iter().filter(|source| pending_replica.completed_sources.contains(source)).count();
             if all.len() >= needed && completed_count >= needed && completed.len() == PARTITIONS_PER_CHANGE_MAX {

@@ -206,7 +206,7 @@ fn admit(
     request: &ReplicaRequest,
 ) -> Result<(GroupId, PartitionId), ReplicaRefusal> {
     let cluster = &cx.shared.cluster;
-    let Some(KeyLocation { keyspace, group, partition }) = cluster.locate(request.key()) else {
+    let Some(KeyLocation { keyspace, group, partition }) = cluster.locate_served(request.key()) else {
         return Err(ReplicaRefusal::NotAHome);
     };
     if let ReplicaRequest::Store { record, .. } = request

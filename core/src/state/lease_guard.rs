@@ -20,7 +20,7 @@ use crate::types::config::Config;
 use crate::types::id::NodeId;
 use crate::types::time::Instant;
 use alloc::collections::BTreeSet;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 const HASH_BITS: u64 = 0xffff_ffff;
@@ -38,11 +38,6 @@ pub(crate) struct LeaseGuard {
 impl LeaseGuard {
     pub(crate) fn new() -> Self {
         Self { is_enabled: true, ..Self::default() }
-    }
-
-    /// Reads the guard from the end of a serialized node. In a recording of release 0.1.0 the input ends before it.
-    pub(crate) fn deserialize_if_present<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Ok(Self::deserialize(from).unwrap_or_default())
     }
 
     /// Returns the nonce for a boot with these settings.

@@ -3,7 +3,7 @@
 use alloc::vec;
 use bytes::Bytes;
 use postcard::ser_flavors::Size;
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// Returns the encoded size of a value in bytes.
 pub(crate) fn encoded_size(value: &impl Serialize) -> usize {
@@ -16,4 +16,9 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     let mut bytes = vec![0; encoded_size(value)];
     postcard::to_slice(value, &mut bytes).expect("the buffer has the measured size");
     bytes.into()
+}
+
+/// Reads a field at the end of a serialized node. In a recording of release 0.1.0 the input ends before it.
+pub(crate) fn if_present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
+    Ok(T::deserialize(from).unwrap_or_default())
 }

@@ -1,7 +1,7 @@
 //! Messages of the Raft log that replicates the cluster configuration.
 
 use super::kind::kinds;
-use crate::cluster::{Change, ClusterRow, Entry};
+use crate::cluster::{Change, ClusterRow, ClusterVersion, Entry};
 use crate::types::id::{EntryId, Epoch, Term};
 use crate::types::time::Instant;
 use alloc::vec::Vec;
@@ -130,6 +130,29 @@ pub enum ConfigLogMessage {
         /// The rows that have changed since bootstrap.
         rows: Vec<ClusterRow>,
     },
+}
+
+impl ConfigLogMessage {
+    /// Returns the lowest cluster version that understands the changes and rows in this message.
+    pub fn version(&self) -> ClusterVersion {
+        let highest = match self {
+            Self::Append { entries, .. } | Self::Entries { entries, .. } => {
+                entries.iter().map(|entry| entry.change.version()).max()
+            }
+            Self::Propose { change, .. } => Some(change.version()),
+            Self::State { rows, .. } => rows.iter().map(ClusterRow::version).max(),
+            Self::RequestVote { .. }
+            | Self::TimeoutNow { .. }
+            | Self::Vote { .. }
+            | Self::Appended { .. }
+            | Self::Heartbeat { .. }
+            | Self::Heard { .. }
+            | Self::AskLease { .. }
+            | Self::Lease { .. }
+            | Self::Fetch { .. } => None,
+        };
+        highest.unwrap_or_default()
+    }
 }
 
 kinds! {

@@ -80,7 +80,7 @@ impl Chain {
     }
 
     /// Tells a coordinator that this node is alive, and at which epoch, when there is no result to send.
-    fn send_keepalive(cx: &mut Context<'_>, partition: PartitionRef, to: NodeId) {
+    pub(super) fn send_keepalive(cx: &mut Context<'_>, partition: PartitionRef, to: NodeId) {
         cx.send(to, Body::Chain(ChainMessage::Behind { of: chain_id(&cx.shared.cluster, partition) }));
     }
 

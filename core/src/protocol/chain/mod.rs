@@ -157,7 +157,7 @@ impl Chain {
     /// Returns whether a key belongs to a chain keyspace.
     pub(crate) fn owns_key(shared: &NodeState, key: &Key) -> bool {
         shared.cluster.has_chains()
-            && shared.cluster.locate(key).is_some_and(|partition| shared.cluster.is_chain(partition.group))
+            && shared.cluster.locate_served(key).is_some_and(|partition| shared.cluster.is_chain(partition.group))
     }
 
     /// Returns whether there is work to do after a restart.
@@ -173,6 +173,19 @@ impl Chain {
     /// See [`crate::Node::unapplied_keys`].
     pub(crate) fn unapplied_keys(&self, partition: PartitionRef) -> Option<BTreeMap<Key, bool>> {
         self.links.get(&partition).filter(|link| link.stage == LinkState::Open).map(Link::unapplied_keys)
+    }
+
+    /// Returns whether a request or an update for a key of the keyspace being added may still be under way here.
+    pub(crate) fn has_reserved_keys(&self, NodeState { cluster, me, .. }: &NodeState) -> bool {
+        let is_reserved = |key: &Key| cluster.is_reserved(key.bytes());
+        let is_enclosing_head =
+            |link: &&Link| Some(link.chain.group) == cluster.enclosing_group() && link.members.head() == Some(*me);
+        let may_hold_one = |link: &Link| {
+            let updated = link.updates.values().map(|entry| &entry.update.key);
+            link.stage != LinkState::Open || updated.chain(link.awaiting_read.keys()).any(is_reserved)
+        };
+        self.requests.values().any(|request| is_reserved(&request.key))
+            || self.links.values().filter(is_enclosing_head).any(may_hold_one)
     }
 
     /// Returns the number of client requests awaiting a reply.
@@ -205,6 +218,12 @@ impl Chain {
         }
         let partition_ref = message.of().map_or_else(Default::default, |chain| (chain.group, chain.partition));
         match message {
+            // The key is going, or has gone, to a new keyspace, which the coordinator did not know.
+            ChainMessage::Order { key, .. }
+                if cx.shared.cluster.locate_served(&key).is_none_or(|location| location.group != partition_ref.0) =>
+            {
+                Self::send_keepalive(cx, partition_ref, from)
+            }
             ChainMessage::Order { once: request_id, named, key, attempt, .. } => {
                 self.on_write_request(cx, partition_ref, key, WriteRequest { from, request_id, named, attempt });
             }

@@ -39,7 +39,7 @@ struct Admitted {
 pub(super) struct ChainRequest {
     call: CallId,
     partition: PartitionRef,
-    key: Key,
+    pub(super) key: Key,
     /// The write, or `None` for a read.
     attempt: Option<Attempt>,
     /// The client-chosen request id.

@@ -3,7 +3,8 @@
 
 use super::{RequestKind, Write};
 use crate::cluster::KeyLocation;
-use crate::io::effect::{ClientResponse, Notice, Outcome, RequestRefusal};
+use crate::cluster::Scaling;
+use crate::io::effect::{ClientResponse, Notice, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{ClientRequest, Command, Lifetime};
 use crate::io::message::TimestampRule;
 use crate::state::context::Context;
@@ -24,6 +25,7 @@ pub(super) struct Admitted {
     pub(super) partition: PartitionId,
     /// The responses that it needs.
     pub(super) need: Need,
+    pub(super) scaling: Scaling,
     pub(super) is_sloppy: bool,
     pub(super) timeout: Duration,
     pub(super) goal: RequestKind,
@@ -95,9 +97,19 @@ fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result
     }
     let refuse = |refused| Err(Outcome::Refused(refused));
     let ClientRequest { id, key, timeout, consistency, command } = request;
+    if cx.shared.cluster.is_fenced(&key) {
+        sometimes!(cx, "coordinator: a key is fenced while its keyspace is added");
+        return Err(Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 }));
+    }
     let Some(location) = cx.shared.cluster.locate(&key) else { return refuse(RequestRefusal::NoKeyspace) };
     let KeyLocation { keyspace, group, partition } = location;
+    if keyspace.rules().versions == Versions::Head {
+        // The write was forwarded before its key went to a new chain keyspace.
+        return refuse(RequestRefusal::LevelFixed);
+    }
     let is_read = matches!(command, Command::Get { .. });
+    let reads = is_read || matches!(command, Command::Expire { .. });
+    let scaling = cx.shared.cluster.scaling(&key, consistency, (reads, !is_read));
     let own_need = keyspace.need(consistency, is_read);
     let need = match command {
         // An expire is a read followed by a write.
@@ -121,7 +133,18 @@ fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result
     let config = &cx.shared.config;
     let timeout = timeout.unwrap_or(config.request_timeout).min(Config::REQUEST_TIMEOUT_LIMIT);
     let without_write = |goal| {
-        Ok(Admitted { id: None, key: key.clone(), group, partition, need, is_sloppy, timeout, goal, presented: None })
+        Ok(Admitted {
+            id: None,
+            key: key.clone(),
+            group,
+            partition,
+            need,
+            scaling,
+            is_sloppy,
+            timeout,
+            goal,
+            presented: None,
+        })
     };
     let (content, lifetime, context, presented) = match command {
         Command::Get { context, newest_only } => {
@@ -190,7 +213,7 @@ fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result
         declined_by: Vec::new(),
         assigned: None,
     });
-    Ok(Admitted { id, key, group, partition, need, is_sloppy, timeout, goal, presented })
+    Ok(Admitted { id, key, group, partition, need, scaling, is_sloppy, timeout, goal, presented })
 }
 
 /// Assumed bound on clock skew within a cluster, deliberately measured in years. A register is correct under any
@@ -198,6 +221,7 @@ fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result
 const VERSION_SKEW_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 coverage_points! {
+    "coordinator: a key is fenced while its keyspace is added",
     "coordinator: a retry that fails admission is reported as unknown",
     "coordinator: a request overrides a fixed consistency level",
     "coordinator: a local level is requested in a region without replicas",

@@ -82,7 +82,8 @@ impl Coordinator {
         let is_replica =
             cx.shared.cluster.replicas(pending.group, pending.partition).replica_on(cx.shared.me).is_some();
         // During a move, up to twice as many replicas may assign dots.
-        let replica_count = cx.shared.cluster.locate(&pending.key).map_or(1, |location| u32::from(location.keyspace.n));
+        let wanted = cx.shared.cluster.keyspace(&pending.key).map_or(1, |keyspace| keyspace.n);
+        let replica_count = u32::from(wanted.max(cx.shared.cluster.replicas(pending.group, pending.partition).size()));
         let put = Put {
             version,
             content: write.content.clone(),

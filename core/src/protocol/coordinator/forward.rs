@@ -21,13 +21,14 @@
 use super::forwarded::ForwardStatus;
 use super::{Coordinator, Phase, RequestKind, Write, sloppy};
 use crate::cluster::ReplicaSlot;
+use crate::cluster::Scaling;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{ClientRequest, Command, Lifetime};
 use crate::io::message::{Body, ForwardMessage, ForwardOutcome, QueryDetail, Sender};
 use crate::state::context::Context;
 use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Boot, CallId, Incarnation, NodeId, RequestId};
-use crate::types::keyspace::{Consistency, Need, Versions};
+use crate::types::keyspace::Versions;
 use crate::types::version::{CausalContext, Content, Version};
 use serde::{Deserialize, Serialize};
 
@@ -139,7 +140,7 @@ impl Coordinator {
                 Lifetime::Forever | Lifetime::AsBefore => None,
             },
             seen: write.seen.clone(),
-            need: pending.need,
+            need: pending.scaling.to_forwarded(pending.need, cx.shared.cluster.version()),
             is_sloppy: pending.is_sloppy,
         };
         cx.send(replica, Body::Forward(message));
@@ -176,11 +177,7 @@ impl Coordinator {
                             }
                             Content::Tombstone => Command::Delete { context, presented: None },
                         };
-                        let consistency = match need {
-                            Need::Homes(replicas) if is_sloppy => Consistency::Nodes(replicas),
-                            Need::Homes(replicas) => Consistency::Homes(replicas),
-                            Need::Regional(level) => Consistency::Regional(level),
-                        };
+                        let consistency = Scaling::level_of_forwarded(need, is_sloppy);
                         let timeout = Some(within);
                         let client_request = ClientRequest { id: None, key, timeout, consistency, command };
                         self.start(cx, Caller::Node { node: from, origin }, client_request);

@@ -153,11 +153,11 @@ impl Coordinator {
             RetryAction::Attempted(attempt) => Some(attempt),
             RetryAction::Handled => return,
         };
-        let (partition, need) = ((admitted.group, admitted.partition), admitted.need);
+        let (partition, need, scaling) = ((admitted.group, admitted.partition), admitted.need, admitted.scaling);
         let NodeState { cluster, reachability, me, .. } = &mut *cx.shared;
         let replicas = cluster.replicas(partition.0, partition.1);
         if let Need::Homes(need) = need
-            && !replicas.can_reach_quorum(need)
+            && !replicas.can_reach_quorum_by_size(|size| scaling.needed(need, size))
         {
             sometimes!(cx, "coordinator: too few replicas are in sync");
             let reason = Unavailable::TooManyRefusals { have: 0, need };
@@ -165,10 +165,13 @@ impl Coordinator {
         }
         let is_replica = replicas.replica_on(*me).is_some();
         let is_read = matches!(admitted.goal, RequestKind::Get { .. });
-        let tally =
-            || cluster.tally(partition, need, *me, is_read).expect("admission has checked that the level is possible");
+        let tally = || {
+            cluster
+                .scaled_tally(partition, (need, scaling), *me, is_read)
+                .expect("admission has checked that the level is possible")
+        };
         if let Err((have, required)) = reachability.check_quorum_reachable(partition, tally, cx.now.monotonic)
-            && !(admitted.is_sloppy && sloppy::is_quorum_reachable(cx, partition, need, is_read))
+            && !(admitted.is_sloppy && sloppy::is_quorum_reachable(cx, partition, (need, scaling), is_read))
         {
             let reason = Unavailable::Silent { have, need: required };
             return self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
@@ -197,6 +200,7 @@ impl Coordinator {
             // Each phase sets its own epoch.
             epoch: Epoch(0),
             need: admitted.need,
+            scaling,
             is_sloppy: admitted.is_sloppy,
             hints: 0,
             deadline: cx.instant() + admitted.timeout,
@@ -537,6 +541,11 @@ impl Coordinator {
     /// Returns the number of requests that have not been answered yet.
     pub(crate) fn len(&self) -> usize {
         self.in_flight.len() - self.lingering
+    }
+
+    /// Returns whether a request for a key of the keyspace being added is in flight.
+    pub(crate) fn has_reserved_keys(&self, shared: &NodeState) -> bool {
+        self.in_flight.iter().any(|(_, pending)| shared.cluster.is_reserved(pending.key.bytes()))
     }
 
     /// Returns whether any answered write still lacks a replica's acknowledgement.

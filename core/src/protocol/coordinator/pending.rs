@@ -1,5 +1,6 @@
 //! The state of one request in flight: its operation and its current phase.
 
+use crate::cluster::Scaling;
 use crate::cluster::quorum::Tally;
 use crate::io::input::Lifetime;
 use crate::io::message::{QueryDetail, Round, TimestampRule};
@@ -27,6 +28,7 @@ pub(super) struct PendingRequest {
     pub(super) epoch: Epoch,
     /// The responses that the request needs.
     pub(super) need: Need,
+    pub(super) scaling: Scaling,
     /// Whether fallback replicas may be used.
     pub(super) is_sloppy: bool,
     /// Number of replicas that fallbacks substituted for in the query phase.

@@ -108,13 +108,14 @@ impl Coordinator {
         // context is excluded, because it may need more than the minimum number of replicas.
         let is_read = matches!(pending.goal, RequestKind::Get { client_context: None, has_local_failed: false, .. });
         let has_local_replica = || replicas.replica_on(cx.shared.me).is_some_and(|replica| replica.counted);
-        let is_one = matches!(pending.need, Need::Homes(1) | Need::Regional(Regional::LocalOne));
+        let need = pending.scaling.resolve(pending.need, replicas.size());
+        let is_one = matches!(need, Need::Homes(1) | Need::Regional(Regional::LocalOne));
         if is_read && is_one && replicas.stage() == Stage::Settled && has_local_replica() {
             sometimes!(cx, "coordinator: a read uses only the local replica");
             return Tally::simple(1, &[cx.shared.me]);
         }
         let (partition, me) = ((pending.group, pending.partition), cx.shared.me);
-        let mut tally = match cx.shared.cluster.tally(partition, pending.need, me, is_read) {
+        let mut tally = match cx.shared.cluster.scaled_tally(partition, (pending.need, pending.scaling), me, is_read) {
             Some(tally) => tally,
             None => {
                 // The region's last replicas have moved away, so the level can no longer be met.

@@ -13,6 +13,7 @@
 //! Source: DeCandia et al., *Dynamo* (SOSP 2007), section 4.6.
 
 use super::{Coordinator, PendingRequest, Phase, Query};
+use crate::cluster::Scaling;
 use crate::cluster::quorum::Tally;
 use crate::state::context::Context;
 use crate::types::coverage::{coverage_points, sometimes};
@@ -54,10 +55,10 @@ fn unreachable_replicas(cx: &Context<'_>, tally: &Tally) -> Vec<NodeId> {
 pub(super) fn is_quorum_reachable(
     cx: &Context<'_>,
     partition: (GroupId, PartitionId),
-    need: Need,
+    need: (Need, Scaling),
     is_read: bool,
 ) -> bool {
-    let Some(mut tally) = cx.shared.cluster.tally(partition, need, cx.shared.me, is_read) else { return false };
+    let Some(mut tally) = cx.shared.cluster.scaled_tally(partition, need, cx.shared.me, is_read) else { return false };
     let down = unreachable_replicas(cx, &tally);
     add_fallbacks(cx, partition, &mut tally, &down);
     let is_reachable = |target: &crate::cluster::quorum::Target| cx.shared.reachability.is_reachable(target.node);

@@ -184,8 +184,7 @@ impl Hints {
             return;
         }
         let replicas = cx.shared.cluster.replicas(group, partition);
-        let is_current_rebuild = replicas.needs_rebuild(replica)
-            && replicas.replica_on(replica).is_some_and(|replica| replica.life == generation);
+        let is_current_rebuild = replicas.pending_transfer(replica) == Some(generation);
         if !is_current_rebuild || replicas.replica_on(cx.shared.me).is_none() || replicas.needs_rebuild(cx.shared.me) {
             return;
         }
@@ -252,10 +251,7 @@ impl Hints {
         for &(group, partition) in partitions {
             let replicas = cx.shared.cluster.replicas(group, partition);
             self.rebuilds.retain(|target, (generation, _)| {
-                let is_current_rebuild = || {
-                    replicas.needs_rebuild(target.home)
-                        && replicas.replica_on(target.home).is_some_and(|replica| replica.life == *generation)
-                };
+                let is_current_rebuild = || replicas.pending_transfer(target.home) == Some(*generation);
                 (target.group, target.partition) != (group, partition) || is_current_rebuild()
             });
             let holds_fallback_records = |(target, backlog): (&HintTarget, &HintBacklog)| {
@@ -282,7 +278,8 @@ impl Hints {
     fn record_missed_write(&mut self, cx: &mut Context<'_>, key: &Key, replica_ids: &[NodeId]) {
         let Some(KeyLocation { group, partition, .. }) = cx.shared.cluster.locate(key) else { return };
         let replicas = cx.shared.cluster.replicas(group, partition);
-        if replicas.replica_on(cx.shared.me).is_none() {
+        // A delayed request can name a key that has since gone to a new chain keyspace.
+        if replicas.replica_on(cx.shared.me).is_none() || cx.shared.cluster.is_chain(group) {
             return sometimes!(cx, "hints: a non-replica is asked to hold a hint");
         }
         let me = cx.shared.me;

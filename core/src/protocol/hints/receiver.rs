@@ -166,7 +166,7 @@ fn accepting_partition(
     from: NodeId,
     replayed: &ReplayedRecord,
 ) -> Option<(GroupId, PartitionId)> {
-    let KeyLocation { keyspace, group, partition } = cx.shared.cluster.locate(&replayed.key)?;
+    let KeyLocation { keyspace, group, partition } = cx.shared.cluster.locate_served(&replayed.key)?;
     let is_acceptable = matches!(replayed.record, Record::Siblings(_)) == (keyspace.rules().versions == Versions::Home);
     let replicas = cx.shared.cluster.replicas(group, partition);
     if replayed.epoch < replicas.epoch {

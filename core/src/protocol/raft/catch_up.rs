@@ -80,13 +80,7 @@ impl Raft {
     }
 
     pub(super) fn on_snapshot(&mut self, cx: &mut Context<'_>, applied: EntryId, rows: Vec<ClusterRow>) {
-        let is_valid = |row: &ClusterRow| match row {
-            ClusterRow::Partition(config) => cx.shared.cluster.is_valid_config(config),
-            ClusterRow::Learned(_) => false,
-            ClusterRow::Member(_) | ClusterRow::Replaced(..) | ClusterRow::Voters(_) => true,
-            ClusterRow::Read(last) => *last == applied,
-        };
-        let is_complete = rows.last() == Some(&ClusterRow::Read(applied)) && rows.iter().all(is_valid);
+        let is_complete = cx.shared.cluster.is_valid_snapshot(applied, &rows);
         if applied.epoch <= self.committed || !is_complete || self.is_installing_snapshot() {
             return;
         }

@@ -276,6 +276,10 @@ impl Raft {
         // voter change of an earlier leader may still be pending.
         let is_quiescent = applied == last && first <= self.committed;
         let is_voter_change = matches!(entry.change, Change::Voters(_));
+        // A finalization must be known to be valid, or a member that was just admitted might not be able to read it.
+        if entry.change.version() > cx.shared.cluster.version() && !is_quiescent {
+            return;
+        }
         let next = EntryId { term: entry.term, epoch: last.next() };
         let is_invalid = is_quiescent && cx.shared.cluster.rows_of(next, known, &entry.change).1.is_some();
         if is_invalid
@@ -363,7 +367,11 @@ impl Raft {
             return;
         }
         let change = cx.shared.cluster.next_moves(usize::from(cx.shared.config.moves_max), |node| self.is_up(cx, node));
-        if let Role::Leader(leader) = &mut self.role {
+        // A chain that shrinks may have to wait for a read lease, and must retry before that can be renewed.
+        let may_wait = change.as_ref().is_some_and(|change| !cx.shared.cluster.excluded_by(change).is_empty());
+        if let Role::Leader(leader) = &mut self.role
+            && !may_wait
+        {
             leader.last_balance_check = Some((epoch, now + cx.shared.config.request_timeout));
         }
         if let Some(change) = change {

@@ -1,0 +1,228 @@
+//! The layout: the cluster version, the keyspaces, their replica counts and the members' weights.
+//!
+//! At cluster version 1 the layout follows from the bootstrap configuration. From version 2 on it is one row of the
+//! metadata, which each amendment replaces. Its encoding is frozen, and starts with the version, so that a later
+//! version can append fields.
+
+use super::{ClusterState, StaticMetadata};
+use crate::types::config::BootstrapConfig;
+use crate::types::id::{Epoch, GroupId, NodeId};
+use crate::types::keyspace::{Keyspace, Levels, Regional, Versions};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::fmt;
+use serde::{Deserialize, Serialize};
+
+/// The set of messages and rows that nodes may use. A build supports every version up to its latest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ClusterVersion(pub u32);
+
+impl ClusterVersion {
+    /// The version of release 0.1.0, and of any node that names none.
+    pub const INITIAL: Self = Self(1);
+    /// The highest version that this build supports. Version 2 adds [`super::Amendment`].
+    pub const LATEST: Self = Self(2);
+}
+
+impl Default for ClusterVersion {
+    fn default() -> Self {
+        Self::INITIAL
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Layout {
+    pub(super) version: ClusterVersion,
+    /// The epoch that committed `version`.
+    pub(super) finalized_at: Epoch,
+    /// The epoch of the last amendment or change of members. An amendment that was planned earlier is void.
+    pub(super) changed_at: Epoch,
+    /// The keyspaces, longest prefix first. Each keeps the N for which its R and W were declared, so that all nodes
+    /// derive the same quorums for any other replica count.
+    pub(super) keyspaces: Vec<(Keyspace, GroupId)>,
+    /// The groups by id. Ids are part of every row key, so groups are only appended.
+    pub(super) groups: Vec<GroupShape>,
+    /// The weights that differ from the default.
+    pub(super) weights: BTreeMap<NodeId, u16>,
+    pub(super) is_paused: bool,
+    /// Whether the shape of any group has ever changed.
+    pub(super) was_resized: bool,
+    pub(super) reservation: Option<Reservation>,
+    /// The last reserved prefix that turned out to hold keys, and the epoch that cancelled its reservation.
+    pub(super) occupied_prefix: Option<(Bytes, Epoch)>,
+}
+
+/// The replicas that each partition of a group should have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct GroupShape {
+    pub(super) n: u8,
+    pub(super) regions: BTreeMap<String, u8>,
+    pub(super) is_chain: bool,
+}
+
+impl GroupShape {
+    pub(super) fn of(keyspace: &Keyspace) -> Self {
+        Self { n: keyspace.n, regions: keyspace.regions.clone(), is_chain: keyspace.rules().versions == Versions::Head }
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        let total: usize = self.regions.values().copied().map(usize::from).sum();
+        (1..=BootstrapConfig::RF_LIMIT).contains(&self.n)
+            && (self.regions.is_empty() || total == usize::from(self.n))
+            && self.regions.values().all(|count| *count > 0)
+    }
+}
+
+/// A keyspace that is being added. Every member must confirm that it stores no key of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reservation {
+    pub(super) keyspace: Keyspace,
+    /// The epoch at which the current round of confirmations began.
+    pub(crate) round: Epoch,
+    pub(super) is_fenced: bool,
+    pub(crate) confirmed: BTreeSet<NodeId>,
+}
+
+impl Reservation {
+    /// Returns the keyspace to be added.
+    pub fn keyspace(&self) -> &Keyspace {
+        &self.keyspace
+    }
+
+    /// Returns whether requests for its keys are rejected. They are from the second round of confirmations on.
+    pub fn is_fenced(&self) -> bool {
+        self.is_fenced
+    }
+
+    pub(super) fn start_round(&mut self, epoch: Epoch) {
+        self.round = epoch;
+        self.confirmed.clear();
+    }
+}
+
+/// A layout, with the keyspaces as requests see them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ResolvedLayout {
+    pub(super) layout: Layout,
+    /// The keyspaces of the layout, each adjusted to the shape of its group.
+    pub(super) keyspaces: Vec<Keyspace>,
+}
+
+impl Layout {
+    pub(super) fn bootstrapped(base: &StaticMetadata) -> Self {
+        let keyspaces: Vec<_> =
+            base.bootstrap.keyspaces().iter().cloned().zip(base.keyspace_groups.iter().copied()).collect();
+        let groups: BTreeMap<_, _> = keyspaces.iter().map(|(keyspace, id)| (*id, GroupShape::of(keyspace))).collect();
+        Self {
+            version: ClusterVersion::INITIAL,
+            finalized_at: Epoch(0),
+            changed_at: Epoch(0),
+            keyspaces,
+            groups: groups.into_values().collect(),
+            weights: BTreeMap::new(),
+            is_paused: false,
+            was_resized: false,
+            reservation: None,
+            occupied_prefix: None,
+        }
+    }
+
+    /// Returns whether a decoded layout is safe to use.
+    pub(super) fn is_well_formed(&self) -> bool {
+        let is_valid = |keyspace: &Keyspace| GroupShape::of(keyspace).is_valid() && has_valid_quorums(keyspace);
+        let has_group = |keyspace: &Keyspace, id: &GroupId| {
+            self.groups.get(usize::from(id.0)).is_some_and(|group| group.is_chain == GroupShape::of(keyspace).is_chain)
+        };
+        self.version <= ClusterVersion::LATEST
+            && self.groups.iter().all(GroupShape::is_valid)
+            && self.keyspaces.iter().all(|(keyspace, id)| is_valid(keyspace) && has_group(keyspace, id))
+            && self.reservation.iter().all(|reservation| is_valid(&reservation.keyspace))
+    }
+
+    pub(super) fn resolve(self) -> ResolvedLayout {
+        let adjust = |(declared, id): &(Keyspace, GroupId)| {
+            let GroupShape { n, ref regions, .. } = self.groups[usize::from(id.0)];
+            let [r, w] = declared.quorums().at(n);
+            Keyspace { n, r, w, regions: regions.clone(), ..declared.clone() }
+        };
+        ResolvedLayout { keyspaces: self.keyspaces.iter().map(adjust).collect(), layout: self }
+    }
+
+    pub(super) fn weight(&self, node: NodeId) -> u16 {
+        self.weights.get(&node).copied().unwrap_or(ClusterState::DEFAULT_WEIGHT)
+    }
+
+    /// Returns the shapes of all groups, and of the one that a reservation will add.
+    pub(super) fn shapes(&self) -> impl Iterator<Item = GroupShape> + '_ {
+        let reserved = self.reservation.iter().map(|reservation| GroupShape::of(&reservation.keyspace));
+        self.groups.iter().cloned().chain(reserved)
+    }
+}
+
+pub(super) fn has_valid_quorums(keyspace: &Keyspace) -> bool {
+    [keyspace.r, keyspace.w].iter().all(|quorum| (1..=keyspace.n).contains(quorum))
+}
+
+impl ClusterState {
+    /// The weight of a member until an amendment sets another.
+    pub const DEFAULT_WEIGHT: u16 = 100;
+    /// The highest weight.
+    pub const WEIGHT_LIMIT: u16 = 10_000;
+
+    pub(super) fn layout(&self) -> &Layout {
+        &self.resolved.layout
+    }
+
+    /// Returns the committed cluster version.
+    pub fn version(&self) -> ClusterVersion {
+        self.layout().version
+    }
+
+    /// Returns a member's weight. Members hold replicas in proportion to their weights.
+    pub fn weight(&self, node: NodeId) -> u16 {
+        self.layout().weight(node)
+    }
+
+    /// Returns whether an operator has stopped the rebalancer from starting moves.
+    pub fn is_rebalancing_paused(&self) -> bool {
+        self.layout().is_paused
+    }
+
+    /// Returns whether a node at `epoch` still counts quorums from replica counts that have changed since.
+    pub(crate) fn has_outdated_replica_counts(&self, epoch: Epoch) -> bool {
+        self.layout().was_resized && epoch < self.layout().finalized_at
+    }
+
+    /// Returns the size of the smallest replica set.
+    pub fn replicas_min(&self) -> u8 {
+        self.groups().map(|(group, _)| self.smallest_set(group)).min().unwrap_or(1)
+    }
+
+    /// Returns the smallest write quorum of any partition, at its keyspace's default level.
+    pub fn write_quorum_min(&self) -> u8 {
+        let quorum = |(keyspace, group): &(Keyspace, GroupId)| match (keyspace.rules().levels, keyspace.level) {
+            (Levels::Majority, _) => self.smallest_set(*group) / 2 + 1,
+            (Levels::PerRequest, Some(Regional::LocalOne)) => 1,
+            // A region that gains or loses its replicas has a single one in between.
+            (Levels::PerRequest, Some(_)) if self.layout().was_resized && !self.is_balanced() => 1,
+            (Levels::PerRequest, Some(Regional::LocalQuorum | Regional::EachQuorum)) => {
+                self.layout().groups[usize::from(group.0)].regions.values().min().map_or(1, |count| count / 2 + 1)
+            }
+            (Levels::PerRequest, None) => keyspace.quorums().at(self.smallest_set(*group))[1],
+        };
+        self.layout().keyspaces.iter().map(quorum).min().unwrap_or(1)
+    }
+
+    fn smallest_set(&self, group: GroupId) -> u8 {
+        let sizes = self.partitions_in(group).flat_map(|(_, partition)| self.replicas(group, partition).sizes());
+        sizes.min().unwrap_or(1)
+    }
+}

@@ -1,0 +1,235 @@
+//! The move planner for one placement group: chooses the next replica set of each partition that should change.
+//!
+//! Partitions first take the group's shape, one replica per step. A replica changes its region by growing and then
+//! shrinking, so that the old region reconciles and its local quorums keep intersecting. After that, draining members
+//! are emptied, and a replica moves if that lowers the sum of load² / weight without worsening the spread over failure
+//! domains. The sum cannot fall forever, so rebalancing ends.
+
+use super::layout::GroupShape;
+use super::{ClusterState, PartitionChange, ReplicaSlot, Replicas, Stage, Step};
+use crate::types::config::{BootstrapConfig, Member};
+use crate::types::id::{GroupId, NodeId, PartitionId};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::cmp::{Ordering, Reverse};
+
+/// A member that could hold replicas.
+struct Candidate<'a> {
+    member: &'a Member,
+    is_up: bool,
+    is_leaving: bool,
+    /// Whether it must give up all its replicas, because it is leaving or has weight 0.
+    is_draining: bool,
+    weight: u64,
+    /// Number of the group's replicas that it holds, or will hold once the current moves complete.
+    load: u64,
+}
+
+impl Candidate<'_> {
+    /// Returns whether the member can take more replicas.
+    fn can_accept(&self) -> bool {
+        self.is_up && !self.is_draining
+    }
+
+    /// Returns what the member's `nth` replica adds to load² / weight, in fixed point.
+    fn cost_of(&self, nth: u64) -> u64 {
+        ((2 * nth).saturating_sub(1) << 32) / self.weight.max(1)
+    }
+
+    fn next_cost(&self) -> u64 {
+        self.cost_of(self.load + 1)
+    }
+
+    fn last_cost(&self) -> u64 {
+        self.cost_of(self.load)
+    }
+}
+
+pub(super) struct Planner<'a> {
+    cluster: &'a ClusterState,
+    group: GroupId,
+    shape: &'a GroupShape,
+    candidates: BTreeMap<NodeId, Candidate<'a>>,
+    /// Whether to plan as if every rebuild had finished.
+    ignores_rebuilds: bool,
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn new(cluster: &'a ClusterState, group: GroupId, is_up: impl Fn(NodeId) -> bool) -> Self {
+        let candidate = |member: &'a Member| Candidate {
+            member,
+            is_up: is_up(member.id),
+            is_leaving: cluster.is_leaving(member.id),
+            is_draining: cluster.is_draining(member.id),
+            weight: cluster.weight(member.id).into(),
+            load: 0,
+        };
+        let mut candidates: BTreeMap<_, _> = cluster.members().map(|member| (member.id, candidate(member))).collect();
+        for (_, partition) in cluster.partitions_in(group) {
+            let replicas = cluster.applied_replicas(group, partition);
+            let remaining = replicas.old_replicas().filter(|_| replicas.stage() == Stage::Settled);
+            for replica in remaining.chain(replicas.new_replicas()) {
+                candidates.entry(replica.node).and_modify(|candidate| candidate.load += 1);
+            }
+        }
+        let shape = &cluster.layout().groups[usize::from(group.0)];
+        Self { cluster, group, shape, candidates, ignores_rebuilds: false }
+    }
+
+    /// Creates a planner that assumes every member to be up and in sync.
+    pub(super) fn ideal(cluster: &'a ClusterState, group: GroupId) -> Self {
+        Self { ignores_rebuilds: true, ..Self::new(cluster, group, |_| true) }
+    }
+
+    /// Appends moves to `steps` until it has `steps_max`, or the group needs no more for now.
+    pub(super) fn plan(mut self, steps_max: usize, steps: &mut Vec<PartitionChange>) {
+        let partitions = (0..self.cluster.partitions()).map(PartitionId);
+        let is_resizing = self.cluster.layout().was_resized && partitions.clone().any(|at| !self.has_shape(at));
+        if is_resizing {
+            for partition in partitions {
+                if steps.len() >= steps_max {
+                    return;
+                }
+                // Loads are in flux, so move only what has to move anyway.
+                let must_drain = || self.holders(partition).iter().any(|holder| holder.is_draining);
+                let drained = || must_drain().then(|| self.improved(partition, true)).flatten();
+                let nodes = self.resized(partition).or_else(drained);
+                steps.extend(nodes.map(|nodes| self.start_move(partition, nodes)));
+            }
+            return;
+        }
+        // Fast path: almost always the group is balanced, and the partitions need no second pass.
+        let Some(least) = self.acceptors().map(Candidate::next_cost).min() else { return };
+        if !self.candidates.values().any(|one| one.load > 0 && one.is_draining || one.last_cost() > least) {
+            return;
+        }
+        // Prefer moves to the least loaded members, so that a replica does not have to move twice.
+        let before = steps.len();
+        for only_to_least_loaded in [true, false] {
+            for partition in partitions.clone() {
+                if steps.len() >= steps_max || !only_to_least_loaded && steps.len() > before {
+                    return;
+                }
+                let nodes = self.improved(partition, only_to_least_loaded);
+                steps.extend(nodes.map(|nodes| self.start_move(partition, nodes)));
+            }
+        }
+    }
+
+    fn start_move(&mut self, partition: PartitionId, nodes: Vec<NodeId>) -> PartitionChange {
+        for replica in self.replicas(partition).old_replicas() {
+            self.candidates.entry(replica.node).and_modify(|candidate| candidate.load -= 1);
+        }
+        for node in &nodes {
+            self.candidates.entry(*node).and_modify(|candidate| candidate.load += 1);
+        }
+        PartitionChange { group: self.group, partition, step: Step::WriteBoth { homes: nodes } }
+    }
+
+    fn replicas(&self, partition: PartitionId) -> Replicas<'a> {
+        self.cluster.applied_replicas(self.group, partition)
+    }
+
+    fn holders(&self, partition: PartitionId) -> Vec<&Candidate<'a>> {
+        self.replicas(partition).old_replicas().filter_map(|replica| self.candidates.get(&replica.node)).collect()
+    }
+
+    fn acceptors(&self) -> impl Iterator<Item = &Candidate<'a>> {
+        self.candidates.values().filter(|candidate| candidate.can_accept())
+    }
+
+    /// Returns whether a partition can start a move. Every in-sync replica must be up, because it is a source. A
+    /// rebuild in progress must finish first, unless its member is leaving.
+    fn can_move(&self, partition: PartitionId) -> bool {
+        let is_ready = |replica: ReplicaSlot| {
+            let entry = self.candidates.get(&replica.node);
+            entry.is_some_and(|candidate| if replica.counted { candidate.is_up } else { candidate.is_leaving })
+        };
+        let replicas = self.replicas(partition);
+        self.ignores_rebuilds || replicas.stage() == Stage::Settled && replicas.old_replicas().all(is_ready)
+    }
+
+    /// Compares the replicas in a member's region with that region's count, or all of them with N.
+    fn fill(&self, holders: &[&Candidate<'_>], member: &Member) -> Ordering {
+        if self.shape.regions.is_empty() {
+            return holders.len().cmp(&usize::from(self.shape.n));
+        }
+        let wanted = self.shape.regions.get(&member.region).copied().unwrap_or(0);
+        holders.iter().filter(|holder| holder.member.region == member.region).count().cmp(&usize::from(wanted))
+    }
+
+    fn has_shape(&self, partition: PartitionId) -> bool {
+        let holders = self.holders(partition);
+        holders.len() == usize::from(self.shape.n) && holders.iter().all(|one| self.fill(&holders, one.member).is_eq())
+    }
+
+    /// Returns the partition's replica set with one member more or less, if that brings it closer to its shape.
+    fn resized(&self, partition: PartitionId) -> Option<Vec<NodeId>> {
+        if self.has_shape(partition) || !self.can_move(partition) {
+            return None;
+        }
+        let (replicas, holders) = (self.replicas(partition), self.holders(partition));
+        let members = || holders.iter().map(|holder| holder.member);
+        let nodes = members().map(|member| member.id);
+        if holders.len() <= usize::from(self.shape.n.min(BootstrapConfig::RF_LIMIT - 1)) {
+            let is_eligible = |one: &&Candidate<'_>| {
+                replicas.replica_on(one.member.id).is_none() && self.fill(&holders, one.member).is_lt()
+            };
+            let rank = |one: &&Candidate<'_>| (domain_conflicts(one.member, members()), one.next_cost(), one.member.id);
+            let target = self.acceptors().filter(is_eligible).min_by_key(rank)?;
+            return Some(nodes.chain([target.member.id]).collect());
+        }
+        let is_lost = |one: &Candidate<'_>| one.is_leaving && replicas.needs_rebuild(one.member.id);
+        let surplus = holders.iter().filter(|one| self.fill(&holders, one.member).is_gt());
+        let dropped = surplus.max_by_key(|one| {
+            (is_lost(one), one.is_draining, domain_conflicts(one.member, members()), one.last_cost(), one.member.id)
+        })?;
+        // A lost replica must be replaced before a good one is dropped, or the rest might not be a quorum.
+        let is_safe = is_lost(dropped) || !holders.iter().any(|one| is_lost(one));
+        is_safe.then(|| nodes.filter(|node| *node != dropped.member.id).collect())
+    }
+
+    /// Returns the partition's replica set with one member replaced, if that improves the balance.
+    fn improved(&self, partition: PartitionId, only_to_least_loaded: bool) -> Option<Vec<NodeId>> {
+        if !self.can_move(partition) {
+            return None;
+        }
+        let holders = self.holders(partition);
+        let mut by_priority = holders.clone();
+        by_priority.sort_unstable_by_key(|one| (Reverse((one.is_draining, one.last_cost())), one.member.id));
+        let is_region_pinned = !self.shape.regions.is_empty();
+        let least = self.acceptors().map(Candidate::next_cost).min()?;
+        let total_load: u64 = self.candidates.values().map(|candidate| candidate.load).sum();
+        let total_weight: u64 = self.acceptors().map(|candidate| candidate.weight).sum();
+        let replacement = |source: &Candidate<'_>| {
+            let rest = || holders.iter().map(|holder| holder.member).filter(|member| member.id != source.member.id);
+            let is_eligible = |candidate: &&Candidate<'_>| {
+                let is_new = holders.iter().all(|holder| holder.member.id != candidate.member.id);
+                is_new && (!is_region_pinned || candidate.member.region == source.member.region)
+            };
+            let rank = |one: &&Candidate<'_>| (domain_conflicts(one.member, rest()), one.next_cost(), one.member.id);
+            let target = self.acceptors().filter(is_eligible).min_by_key(rank)?;
+            let keeps_spread = domain_conflicts(target.member, rest()) <= domain_conflicts(source.member, rest());
+            let is_direct = target.next_cost() == least && source.load > total_load * source.weight / total_weight;
+            let improves_balance =
+                target.next_cost() < source.last_cost() && keeps_spread && (is_direct || !only_to_least_loaded);
+            (source.is_draining || improves_balance).then_some((source.member.id, target.member.id))
+        };
+        let (source, target) = by_priority.into_iter().find_map(replacement)?;
+        Some(holders.iter().map(|holder| if holder.member.id == source { target } else { holder.member.id }).collect())
+    }
+}
+
+/// Returns how many of `others` share the member's region, zone and rack.
+fn domain_conflicts<'a>(member: &Member, others: impl Iterator<Item = &'a Member>) -> [usize; 3] {
+    let mut shared = [0; 3];
+    for other in others.filter(|other| other.region == member.region) {
+        let is_in_zone = other.zone == member.zone;
+        let is_in_rack = is_in_zone && other.rack == member.rack;
+        [true, is_in_zone, is_in_rack]
+            .into_iter()
+            .zip(&mut shared)
+            .for_each(|(is_shared, level)| *level += usize::from(is_shared));
+    }
+    shared
+}

@@ -1,0 +1,50 @@
+//! The version gate: keeps rows of a cluster version off a disk whose format number is still lower.
+//!
+//! An older build would open such a disk and misread them. All members raise their format before a version is
+//! finalized, but a node that joins later, or returns after its removal, has not. It drops the newer entries and asks
+//! its host to raise the format; they are sent again, like any lost message.
+//!
+//! State: the version of the disk, which the host reports, and the highest version that was dropped.
+
+use crate::cluster::{Change, ClusterState, ClusterVersion};
+use crate::io::message::ConfigLogMessage;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct VersionGate {
+    disk: ClusterVersion,
+    wanted: ClusterVersion,
+}
+
+impl VersionGate {
+    pub(crate) fn recover(cluster: &ClusterState) -> Self {
+        Self { disk: cluster.version(), wanted: cluster.version() }
+    }
+
+    pub(crate) fn disk_version(self) -> ClusterVersion {
+        self.disk
+    }
+
+    pub(crate) fn wanted_disk_version(self) -> Option<ClusterVersion> {
+        (self.wanted > self.disk).then_some(self.wanted)
+    }
+
+    pub(crate) fn on_disk_raised(&mut self, version: ClusterVersion) {
+        self.disk = self.disk.max(version);
+    }
+
+    /// Returns whether a peer's message may be handled.
+    pub(crate) fn admits(&mut self, message: &ConfigLogMessage) -> bool {
+        let version = message.version();
+        // A proposal proves nothing about the cluster, so it must not end the possibility of a rollback.
+        if !matches!(message, ConfigLogMessage::Propose { .. }) {
+            self.wanted = self.wanted.max(version);
+        }
+        version <= self.disk
+    }
+
+    /// Returns whether the host's proposal may be sent. Only a valid finalization may exceed the cluster version.
+    pub(crate) fn may_propose(self, cluster: &ClusterState, change: &Change) -> bool {
+        change.version() <= cluster.version() || change.version() <= self.disk && cluster.is_valid_next(change)
+    }
+}
