@@ -312,7 +312,10 @@ fn is_fully_replicated(backup: &MetadataBackup) -> bool {
     let stored =
         backup.own.iter().filter_map(|(name, value)| Fact::decode(value).filter(|fact| fact.row().encode() == name));
     stored.for_each(|fact| facts.learn(fact));
-    facts.identity.is_some_and(|identity| ClusterState::recover(identity.founding, facts.cluster).replicas_min() > 1)
+    let Some(identity) = facts.identity else { return false };
+    let state = ClusterState::recover(identity.founding, facts.cluster);
+    // The backup is as old as the last flush, so a reduction that had only begun then may be complete.
+    state.replicas_min() > 1 && state.keyspaces().iter().all(|keyspace| keyspace.n > 1)
 }
 
 /// Checks the parts of a tree that the library trusts when it opens it.
@@ -342,4 +345,35 @@ fn check_manifest(folder: &Path) -> Result<(), Fault> {
         return Err(Fault::damaged(format!("{name} or {CURRENT}: checksum mismatch")));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::cluster::{Amendment, ClusterVersion};
+    use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
+    use quorate_core::types::config::{BootstrapConfig, Member};
+    use quorate_core::types::id::{ClusterId, EntryId, Incarnation, NodeId, Term};
+    use quorate_core::types::keyspace::{Keyspace, Mode};
+
+    #[test]
+    fn replica_count_comes_from_the_current_cluster_state() {
+        let members = [1, 2].map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).to_vec();
+        let keyspaces = vec![Keyspace::new("".into(), Mode::Lww, [2, 1, 1])];
+        let founding = BootstrapConfig::checked(ClusterId(1), members, 16, 2, keyspaces).unwrap();
+        let mut state = ClusterState::bootstrapped(founding.clone());
+        let identity =
+            IdentityRecord { me: NodeId(1), incarnation: Incarnation(1), founding, stage: IdentityStage::Member };
+        for (amendment, expected) in [
+            (Amendment::Finalize { version: ClusterVersion::LATEST }, true),
+            (Amendment::SetReplicas { prefix: "".into(), n: 1, regions: [].into() }, false),
+        ] {
+            let entry = EntryId { term: Term(1), epoch: state.epoch().next() };
+            let (rows, _) = state.rows_of(entry, state.epoch(), &amendment.into_change(state.epoch()));
+            rows.into_iter().for_each(|row| state.learn(row));
+            let facts = state.rows().all().map(Fact::Cluster).chain([Fact::Identity(identity.clone())]);
+            let own = facts.map(|fact| (fact.row().encode(), fact.encode())).collect();
+            assert_eq!(is_fully_replicated(&MetadataBackup { cut: LogPosition(1), own }), expected);
+        }
+    }
 }

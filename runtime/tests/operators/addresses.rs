@@ -122,20 +122,20 @@ fn joined_member_finds_a_moved_member_through_its_seeds() {
     start_moved(&mut machines, 0, &first, &second);
     let moved = start_n2(&mut machines, &second[0]);
     wait_until_known(&machines, &[0, moved], "n1", &second);
-    let knows_n2 = |machines: &ProcessCluster, at| {
-        let page = TcpStream::connect(&machines.admins[at]).map(|_| machines.http_get(at, "/v1/members"));
-        page.is_ok_and(|page| page.contains(&machines.clients[moved]) && page.contains(&machines.admins[moved]))
-    };
-    wait_until("n1 knows the addresses of n2", || knows_n2(&machines, 0));
-    let invited = machines.join("n3", &second[0]);
-    wait_until("an invitation has them too", || knows_n2(&machines, invited));
+    wait_until("n1 knows the addresses of n2", || {
+        known_addresses(&machines, 0, "n2").is_some_and(|[_, client, _]| client == machines.clients[moved])
+    });
+    let addresses = known_addresses(&machines, 0, "n2").unwrap();
+    assert_eq!(addresses[2], machines.admins[moved]);
+    machines.join("n3", &addresses[0]);
+    machines.wait_for_status("the invitation of n2 leads to n1", |_, output| output.contains("cluster add n3"));
 
     machines.kill(moved);
     let taken = format!("listen.advertise_client={}", second[1]);
     let arguments = ["--join", &second[0], "--set", "node.id=n2", "--set", "node.data_dir=n2.data", "--set", &taken];
     machines.start_on_free_ports("n2", &arguments);
     wait_until("n2 refuses the address of n1", || machines.log("n2").contains(&format!("{} belongs to n1", second[1])));
-    assert!(knows_n2(&machines, 0));
+    assert!(machines.http_get(0, "/v1/members").contains(&addresses[1]));
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod demo;
 mod deploy;
 mod harness;
 mod joining;
+mod keyspace_reports;
 mod leadership;
 mod members;
 mod recording;

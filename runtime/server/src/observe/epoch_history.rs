@@ -265,8 +265,7 @@ impl PartitionSteps {
 
 /// Returns whether a partition is moving to a member that is not yet one of its replicas, or to fewer replicas.
 pub fn is_moving(replicas: Replicas<'_>) -> bool {
-    replicas.move_targets().next().is_some()
-        || (1..replicas.old_replicas().count()).contains(&replicas.new_replicas().count())
+    replicas.move_targets().next().is_some() || replicas.is_shrinking()
 }
 
 #[cfg(test)]

@@ -219,6 +219,10 @@ fn unavailable(cause: &Unavailable, write_note: &str, health: impl FnOnce() -> H
         Unavailable::Behind => {
             ("TRYAGAIN", "behind: no reachable replica has the version that this client has already seen".to_owned())
         }
+        // The node also gives this cause for a key whose prefix is being checked for a new keyspace.
+        Unavailable::TooManyRefusals { have: 0, need: 1 } => {
+            ("QUORUM", format!("have 0 need 1 (the others refused, or the key's keyspace is being added{write_note})"))
+        }
         Unavailable::TooManyRefusals { have, need } => {
             ("QUORUM", format!("have {have} need {need} (the others refused{write_note})"))
         }

@@ -1,7 +1,7 @@
 //! Tests of reachability and partition health as members fail, join and leave.
 
 use super::*;
-use quorate_core::cluster::Change;
+use quorate_core::cluster::{Amendment, Change};
 use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::id::{ClusterId, EntryId, Epoch, Incarnation, Term};
 use quorate_core::types::keyspace::{Keyspace, Mode};
@@ -152,4 +152,26 @@ fn local_quorum_is_reported_only_for_regions_that_have_their_majority() {
     assert_eq!(serving(&[1, 3, 4]), ["us"]);
     assert!(serving(&[1, 3]).is_empty());
     assert!(cluster().view().regions_with_local_quorum(|_| true).is_empty(), "there is only one region");
+}
+
+#[test]
+fn drained_member_is_master_of_no_slots_while_it_still_has_replicas() {
+    let cluster = cluster();
+    let mut state = cluster.view().state().clone();
+    for amendment in [
+        Amendment::Finalize { version: ClusterVersion::LATEST },
+        Amendment::SetReplicas { prefix: "".into(), n: 2, regions: BTreeMap::new() },
+        Amendment::SetWeight { node: NodeId(2), weight: 0 },
+    ] {
+        let entry = EntryId { term: Term(1), epoch: state.epoch().next() };
+        let (rows, _) = state.rows_of(entry, state.epoch(), &amendment.into_change(state.epoch()));
+        rows.into_iter().for_each(|row| state.learn(row));
+    }
+    cluster.set_state(state);
+    let mut slots = [0; 3];
+    for (first, last, replicas) in cluster.view().slot_ranges() {
+        slots[replicas[0]] += last - first + 1;
+        assert_eq!(replicas.len(), 3);
+    }
+    assert_eq!(slots, [8_192, 0, 8_192]);
 }
