@@ -1,5 +1,6 @@
 //! The host's interface to a node: constructors, the input handler and read-only queries.
 
+use crate::protocol::join_contacts::JoinContacts;
 use crate::cluster::{ClusterState, ClusterVersion};
 use crate::io::effect::{Effects, FenceReason, IdentityNotice, Unavailable};
 use crate::io::input::Input;
@@ -210,7 +211,7 @@ impl Node {
             chain,
             data_loss,
             version_gate: VersionGate::recover(&shared.cluster),
-            prefix_check: PrefixCheck::recover(&shared),
+            prefix_check: PrefixCheck::recover(&shared), join_contacts: JoinContacts::default(),
         };
         Self {
             now: Instant::ZERO,

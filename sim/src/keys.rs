@@ -92,7 +92,10 @@ impl Keys {
         rest.iter().chain(first).copied()
     }
 
-    /// Returns the number of `key`.
+    /// Changes the information about each key, after a change of its keyspace.
+pub(crate) fn update(&mut self, change: impl FnMut(&mut KeyInfo)) { let mut entries = self.entries.to_vec(); entries.iter_mut().for_each(change); *self = Self::from(entries); }
+
+/// Returns the number of `key`.
     pub(crate) fn index_of(&self, key: &[u8]) -> usize {
         self.index.find(&self.entries, key)
     }

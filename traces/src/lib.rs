@@ -8,7 +8,7 @@
 //! | layer | files | contents |
 //! |---|---|---|
 //! | text | `names`, `lines` | text forms of nodes, clients, seeds, keys and values; size-limited JSON Lines input |
-//! | plans | `plan`, `op`, `directive` | the cluster and its environment, client operations, directives for messages |
+//! | plans | `plan`, `op`, `directive`, `operator` | the cluster and its environment, client operations, directives for messages, operator steps |
 //! | faults | `fault`, `kind`, `words` | faults, the kinds that sweeps count, and one-line descriptions |
 //! | plan traces | `trace`, `corpus` | the file format; loading and indexing a directory of regression traces |
 //! | node traces | `node`, `node_log` | recording and replay; the steps of a trace from any build, as untyped JSON |
@@ -29,6 +29,7 @@ pub mod names;
 mod node;
 mod node_log;
 mod op;
+mod operator;
 mod plan;
 mod trace;
 pub mod words;
@@ -42,6 +43,7 @@ pub use lines::{LineError, TraceError};
 pub use node::{Divergence, NodeTrace, Step};
 pub use node_log::{LoggedStep, NodeLog};
 pub use op::{Level, Op, OpKind, Retry, Ttl};
+pub use operator::{OperatorAction, OperatorStep};
 pub use plan::{
     ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,
     Shape, Timeouts,

@@ -6,6 +6,7 @@
 //! {"at":0,"op":1,"c":"c1","do":"put","key":"reg/k3","val":"v7","via":"n2"}              client operations
 //! {"at":1201000,"fault":"partition","a":["n1"],"b":["n3"],"until":1699000}              faults
 //! {"m":"n4>n3/Query#7","act":"drop"}                                                    message directives
+//! {"at":900000,"operator":{"remove":"n3"}}                                              operator steps
 //! {"step":800,"digest":"q:…"}                                                           checkpoint digests
 //! {"end":1311,"digest":"q:…"}                                                           optional last line
 //! ```
@@ -16,6 +17,7 @@
 //!
 //! Digests are compared only by a binary built from the same sources (`core`). Verdicts are always compared.
 
+use crate::operator::OperatorStep;
 use crate::directive::Directive;
 use crate::lines::{Line, LineError, TraceError, lines, push_line, read_file};
 use crate::op::Op;
@@ -153,7 +155,7 @@ impl PlanTrace {
         push_line(&mut text, &Cfg { cfg: plan.shape.clone() });
         plan.ops.iter().for_each(|op| push_line(&mut text, op));
         plan.faults.iter().for_each(|fault| push_line(&mut text, fault));
-        plan.directives.iter().for_each(|directive| push_line(&mut text, directive));
+        for directive in &plan.directives { match directive.operator_step() { Some(step) => push_line(&mut text, &step), None => push_line(&mut text, directive), } }
         checkpoints.iter().for_each(|checkpoint| push_line(&mut text, checkpoint));
         if let Some(end) = end {
             push_line(&mut text, end);
@@ -216,7 +218,9 @@ impl PlanTrace {
             let directive: Directive = line.parse()?;
             check_record_limit(line, plan.directives.len())?;
             plan.directives.push(directive);
-        } else if has("step") {
+        } else if has("operator") { let step: OperatorStep = line.parse()?;
+step.action.nodes().into_iter().try_for_each(|node| check_node(line, plan, node.0))?;
+check_record_limit(line, plan.directives.len())?; plan.directives.push(step.into()); } else if has("step") {
             check_record_limit(line, self.checkpoints.len())?;
             self.checkpoints.push(line.parse()?);
         } else if has("end") {

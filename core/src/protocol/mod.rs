@@ -3,6 +3,7 @@
 //! | module | protocol |
 //! |---|---|
 //! | `identity` | bootstrap, joining, and fencing of a node whose disk has lost data |
+//! | `join_contacts` | join requests to members that a new node's metadata does not list |
 //! | `raft` | the Raft log of configuration changes |
 //! | `config_apply` | applying committed configuration changes |
 //! | `version_gate` | keeping newer rows off a disk with an older format |
@@ -35,3 +36,4 @@ pub(crate) mod replica;
 pub(crate) mod swim;
 pub(crate) mod ttl;
 pub(crate) mod version_gate;
+pub(crate) mod join_contacts;

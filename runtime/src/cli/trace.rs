@@ -321,11 +321,12 @@ impl Show {
                 rows.push((record.at, record.fault.to_string()));
             }
         }
-        rows.sort_by_key(|(at, _)| *at);
+        rows.extend(plan.operator_steps().iter().map(|step| (step.at, step.to_string())));
+rows.sort_by_key(|(at, _)| *at);
         for (at, message) in rows {
             line(format!("{:>12.6}s  {message}", at as f64 / 1e6));
         }
-        for directive in &plan.directives {
+        for directive in plan.directives.iter().filter(|directive| directive.operator_step().is_none()) {
             line(format!("{}  {:?}", directive.message, directive.act));
         }
         if let Some(end) = end {

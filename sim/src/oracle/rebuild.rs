@@ -22,6 +22,8 @@ pub(super) struct NewReplicaOracle {
     epoch: Epoch,
     /// Replicas that are not yet in sync, by key and node.
     transfers: BTreeMap<(usize, usize), PendingTransfer>,
+/// The keys whose partition is shrinking.
+shrinking: BTreeMap<usize, Shrinking>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -32,6 +34,13 @@ struct PendingTransfer {
     /// The number of sources whose data may be missing.
     allowed_missing: usize,
 }
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Shrinking {
+/// The size of the old replica set.
+size: usize,
+/// The versions that each in-sync replica held when the move began.
+held: Vec<(usize, Summary)>, }
 
 impl NewReplicaOracle {
     pub(super) fn new(are_streamed: bool) -> Self {
@@ -52,7 +61,22 @@ impl NewReplicaOracle {
         }
     }
 
-    /// Records the new replica set of a key, and checks each replica that has become in sync.
+    /// Checks that the remaining replicas of a partition that has shrunk hold what any replica held before.
+pub(super) fn check_reconciled(&mut self, key: usize, replicas: Replicas<'_>, durable: &DurabilityOracle, is_intact: impl Fn(usize) -> bool) -> CheckResult {
+let size = replicas.old_replicas().count();
+let in_sync = || replicas.old_replicas().filter(|slot| slot.counted).map(|slot| slot.node.0 as usize - 1);
+if replicas.is_shrinking() {
+let held = in_sync().map(|node| (node, durable.held(node, key).clone()));
+self.shrinking.entry(key).or_insert_with(|| Shrinking { size, held: held.collect() });
+return Ok(()); }
+let Some(before) = self.shrinking.remove(&key).filter(|before| size < before.size) else { return Ok(()) };
+for (source, held) in before.held.iter().filter(|(source, _)| is_intact(*source)) {
+if let Some(node) = in_sync().find(|node| is_intact(*node) && !durable.held(*node, key).covers(held)) {
+let (node, held, source) = (node_id_at(node), describe_versions(held), node_id_at(*source));
+return fail_check(Property::WholeCopies, format!("the partition has shrunk, but {node} lacks {held}, which {source} held")); } }
+Ok(()) }
+
+/// Records the new replica set of a key, and checks each replica that has become in sync.
     pub(super) fn check_replica_set(
         &mut self,
         (key, info): (usize, &KeyInfo),
@@ -71,7 +95,7 @@ impl NewReplicaOracle {
                 // For a register it is enough to have the data of one source from every majority.
                 let others = replicas.old_replicas().filter(|other| other.node != replica.node).count();
                 let allowed_missing = if info.is_register {
-                    others.saturating_sub(info.replication_factor().div_ceil(2).into())
+                    others.saturating_sub(replicas.old_replicas().count().div_ceil(2))
                 } else {
                     0
                 };

@@ -1,5 +1,6 @@
 //! Dispatches each [`Observation`] to the oracles that need it.
 
+use super::property::PendingViolation;
 use super::acked_writes::AckedWriteOracle;
 use super::availability::AvailabilityOracle;
 use super::election::ElectionOracle;
@@ -265,7 +266,10 @@ impl Oracles {
                 self.ops.iter_mut().for_each(|op_state| op_state.must_serve = false);
             }
 
-            Observation::FrameMishandled { reason: why } => {
+            Observation::OperationFailed { property, reason } => {
+let unexcused = |violation| PendingViolation { relies_on_disks: false, ..violation };
+violations.record(None, None, fail_check(property, reason).map_err(unexcused)); }
+Observation::FrameMishandled { reason: why } => {
                 violations.record(None, None, fail_check(Property::SoundFrames, why))
             }
             Observation::TimedOut { reason: why } => violations.record(None, None, fail_check(Property::Liveness, why)),

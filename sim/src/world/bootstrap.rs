@@ -1,5 +1,6 @@
 //! Converts a plan into the core's bootstrap configuration and node configuration.
 
+use quorate_traces::KeyspacePlan;
 use crate::node_settings;
 use bytes::Bytes;
 use quorate_core::types::config::{BootstrapConfig, Config, Member};
@@ -12,23 +13,16 @@ use std::collections::BTreeMap;
 /// Returns the bootstrap configuration of the plan's cluster.
 pub(crate) fn bootstrap_config_of(plan: &Plan) -> Result<BootstrapConfig, String> {
     let cluster = &plan.shape.cluster;
-    let keyspaces = cluster.keyspaces.iter().map(|keyspace| Keyspace {
-        prefix: Bytes::copy_from_slice(keyspace.prefix.as_bytes()),
-        mode: keyspace.mode,
-        n: keyspace.n,
-        r: keyspace.r,
-        w: keyspace.w,
-        sloppy: keyspace.sloppy,
-        regions: replicas_by_region(&keyspace.regions),
-        level: None,
-    });
+    let keyspaces = cluster.keyspaces.iter().map(keyspace_of);
     let members = (0..cluster.nodes).map(|index| member(cluster, index)).collect();
     let id = ClusterId(plan.shape.seed | 1);
     BootstrapConfig::checked(id, members, cluster.partitions, cluster.rf, keyspaces.collect())
         .map_err(|error| format!("invalid cluster in the plan: {error}"))
 }
 
-fn replicas_by_region(replicas: &[u8]) -> BTreeMap<String, u8> {
+pub(super) fn keyspace_of(keyspace: &KeyspacePlan) -> Keyspace { Keyspace { prefix: Bytes::copy_from_slice(keyspace.prefix.as_bytes()), mode: keyspace.mode, n: keyspace.n, r: keyspace.r, w: keyspace.w, sloppy: keyspace.sloppy, regions: replicas_by_region(&keyspace.regions), level: None, } }
+
+pub(super) fn replicas_by_region(replicas: &[u8]) -> BTreeMap<String, u8> {
     let by_name = replicas.iter().enumerate().map(|(region, &replicas)| (region.to_string(), replicas));
     by_name.filter(|&(_, replicas)| replicas > 0).collect()
 }

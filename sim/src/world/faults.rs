@@ -296,7 +296,7 @@ fn arm_disk_fault(hosts: &mut Hosts, node: usize, fault: super::machine::disk::F
 }
 
 /// Records that the disk of `node` may have lost data from now on.
-fn mark_disk_damaged(cx: &mut Context, hosts: &mut Hosts, node: usize) {
+pub(super) fn mark_disk_damaged(cx: &mut Context, hosts: &mut Hosts, node: usize) {
     cx.observe(Observation::DiskDamaged { node });
     hosts.all[node].is_disk_damaged = true;
 }

@@ -27,7 +27,7 @@ const UNREACHABLE_AFTER_CHECKS: u8 = 2;
 
 /// Returns whether heartbeats could reveal anything in this plan.
 pub(crate) fn needs_heartbeats(plan: &Plan) -> bool {
-    !plan.faults.is_empty() || plan.shape.clocks.iter().any(|clock| clock.skew != 0 || clock.drift_ppm != 0)
+    !plan.faults.is_empty() || !plan.operator_steps().is_empty() || plan.shape.clocks.iter().any(|clock| clock.skew != 0 || clock.drift_ppm != 0)
 }
 
 impl Hosts {
@@ -84,7 +84,7 @@ impl Hosts {
     }
 
     /// Returns whether both processes are running and the link between them is not blocked.
-    fn are_connected(&self, a: usize, b: usize) -> bool {
+    pub(super) fn are_connected(&self, a: usize, b: usize) -> bool {
         let is_active = |node: usize| self.all[node].running().is_some() && self.all[node].paused_until.is_none();
         is_active(a) && is_active(b) && !self.network.is_partitioned(a as u32, b as u32)
     }

@@ -25,6 +25,7 @@
 //! | faults.rs, links.rs | the effect of each planned fault on machines and links |
 //! | clients/ | the clients: their requests and their handling of responses |
 //! | operator.rs | the simulated operator, who repairs members with damaged disks |
+//! | operations/ | the operator of a plan with operator steps, who gives `quorate cluster` commands |
 //! | service.rs | the configuration service: admits nodes, replaces replicas and notifies nodes |
 //! | probes/ | inspections of the nodes' state, such as data that an idle cluster must clean up |
 //! | phases.rs | the phases of a run: faults, then healing, then quiescence |
@@ -40,6 +41,7 @@ mod heartbeats;
 mod links;
 pub(crate) mod machine;
 pub(crate) mod network;
+mod operations;
 mod operator;
 mod phases;
 mod probes;
@@ -118,7 +120,8 @@ impl World {
             checkpoint_buffer: Vec::new(),
             cx,
         };
-        world.schedule_plan();
+        world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts)?;
+world.schedule_plan();
         world.hosts.start_all(&mut world.cx);
         world.route_outputs();
         Ok(world)
@@ -252,7 +255,7 @@ impl World {
                     self.clients.on_node_output(&mut self.cx, output)
                 }
                 NodeOutput::JoinRequest { .. } | NodeOutput::Configured { .. } | NodeOutput::Started { .. } => {
-                    self.service.on_node_output(&mut self.cx, output);
+                    self.service.on_node_output(&mut self.cx, &self.hosts, output);
                 }
             }
         }

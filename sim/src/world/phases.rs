@@ -212,7 +212,7 @@ impl Phase {
                 let healed = (until - IDLE_DURATION).checked_sub(hosts.healed.0.max(hosts.last_delayed_arrival));
                 if let Some(healed) = healed.filter(|_| latest_epoch(hosts) == epoch) {
                     // The last node to join may have been admitted only just now.
-                    let has_joined = !cx.plan.shape.cluster.joins.is_empty();
+                    let has_joined = !cx.plan.shape.cluster.joins.is_empty() || service.operations.is_some();
                     let was_rebuilt =
                         has_joined || FAULTS_CAUSING_REBUILD.into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
                     cx.observe(Observation::IdleTraffic { span, healed, sent, was_rebuilt });

@@ -18,6 +18,7 @@
 //! The state consists of the committed changes, the resulting cluster state, and the epoch that each node has reported.
 //! All changes are kept, so a restarted node is notified from the epoch on its disk onward.
 
+use super::operations::Operations;
 use super::bootstrap::{MOVES_MAX, member};
 use super::clients::Clients;
 use super::context::{Context, NodeOutput};
@@ -59,6 +60,8 @@ pub(crate) struct ConfigService {
     /// Whether the planned removal of a member has been requested, or found impossible.
     has_requested_leave: bool,
     operator: Option<Operator>,
+/// The operator of a plan with operator steps. The service then only tracks the committed changes.
+pub(super) operations: Option<Operations>,
 }
 
 /// The stage of the replica replacement.
@@ -92,7 +95,7 @@ impl ConfigService {
             applied_epochs: vec![ClusterState::BOOTSTRAP_EPOCH; machines],
             is_notifying: vec![false; machines],
             pending_changes: Vec::new(),
-            has_requested_leave: false,
+            has_requested_leave: false, operations: None,
         }
     }
 
@@ -110,7 +113,8 @@ impl ConfigService {
         let is_notified = |node: usize| !self.is_committed_by_cluster() || hosts.is_member(node);
         let is_up_to_date =
             |node: usize| !is_notified(node) || hosts.epoch(node).is_none_or(|epoch| epoch >= self.cluster.epoch());
-        let is_ready_to_leave =
+        if let Some(operations) = &self.operations { return operations.is_done() && (0..hosts.len()).all(is_up_to_date) && self.is_fully_replicated(hosts); }
+let is_ready_to_leave =
             |member: &Member| self.cluster.has_handed_over(member.id) && hosts.has_replayed_all_hints(member.id);
         let is_settled = self.pending_changes.is_empty()
             && (self.has_requested_leave || !self.is_operator())
@@ -272,13 +276,14 @@ impl ConfigService {
     }
 
     /// Handles a node's output that concerns the service.
-    pub(crate) fn on_node_output(&mut self, cx: &mut Context, output: NodeOutput) {
+    pub(crate) fn on_node_output(&mut self, cx: &mut Context, hosts: &Hosts, output: NodeOutput) {
         match output {
             NodeOutput::JoinRequest { node, incarnation } => self.admit(cx, node, incarnation),
             NodeOutput::Configured { node, epoch, cluster } => {
                 self.applied_epochs[node as usize] = epoch;
                 if self.is_committed_by_cluster() && epoch > self.cluster.epoch() {
-                    self.on_committed_by_cluster(cx, cluster);
+                    if let Some(operations) = &mut self.operations { operations.on_committed(cx, hosts, &self.cluster, &cluster); }
+self.on_committed_by_cluster(cx, cluster);
                 }
             }
             NodeOutput::Started { node } => {
@@ -294,7 +299,7 @@ impl ConfigService {
 
     /// Admits a node that asks to join, once per incarnation.
     fn admit(&mut self, cx: &mut Context, node: NodeId, incarnation: Incarnation) {
-        if self.plan.is_none() || self.cluster.was_admitted(node, incarnation) {
+        if self.plan.is_none() || self.operations.is_some() || self.cluster.was_admitted(node, incarnation) {
             return;
         }
         cx.hit_coverage_point("service: a node was admitted");
@@ -401,7 +406,8 @@ impl ConfigService {
 
     /// Runs one step of the service, and advances the replacement if possible.
     pub(crate) fn step(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts) {
-        if let Some(operator) = &mut self.operator {
+        if let Some(operations) = &mut self.operations { return operations.step(cx, hosts, &self.cluster); }
+if let Some(operator) = &mut self.operator {
             operator.apply_repairs(cx, hosts, &self.cluster);
         }
         if self.is_operator() {

@@ -11,7 +11,7 @@ use crate::audit::Role;
 use crate::rng::{Purpose, Stream};
 use crate::world::event::Event;
 use crate::world::machine::votes::RaftPromise;
-use quorate_core::cluster::ClusterState;
+use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::storage::store::{OpenError, Store};
 use quorate_core::storage::wal::{self, Batch, DiskError, Prepare};
 use quorate_core::types::config::{BootstrapConfig, Config};
@@ -65,7 +65,16 @@ pub(crate) struct Host {
     pub(crate) is_created: bool,
     /// Backups of the disk and tree, by the number of the fault that will restore them.
     pub(crate) backups: Vec<(u32, SimDisk, SimTree)>,
-}
+pub(crate) versions: HostVersions, }
+
+/// The cluster versions of a machine. They stay at 1 in a plan without operator steps.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct HostVersions {
+/// The highest version that the installed build supports.
+pub(crate) build: ClusterVersion,
+/// The version that the disk's format allows, and (`disk_at_start`) the one that the process's hello announces.
+pub(crate) disk: ClusterVersion,
+pub(crate) disk_at_start: ClusterVersion, }
 
 /// The state of a machine's process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -171,7 +180,7 @@ impl Host {
             was_member: false,
             is_bootstrap_node: index < shape.cluster.nodes,
             is_created: false,
-            backups: Vec::new(),
+            backups: Vec::new(), versions: HostVersions::default(),
         }
     }
 
@@ -256,7 +265,10 @@ impl Host {
                 }
             }
         };
-        // Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
+        if start == Start::Bootstrapped { self.versions.disk = self.versions.build; }
+self.versions.disk_at_start = self.versions.disk;
+let node = node.with_disk_version(self.versions.disk);
+// Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
         if let (Some(sender), false) = (node.sender(), self.was_member) {
             self.incarnation = sender.incarnation;
         }
@@ -328,7 +340,7 @@ impl Host {
 
     /// Replaces the disk with an empty one. The machine must be down.
     pub(crate) fn wipe(&mut self) {
-        self.disk.wipe();
+        self.disk.wipe(); self.versions.disk = ClusterVersion::INITIAL;
         (self.open_failures, self.may_hide_rot, self.synced) = (0, false, LogPosition::ZERO);
         self.process = Process::Down { tree: SimTree::default() };
     }

@@ -3,3 +3,4 @@
 pub(crate) mod chain;
 pub(crate) mod garbage;
 pub(crate) mod merkle;
+pub(crate) mod layout;

@@ -1,0 +1,36 @@
+//! Join contacts: the peers that a joining node asks for admission although its metadata does not list them.
+//!
+//! A node on an empty disk knows only the bootstrap members, which may all have left. Its host knows the current
+//! members from a seed, and connects to them.
+//!
+//! State: the peers that the host has connected to while this node was joining.
+
+use crate::io::message::{Body, ConfigLogMessage, IdentityMessage};
+use crate::state::context::Context;
+use crate::types::id::NodeId;
+use alloc::collections::BTreeSet;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct JoinContacts(BTreeSet<NodeId>);
+
+impl JoinContacts {
+    pub(crate) fn on_connected(&mut self, peer: NodeId) {
+        self.0.insert(peer);
+    }
+
+    /// Sends a join request to the contacts that the identity protocol does not ask.
+    pub(crate) fn request_join(&self, cx: &mut Context<'_>) {
+        for &peer in &self.0 {
+            if peer != cx.shared.me && !cx.shared.cluster.is_member(peer) {
+                cx.send(peer, Body::Identity(IdentityMessage::AskIn { founding: cx.shared.fingerprint }));
+            }
+        }
+    }
+
+    /// Returns whether a message is a contact's answer: the committed changes that lead to this node's admission.
+    pub(crate) fn is_answer(&self, from: NodeId, body: &Body) -> bool {
+        self.0.contains(&from)
+            && matches!(body, Body::ConfigLog(ConfigLogMessage::Entries { .. } | ConfigLogMessage::State { .. }))
+    }
+}

@@ -1,0 +1,256 @@
+//! Generates runs in which an operator gives `quorate cluster` commands under load and faults.
+//!
+//! Commands come at random times, so they overlap, meet members that are down, and are often refused. Some are given
+//! twice or interrupted. A run either loses disks or may keep fewer than three replicas, never both, unless it is a
+//! disaster that needs `cluster recover`.
+
+use super::topology::{self, GeneratedShape};
+use super::{GenerateOptions, sort_and_renumber_ops};
+use crate::rng::Stream;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
+use quorate_traces::names::Blob;
+use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, OperatorAction as Action, OperatorStep, Plan, ServicePlan};
+
+/// The longest time for a message and its processing. Slower runs would consist of little but heartbeats.
+const STEP_MAX: u64 = 8_000;
+
+/// Generates a cluster with a Raft log, whose timeouts have about the proportions of the defaults.
+pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> GeneratedShape {
+    let options = GenerateOptions { nodes: Some(rng.pick(&[3, 3, 4, 5])), ..options.clone() };
+    let is_quick = |generated: &GeneratedShape| generated.step <= STEP_MAX && !generated.large_values;
+    let mut generated = std::iter::repeat_with(|| topology::generate(seed, &options, rng)).find(is_quick).expect("the iterator is endless");
+    let election = 20 * generated.step.max(4_000);
+    generated.work_to = generated.work_from + rng.between(30, 100) * election;
+    let shape = &mut generated.shape;
+    let timeouts = &mut shape.patience;
+    (timeouts.election, timeouts.resend, timeouts.introduce) = (election, election / 2, election / 2);
+    (timeouts.request, timeouts.probe, timeouts.client) = (2 * election, 3 * election, rng.pick(&[1, 5]) * election);
+    (shape.phases.heal_at, shape.phases.live_within) = (generated.work_to + election, Some(3_000 * election));
+    // The oracles scale ONE, QUORUM and ALL with the replica count, and tell them apart by their initial numbers.
+    let n = shape.cluster.rf;
+    shape.cluster.keyspaces.iter_mut().for_each(|keyspace| (keyspace.n, keyspace.r, keyspace.w) = (n, n / 2 + 1, n / 2 + 1));
+    for _ in 0..rng.pick(&[0, 0, 1, 1, 2]) {
+        shape.cluster.joins.push(rng.between(1, generated.work_to));
+        shape.clocks.push(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
+    }
+    let told_after = vec![0; shape.cluster.machines() as usize];
+    shape.service = Some(ServicePlan { told_after, proposes: true, moves_nothing: true, ..ServicePlan::default() });
+    generated
+}
+
+/// Adds the operator's steps to a plan that is otherwise complete.
+pub(super) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
+    let election = plan.shape.patience.election;
+    if plan.shape.patience.repair > 0 {
+        plan.shape.patience.repair = plan.shape.patience.repair.max(5 * election);
+    }
+    plan.ops.iter_mut().filter(|op| matches!(op.level, Level::Two | Level::Homes(_))).for_each(|op| op.level = Level::Quorum);
+    let mut script = Script { plan, rng, election, steps: Vec::new() };
+    script.choose_builds();
+    script.change_members();
+    match script.rng.below(12) {
+        0..=2 => script.resize(1),
+        3..=5 => script.add_keyspace(),
+        6 => script.set_levels(),
+        7 => script.rebalance(),
+        8..=10 => script.lose_member(),
+        _ => script.lose_majority(),
+    }
+    let mut steps = script.steps;
+    steps.sort_by_key(|step| step.at);
+    plan.directives.extend(steps.into_iter().map(Into::into));
+    plan.faults.sort_by_key(|record| record.at);
+}
+
+struct Script<'a> {
+    plan: &'a mut Plan,
+    rng: &'a mut Stream,
+    election: u64,
+    steps: Vec<OperatorStep>,
+}
+
+impl Script<'_> {
+    fn time(&mut self) -> u64 {
+        self.rng.between(4 * self.election, self.plan.shape.phases.heal_at * 3 / 4)
+    }
+
+    fn soon_after(&mut self, at: u64) -> u64 {
+        at + self.rng.log_uniform(self.election / 4, 12 * self.election)
+    }
+
+    fn founder(&mut self) -> NodeId {
+        NodeId(self.rng.between(1, self.plan.shape.cluster.nodes.into()) as u32)
+    }
+
+    fn keyspace(&mut self) -> KeyspacePlan {
+        let keyspaces = &self.plan.shape.cluster.keyspaces;
+        keyspaces[self.rng.below(keyspaces.len() as u64) as usize].clone()
+    }
+
+    fn act(&mut self, at: u64, action: Action) {
+        self.steps.push(OperatorStep::new(at, action));
+    }
+
+    /// Adds a command, which may be interrupted, and may be given a second time.
+    fn command(&mut self, at: u64, action: Action) {
+        let mut step = OperatorStep::new(at, action.clone());
+        step.within = self.rng.one_in(5).then(|| self.soon_after(0));
+        self.steps.push(step);
+        if self.rng.one_in(3) {
+            let again = self.soon_after(at);
+            self.act(again, action);
+        }
+    }
+
+    fn crash(&mut self, at: u64, n: NodeId) {
+        let fault = Fault::Crash { n, point: CrashPoint::Now, disk: DiskFate::AnySubset, down: self.soon_after(self.election) };
+        self.plan.faults.push(FaultRecord { at, fault });
+    }
+
+    /// In some runs, one node or all start with the old build. They are upgraded one by one, some with a rollback.
+    fn choose_builds(&mut self) {
+        let old = match self.rng.below(8) {
+            0 => vec![self.founder()],
+            1 => (1..=self.plan.shape.cluster.machines()).map(NodeId).collect(),
+            _ => return,
+        };
+        let mut at = self.soon_after(2 * self.election);
+        self.crash(at, old[0]);
+        for node in old {
+            self.act(0, Action::Install(node, 1));
+            for &version in self.rng.pick(&[&[2][..], &[2], &[2], &[2, 1, 2]]) {
+                at = self.soon_after(at);
+                self.act(at, Action::Install(node, version));
+            }
+        }
+        for at in [self.time(), self.soon_after(at + self.election)] {
+            self.command(at, Action::Upgrade);
+        }
+    }
+
+    fn change_members(&mut self) {
+        let (leaver, cluster) = (self.founder(), self.plan.shape.cluster.clone());
+        for (id, starts_at) in (cluster.nodes + 1..).zip(cluster.joins) {
+            match self.rng.below(6) {
+                0 => self.act(0, Action::ReuseName(NodeId(id), leaver)),
+                1 => self.act(0, Action::ReuseAddress(NodeId(id), leaver)),
+                _ => {}
+            }
+            let at = self.soon_after(starts_at);
+            self.command(at, Action::Add(NodeId(id)));
+        }
+        let other = self.founder();
+        for (odds, action) in [(3, Action::Remove(leaver)), (6, Action::Remove(other)), (8, Action::Replace(other)), (8, Action::Move(other))] {
+            let at = self.time();
+            if self.rng.one_in(odds) {
+                self.command(at, action);
+            }
+        }
+    }
+
+    fn resize(&mut self, n_min: u64) {
+        let cluster = self.plan.shape.cluster.clone();
+        for _ in 0..self.rng.between(1, 2) {
+            let n = self.rng.between(n_min, cluster.machines().min(5).into()) as u8;
+            let mut regions = Vec::new();
+            if cluster.regions > 1 && self.rng.one_in(2) {
+                let mut machines: Vec<u32> = (0..cluster.machines()).collect();
+                self.rng.shuffle(&mut machines);
+                regions.resize(cluster.regions as usize, 0);
+                machines.iter().take(n.into()).for_each(|machine| regions[(machine % cluster.regions) as usize] += 1);
+            }
+            let (at, prefix) = (self.time(), self.keyspace().prefix);
+            self.command(at, Action::Replicas(prefix, n, regions));
+            self.maybe_stop_moves(at);
+        }
+    }
+
+    fn rebalance(&mut self) {
+        for _ in 0..self.rng.between(1, 3) {
+            let (at, action) = (self.time(), Action::Weight(self.founder(), self.rng.pick(&[0, 0, 30, 100, 250])));
+            self.command(at, action);
+            self.maybe_stop_moves(at);
+        }
+    }
+
+    fn maybe_stop_moves(&mut self, mut at: u64) {
+        for action in self.rng.pick(&[&[][..], &[], &[], &[Action::Abort], &[Action::Abort, Action::Resume], &[Action::Pause, Action::Resume]]) {
+            at = self.soon_after(at);
+            self.command(at, action.clone());
+        }
+    }
+
+    fn set_levels(&mut self) {
+        let (at, KeyspacePlan { prefix, n, .. }) = (self.time(), self.keyspace());
+        let [r, w] = [(); 2].map(|()| self.rng.between(1, n.into()) as u8);
+        self.command(at, Action::Levels(prefix, r, w));
+    }
+
+    /// Adds a keyspace inside another. Clients start to use its keys at about that time, unless it has another mode.
+    fn add_keyspace(&mut self) {
+        let (at, enclosing) = (self.time() / 2 + 2 * self.election, self.keyspace());
+        let mut added = KeyspacePlan { prefix: format!("{}new/", enclosing.prefix), ..enclosing.clone() };
+        if self.rng.one_in(5) {
+            (added.mode, added.sloppy) = (self.rng.pick(Mode::ALL), false);
+        } else {
+            let (from, keyspaces) = (at + self.rng.below(3 * self.election), &self.plan.shape.cluster.keyspaces);
+            for op in &mut self.plan.ops {
+                let matching = keyspaces.iter().filter(|keyspace| op.key.0.starts_with(keyspace.prefix.as_bytes()));
+                if matching.max_by_key(|keyspace| keyspace.prefix.len()) == Some(&enclosing) && self.rng.one_in(2) {
+                    op.key = Blob::text(&format!("{}{}", added.prefix, self.rng.pick(&["", "a", "b"])));
+                    op.at = from + self.rng.log_uniform(self.election / 20, 10 * self.election);
+                }
+            }
+            sort_and_renumber_ops(self.plan);
+        }
+        let (later, node) = (at + self.rng.below(2 * self.election), self.founder());
+        match self.rng.below(8) {
+            0 => self.command(later, Action::CancelKeyspace(added.prefix.clone())),
+            1..=3 => self.crash(later, node),
+            4 => self.act(later, Action::Destroy(node)),
+            _ => {}
+        }
+        self.command(at, Action::AddKeyspace(added));
+    }
+
+    fn lose_member(&mut self) {
+        let (at, n) = (self.time(), self.founder());
+        match self.rng.below(5) {
+            0 | 1 => self.act(at, Action::Destroy(n)),
+            2 | 3 => self.plan.faults.push(FaultRecord { at, fault: Fault::Wipe { n, down: self.election } }),
+            _ => self.crash(at, n),
+        }
+        for action in [Action::Replace(n), Action::RemoveLost(n), Action::Add(n)] {
+            let at = self.soon_after(at);
+            if self.rng.one_in(2) {
+                self.command(at, action);
+            }
+        }
+        match self.rng.below(4) {
+            0 => self.resize(3),
+            1 => self.rebalance(),
+            _ => {}
+        }
+    }
+
+    /// Loses half of the members or more, and restarts a survivor. The advice of `cluster status` must do the rest.
+    fn lose_majority(&mut self) {
+        // A survivor that is removed would leave no member with data.
+        self.steps.retain(|step| !matches!(step.action, Action::Remove(_)));
+        let (at, count) = (self.time(), self.plan.shape.cluster.nodes);
+        let mut nodes: Vec<NodeId> = (1..=count).map(NodeId).collect();
+        self.rng.shuffle(&mut nodes);
+        for &n in &nodes[1..=count.div_ceil(2) as usize] {
+            match self.rng.one_in(2) {
+                true => self.act(at, Action::Destroy(n)),
+                false => self.plan.faults.push(FaultRecord { at, fault: Fault::Wipe { n, down: self.election } }),
+            }
+        }
+        let later = self.soon_after(at);
+        if self.rng.one_in(2) {
+            self.crash(later, nodes[0]);
+        }
+        self.command(later, Action::Replace(nodes[1]));
+    }
+}

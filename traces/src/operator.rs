@@ -1,0 +1,119 @@
+//! Operator steps: the commands that a plan gives to its cluster, and what its operator does to machines.
+//!
+//! [`Plan`] is a released type and cannot gain a list. A step is therefore held as a [`Directive`] for a message from
+//! node 0, which no run sends. In a trace file it has a line of its own.
+
+use crate::directive::{Act, Directive, MessageName};
+use crate::names;
+use crate::plan::{KeyspacePlan, Plan};
+use quorate_core::types::id::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// An operator's action, and its time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct OperatorStep {
+    /// The earliest time. A step also waits for the end of bootstrap.
+    pub at: u64,
+    /// The action.
+    #[serde(rename = "operator")]
+    pub action: OperatorAction,
+    /// The time after which a command is interrupted, if it has not ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub within: Option<u64>,
+}
+
+/// A `quorate cluster` command, or an action on a machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum OperatorAction {
+    /// `cluster add`.
+    Add(#[serde(with = "names::node")] NodeId),
+    /// `cluster replace`.
+    Replace(#[serde(with = "names::node")] NodeId),
+    /// `cluster remove`.
+    Remove(#[serde(with = "names::node")] NodeId),
+    /// `cluster remove --lost`.
+    RemoveLost(#[serde(with = "names::node")] NodeId),
+    /// `cluster upgrade`.
+    Upgrade,
+    /// `cluster weight`; a weight of 0 is `cluster drain`.
+    Weight(#[serde(with = "names::node")] NodeId, u16),
+    /// `cluster rebalance pause`.
+    Pause,
+    /// `cluster rebalance resume`.
+    Resume,
+    /// `cluster rebalance abort`.
+    Abort,
+    /// `cluster keyspace levels`, with the prefix, R and W.
+    Levels(String, u8, u8),
+    /// `cluster keyspace replicas`, with the prefix, N and the count of each region, if any.
+    Replicas(String, u8, Vec<u8>),
+    /// `cluster keyspace add`.
+    AddKeyspace(KeyspacePlan),
+    /// `cluster keyspace cancel`, with the prefix.
+    CancelKeyspace(String),
+    /// Records a new address for a member.
+    Move(#[serde(with = "names::node")] NodeId),
+    /// Restarts a node with a build that supports this cluster version at most. At time 0, sets its first build.
+    Install(#[serde(with = "names::node")] NodeId, u32),
+    /// Takes a machine and its disk away for good.
+    Destroy(#[serde(with = "names::node")] NodeId),
+    /// Gives the first node the name of the second, for the whole run.
+    ReuseName(#[serde(with = "names::node")] NodeId, #[serde(with = "names::node")] NodeId),
+    /// Gives the first node the address of the second, for the whole run.
+    ReuseAddress(#[serde(with = "names::node")] NodeId, #[serde(with = "names::node")] NodeId),
+}
+
+impl OperatorAction {
+    /// Returns the nodes that the action names.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        match *self {
+            Self::Add(node) | Self::Replace(node) | Self::Remove(node) | Self::RemoveLost(node) | Self::Weight(node, _)
+            | Self::Move(node) | Self::Install(node, _) | Self::Destroy(node) => vec![node],
+            Self::ReuseName(node, other) | Self::ReuseAddress(node, other) => vec![node, other],
+            Self::Upgrade | Self::Pause | Self::Resume | Self::Abort | Self::Levels(..) | Self::Replicas(..)
+            | Self::AddKeyspace(_) | Self::CancelKeyspace(_) => Vec::new(),
+        }
+    }
+}
+
+impl OperatorStep {
+    /// Creates a step that is not interrupted.
+    pub fn new(at: u64, action: OperatorAction) -> Self {
+        Self { at, action, within: None }
+    }
+}
+
+impl std::fmt::Display for OperatorStep {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "operator: {:?}", self.action)?;
+        self.within.map_or(Ok(()), |within| write!(f, ", interrupted after {within} µs"))
+    }
+}
+
+impl From<OperatorStep> for Directive {
+    fn from(step: OperatorStep) -> Self {
+        // In the text form of a message's name, `#` ends the kind.
+        let kind = serde_json::to_string(&step).expect("a step always serializes").replace('#', "\\u0023");
+        Self { message: MessageName { from: NodeId(0), to: NodeId(0), kind, count: 0 }, act: Act::Deliver, by: None }
+    }
+}
+
+impl Directive {
+    /// Returns the operator step that this directive holds, if it is not about a message.
+    pub fn operator_step(&self) -> Option<OperatorStep> {
+        (self.message.from == NodeId(0)).then(|| serde_json::from_str(&self.message.kind).ok()).flatten()
+    }
+}
+
+impl Plan {
+    /// Returns the operator's steps, sorted by time. They need a service with `proposes`.
+    pub fn operator_steps(&self) -> Vec<OperatorStep> {
+        let mut steps: Vec<OperatorStep> = self.directives.iter().filter_map(Directive::operator_step).collect();
+        steps.sort_by_key(|step| step.at);
+        steps
+    }
+}
