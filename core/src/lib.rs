@@ -23,6 +23,7 @@
 //! | `state` | state that the protocols share: clocks, reachability, read leases, Merkle hashes |
 //! | `protocol` | Raft, SWIM, quorum reads and writes, chain replication, hinted handoff, anti-entropy, rebuild |
 //! | `router`, [`node`] | dispatch of each input to its protocol, and the public [`Node`] |
+//! | [`operator`] | operator commands and status advice, as state machines; used by tools and hosts |
 //!
 //! [`coverage_points`] lists the rare branches that a simulator sweep should reach. The module paths and names of
 //! release 0.1.0 remain available as hidden aliases.
@@ -37,6 +38,7 @@ mod compat;
 pub mod coverage_points;
 pub mod io;
 pub mod node;
+pub mod operator;
 mod protocol;
 mod router;
 mod state;

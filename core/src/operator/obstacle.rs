@@ -1,0 +1,149 @@
+//! The conditions that keep a command from finishing.
+
+use super::survey::{Condition, Link, MemberReport, Survey};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use serde::{Deserialize, Serialize};
+
+/// A condition that a procedure waits on, and that may need the operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The configuration cannot be changed, because no majority is available.
+    NoMajority {
+        /// The names of the members that are missing from the majority.
+        unavailable: Vec<String>,
+        /// The member through which to recover, if one answers.
+        survivor: Option<String>,
+    },
+    /// Some partitions have too few replicas left to be rebuilt.
+    DataLoss {
+        /// The member through which to recover, if one answers.
+        survivor: Option<String>,
+    },
+    /// This member is down.
+    Down(String),
+    /// This member has no usable data.
+    NeedsReplacement(String),
+    /// The members cannot reach a node.
+    Unreachable {
+        /// The node's name.
+        name: String,
+        /// Its peer address.
+        address: String,
+    },
+    /// No node with this name asks to join.
+    NoApplicant(String),
+    /// This member is up, but does not answer the tool.
+    NoReport(String),
+    /// This member has not applied or confirmed the change.
+    Unconfirmed(String),
+    /// Data has to move, but rebalancing is paused.
+    Paused,
+    /// The survey lacks the newest metadata.
+    StaleSurvey,
+    /// A member has refused the instruction, which will be repeated.
+    Rejected {
+        /// The member's name.
+        by: String,
+        /// Its reason.
+        reason: String,
+    },
+}
+
+impl Obstacle {
+    /// Returns what keeps replicas from being rebuilt. `except` names a node that is expected to be unavailable.
+    pub(super) fn to_rebuilds(survey: &Survey, except: Option<&str>) -> Option<Self> {
+        Self::no_majority(survey)
+            .or_else(|| Self::unavailable_member(survey, except))
+            .or_else(|| Self::data_loss(survey))
+    }
+
+    /// Returns what keeps partitions from moving.
+    pub(super) fn to_moves(survey: &Survey) -> Option<Self> {
+        let paused = || survey.is_paused().then_some(Self::Paused);
+        Self::no_majority(survey).or_else(paused).or_else(|| Self::to_rebuilds(survey, None))
+    }
+
+    pub(super) fn no_majority(survey: &Survey) -> Option<Self> {
+        let members = || survey.members.iter();
+        let survivor = survey.best_survivor().map(|member| member.name.clone());
+        if survivor.is_none() && members().any(|member| member.condition() == Some(Condition::Bootstrapping)) {
+            return None;
+        }
+        // A restarted voter takes part only after a majority of all members has confirmed its disk.
+        let can_return = 2 * members().filter(|member| member.is_up()).count() > survey.members.len();
+        if survey.is_majority(|voter| voter.is_up() && (can_return || voter.condition() != Some(Condition::Starting))) {
+            return None;
+        }
+        let are_voters_up = survey.is_majority(MemberReport::is_up);
+        let missing = members().filter(|member| !member.is_up() && (member.is_voter || are_voters_up));
+        let unavailable: Vec<String> = missing.map(|member| member.name.clone()).collect();
+        (!unavailable.is_empty()).then_some(Self::NoMajority { unavailable, survivor })
+    }
+
+    /// Names a member whose replicas can neither be moved nor be copied from.
+    pub(super) fn unavailable_member(survey: &Survey, except: Option<&str>) -> Option<Self> {
+        let mut others = survey.members.iter().filter(|member| Some(member.name.as_str()) != except);
+        others.find(|member| !member.is_up() && !member.is_lost).map(Self::waiting_for)
+    }
+
+    /// Explains why a member has not done its part.
+    pub(super) fn waiting_for(member: &MemberReport) -> Self {
+        let name = member.name.clone();
+        match (member.link, &member.node) {
+            _ if member.needs_replacement() => Self::NeedsReplacement(name),
+            (Link::Up, Some(_)) => Self::Unconfirmed(name),
+            (Link::Up, None) => Self::NoReport(name),
+            (Link::Down | Link::Rejoining, Some(_)) => Self::Unreachable { name, address: member.address.clone() },
+            (Link::Down | Link::Rejoining, None) => Self::Down(name),
+        }
+    }
+
+    /// Reports data loss only while all other members are up, because one that is down may hold the newest copy.
+    pub(super) fn data_loss(survey: &Survey) -> Option<Self> {
+        let is_likely = || survey.partitions_without_quorum > 0 && survey.members.iter().any(|member| member.is_lost);
+        let is_lost =
+            Self::unavailable_member(survey, None).is_none() && survey.has_data_loss().unwrap_or_else(is_likely);
+        is_lost.then(|| Self::DataLoss { survivor: survey.best_survivor().map(|member| member.name.clone()) })
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoMajority { unavailable, survivor } => write!(
+                f,
+                "members cannot be added, replaced or removed: too many voters are unavailable ({}); if they are \
+                 permanently lost: quorate cluster recover {}",
+                unavailable.join(", "),
+                survivor.as_deref().unwrap_or("NAME")
+            ),
+            Self::DataLoss { survivor } => write!(
+                f,
+                "some partitions had most of their replicas on lost members; if they stay without a quorum, \
+                 continue with the data that is left: quorate cluster recover {}",
+                survivor.as_deref().unwrap_or("NAME")
+            ),
+            Self::Down(name) => {
+                write!(f, "{name} is down; start it, or if it will not come back: quorate cluster remove {name} --lost")
+            }
+            Self::NeedsReplacement(name) => {
+                write!(f, "{name} has lost its data; to readmit it: quorate cluster replace {name}")
+            }
+            Self::Unreachable { name, address } => write!(f, "the members cannot reach {name} at {address}"),
+            Self::NoApplicant(name) => {
+                write!(f, "no node named {name} asks to join; check that it runs, and read its log")
+            }
+            Self::NoReport(name) => write!(
+                f,
+                "{name} is up, but does not report its state; check its admin address, or pass it with --admin"
+            ),
+            Self::Unconfirmed(name) => write!(f, "{name} has not confirmed the change yet"),
+            Self::Paused => f.write_str("rebalancing is paused; to continue: quorate cluster rebalance resume"),
+            Self::StaleSurvey => f.write_str("no member that responds reports the newest configuration"),
+            Self::Rejected { by, reason } => write!(f, "{by}: {reason}"),
+        }
+    }
+}

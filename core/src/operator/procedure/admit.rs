@@ -1,0 +1,121 @@
+//! `add` and `replace`: admits a node that asks to join, and waits until its replicas are in sync.
+
+use super::{Outcome, Poll, Stopwatch};
+use crate::operator::instruction::{Instruction, check_identity};
+use crate::operator::obstacle::Obstacle;
+use crate::operator::refusal::Refusal;
+use crate::operator::survey::{Condition, Link, MemberReport};
+use alloc::string::String;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Admission {
+    name: String,
+    may_replace: bool,
+    /// Whether some survey lacked a member with this name.
+    was_absent: bool,
+    /// Whether some survey had a member with this name.
+    was_member: bool,
+    /// Whether the node was told to restart without its data.
+    is_rejoining: bool,
+    asking: Stopwatch,
+    conflicting: Stopwatch,
+    up_without_report: Stopwatch,
+}
+
+impl Admission {
+    pub(super) fn new(name: String, may_replace: bool) -> Self {
+        Self { name, may_replace, ..Self::default() }
+    }
+
+    pub(super) fn poll(&mut self, poll: &mut Poll<'_>) -> Result<Outcome, Refusal> {
+        let survey = poll.survey;
+        if !self.may_replace && !self.was_member && (survey.member(&self.name).is_none() || !survey.is_from_member()) {
+            return self.admit_newcomer(poll);
+        }
+        let member = survey.require_member(&self.name)?;
+        self.was_member = true;
+        let is_admitted = self.is_admitted(poll, member);
+        // Reports lag behind an admission, so a conflict counts only if it lasts.
+        let conflict = self.conflict(poll, member);
+        let is_lasting = self.conflicting.has_lasted(conflict.is_some(), poll.now, poll.timeouts.detection);
+        match conflict {
+            Some(refusal) if is_lasting => return Err(refusal),
+            Some(_) => {}
+            None if is_admitted => {
+                return match member.out_of_sync() {
+                    _ if member.is_leaving => Err(Refusal::Leaving(self.name.clone())),
+                    0 if survey.is_current() => Ok(Outcome::Done),
+                    0 => poll.wait_for_metadata(Some(0)),
+                    remaining => poll.wait(Some(remaining), Obstacle::to_rebuilds(survey, Some(&self.name))),
+                };
+            }
+            None if self.may_replace => self.readmit(poll, member)?,
+            // Another instruction would admit whichever node asks under this name next.
+            None => {}
+        }
+        let unreachable = || Obstacle::Unreachable { name: self.name.clone(), address: member.address.clone() };
+        poll.wait(None, Obstacle::no_majority(survey).or_else(|| (member.link == Link::Down).then(unreachable)))
+    }
+
+    fn admit_newcomer(&mut self, poll: &mut Poll<'_>) -> Result<Outcome, Refusal> {
+        let (survey, timeouts) = (poll.survey, poll.timeouts);
+        self.was_absent |= survey.is_from_member();
+        let newcomer = survey.newcomers.iter().find(|newcomer| newcomer.name == self.name);
+        // A member of release 0.1.0 does not check this itself.
+        if let Some(newcomer) = newcomer {
+            let members = survey.members.iter().map(|member| (member.name.as_str(), member.address.as_str()));
+            check_identity(&newcomer.name, &newcomer.address, members)?;
+        }
+        let has_asked = self.asking.has_lasted(newcomer.is_some(), poll.now, timeouts.detection);
+        let grace = if has_asked { timeouts.detection } else { timeouts.new_node };
+        poll.submit(Instruction::AdmitNew(self.name.clone()), grace)?;
+        let missing = newcomer.is_none().then(|| Obstacle::NoApplicant(self.name.clone()));
+        poll.wait(None, Obstacle::no_majority(survey).or(missing))
+    }
+
+    fn readmit(&mut self, poll: &mut Poll<'_>, member: &MemberReport) -> Result<(), Refusal> {
+        let (name, timeouts) = (self.name.clone(), poll.timeouts);
+        match member.condition() {
+            Some(Condition::Refused) => {
+                self.is_rejoining = true;
+                poll.submit_to(&[member], Instruction::Rejoin(name), timeouts.detection)
+            }
+            // A member that runs with its data keeps its place, even if another node asks for it.
+            Some(Condition::Serving | Condition::Starting | Condition::Bootstrapping) => Ok(()),
+            None if member.link == Link::Up => Ok(()),
+            Some(Condition::Joining) | None => {
+                let will_ask = self.is_rejoining || member.node.is_some() && member.link != Link::Rejoining;
+                poll.submit(Instruction::Admit(name), if will_ask { timeouts.new_node } else { timeouts.detection })
+            }
+        }
+    }
+
+    /// Returns the reason to give up, should the member stay as it is.
+    fn conflict(&self, poll: &Poll<'_>, member: &MemberReport) -> Option<Refusal> {
+        let (name, is_refused) = (self.name.clone(), member.condition() == Some(Condition::Refused));
+        if member.has_data() && member.link == Link::Rejoining {
+            Some(Refusal::Namesake(name))
+        } else if !self.may_replace {
+            // A node that this command has admitted may take long to catch up, but it does not ask again.
+            let is_taken = if self.was_absent { is_refused || member.link == Link::Rejoining } else { !member.is_up() };
+            is_taken.then_some(Refusal::NameTaken(name))
+        } else if is_refused && !poll.survey.is_from_member() {
+            Some(Refusal::NoSource(name))
+        } else {
+            (is_refused && member.link == Link::Up).then_some(Refusal::Duplicate(name))
+        }
+    }
+
+    /// Returns whether the member's admitted incarnation serves.
+    fn is_admitted(&mut self, poll: &Poll<'_>, member: &MemberReport) -> bool {
+        let is_up = member.link == Link::Up;
+        // A node that has just failed or lost its data also looks up, but only until the members notice.
+        if self.up_without_report.has_lasted(is_up && member.node.is_none(), poll.now, poll.timeouts.detection) {
+            return member.rebuilding.is_some();
+        }
+        // A replaced incarnation serves until it learns of its successor.
+        let admitted = poll.survey.state.as_ref().and_then(|state| state.admitted_incarnation(member.id));
+        is_up && member.is_serving() && admitted.map(|incarnation| incarnation.admitted) <= member.epoch()
+    }
+}

@@ -1,0 +1,221 @@
+//! Tests of the procedures against a model cluster, in which a test decides which proposals are committed.
+
+use super::*;
+use crate::cluster::{Amendment, AmendmentError, Change, ClusterState, ClusterVersion};
+use crate::protocol::identity::IdentityStatus;
+use crate::types::config::{BootstrapConfig, Member};
+use crate::types::id::{ClusterId, EntryId, Epoch, Incarnation, NodeId};
+use crate::types::keyspace::{Keyspace, Mode};
+use crate::types::time::{Duration, Instant};
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use alloc::{format, vec};
+
+fn member(id: u32) -> Member {
+    Member::new(NodeId(id), "z", format!("r{id}"))
+}
+
+fn initial_cluster(size: u32) -> ClusterState {
+    let keyspaces =
+        vec![Keyspace::new("".into(), Mode::Lww, [3, 2, 2]), Keyspace::new("lin:".into(), Mode::Register, [3, 2, 2])];
+    ClusterState::bootstrapped(
+        BootstrapConfig::checked(ClusterId(1), (1..=size).map(member).collect(), 16, 3, keyspaces).unwrap(),
+    )
+}
+
+fn cluster(size: u32) -> ClusterState {
+    amend(&initial_cluster(size), Amendment::Finalize { version: ClusterVersion::LATEST })
+}
+
+fn commit(state: &ClusterState, change: Change) -> ClusterState {
+    let (rows, error) =
+        state.rows_of(EntryId { epoch: state.epoch().next(), ..state.last_applied() }, state.epoch(), &change);
+    assert_eq!(error, None);
+    let mut state = state.clone();
+    rows.into_iter().for_each(|row| state.learn(row));
+    state
+}
+
+fn amend(state: &ClusterState, amendment: Amendment) -> ClusterState {
+    commit(state, amendment.into_change(state.epoch()))
+}
+
+fn admit(state: &ClusterState, id: u32) -> ClusterState {
+    commit(state, Change::Admit { member: member(id), address: String::new(), incarnation: Incarnation(7) })
+}
+
+/// Returns the view of n1, in which all members but those `down` serve, and none knows a leader.
+fn survey(state: &ClusterState, down: &[u32]) -> Survey {
+    let report = |&Member { id, .. }: &Member| {
+        let silent = MemberReport::new(id, id.to_string(), format!("{id}:1"), Link::Down);
+        let node = NodeReport {
+            supported_version: ClusterVersion::LATEST,
+            ..NodeReport::new(Condition::Serving, state.epoch())
+        };
+        if down.contains(&id.0) { silent } else { MemberReport { link: Link::Up, node: Some(node), ..silent } }
+    };
+    let mut survey =
+        Survey { seen_by: "n1".into(), members: state.members().map(report).collect(), ..Survey::default() };
+    survey.set_state(state.clone());
+    survey
+}
+
+fn node(survey: &mut Survey, at: usize) -> &mut NodeReport {
+    survey.members[at].node.as_mut().unwrap()
+}
+
+/// A procedure that is polled every ten seconds.
+struct Run(Procedure, Instant);
+
+impl Run {
+    fn new(command: Command) -> Self {
+        Self(Procedure::new(command, Timeouts::default()), Instant::ZERO)
+    }
+
+    fn amending(amendment: &Amendment) -> Self {
+        Self::new(Command::Amend { amendments: vec![amendment.clone()], planned_at: None })
+    }
+
+    fn poll(&mut self, survey: &Survey) -> Outcome {
+        self.1 = self.1 + Duration::from_secs(10);
+        self.0.poll(self.1, survey)
+    }
+
+    fn progress(&mut self, survey: &Survey) -> Progress {
+        match self.poll(survey) {
+            Outcome::Waiting(progress) => progress,
+            other => panic!("the command has ended: {other:?}"),
+        }
+    }
+
+    fn instructions(&mut self, survey: &Survey) -> Vec<Instruction> {
+        self.progress(survey).orders.into_iter().map(|order| order.instruction).collect()
+    }
+}
+
+#[test]
+fn lost_proposal_is_repeated_through_other_members_until_it_shows() {
+    let leaving = commit(&cluster(4), Change::Leave { node: NodeId(4), is_lost: false });
+    let mut run = Run::new(Command::RemoveLost("n4".into()));
+    for to in ["n1", "n2", "n3", "n1"] {
+        let order = Order { to: to.into(), instruction: Instruction::RemoveLost("n4".into()) };
+        assert_eq!(run.progress(&survey(&leaving, &[4])).orders.first(), Some(&order));
+        run.0.on_reply(&order, Reply::Accepted);
+    }
+    assert_eq!(
+        run.instructions(&survey(&commit(&leaving, Change::Leave { node: NodeId(4), is_lost: true }), &[4])),
+        []
+    );
+}
+
+#[test]
+fn refusal_is_final_only_after_every_member_was_asked() {
+    let (mut run, survey) = (Run::new(Command::Remove("n4".into())), survey(&cluster(4), &[]));
+    for _ in 0..4 {
+        let order = run.progress(&survey).orders.remove(0);
+        run.0.on_reply(&order, Reply::Refused("no".into()));
+    }
+    assert_eq!(run.poll(&survey), Outcome::Refused(Refusal::Rejected { by: "n4".into(), reason: "no".into() }));
+}
+
+#[test]
+fn report_from_before_an_admission_is_not_taken_for_a_removal() {
+    let (mut old, new) = (survey(&cluster(3), &[]), survey(&admit(&cluster(3), 4), &[]));
+    node(&mut old, 0).uptime = Duration::from_secs(9);
+    assert_eq!(Survey::best(&[new.clone(), old.clone()]), Some(0));
+    let mut run = Run::new(Command::Remove("n4".into()));
+    run.progress(&new);
+    assert_eq!(run.progress(&old).obstacle, Some(Obstacle::StaleSurvey));
+}
+
+#[test]
+fn serving_member_is_not_replaced_by_a_namesake() {
+    let (mut run, mut survey) = (Run::new(Command::Replace("n3".into())), survey(&cluster(3), &[]));
+    survey.members[2].link = Link::Rejoining;
+    assert_eq!(run.instructions(&survey), []);
+    assert_eq!(run.poll(&survey), Outcome::Refused(Refusal::Namesake("n3".into())));
+}
+
+#[test]
+fn applicant_is_refused_for_a_taken_name_or_address_or_an_old_version() {
+    let mut view = NodeView::new(NodeId(1), IdentityStatus::Member, cluster(3));
+    view.members = (1..=3).map(|id| Peer::new(NodeId(id), format!("n{id}"), format!("n{id}:1"), id != 3)).collect();
+    for (id, name, address, version, expected) in [
+        (4, "n4", "n4:1", 2, "accepted"),
+        (3, "n3", "n3:1", 2, "accepted"),
+        (2, "n2", "n4:1", 2, "a node asks to join as n2, but another node is the member"),
+        (4, "n3", "n4:1", 2, "a node asks to join as n3, but another node is the member"),
+        (3, "n4", "n4:1", 2, "no node named 'n4'"),
+        (4, "n4", "n3:1", 2, "n4 has the peer address n3:1, which belongs to the member n3"),
+        (4, "n4", "n4:1", 1, "n4 supports only cluster version 1"),
+    ] {
+        let applicant = Applicant::new(member(id), Incarnation(7), name.into(), ClusterVersion(version));
+        view.applicants = vec![Applicant { address: address.into(), ..applicant }];
+        let answer =
+            view.decide(&Instruction::Admit(name.into())).map_or_else(|it| it.to_string(), |_| "accepted".into());
+        assert!(answer.starts_with(expected), "{answer}");
+    }
+}
+
+#[test]
+fn recovery_forces_nothing_that_can_finish_by_itself() {
+    let one_lost = admit(&cluster(5), 5);
+    let mut run = Run::new(Command::Recover("n1".into()));
+    (0..3).for_each(|_| assert_eq!(run.instructions(&survey(&one_lost, &[])), []));
+    assert_eq!(run.instructions(&survey(&admit(&one_lost, 4), &[])), [Instruction::AcceptDataLoss]);
+}
+
+#[test]
+fn recovery_needs_the_survivor_with_the_newest_metadata() {
+    let mut survey = survey(&cluster(5), &[3, 4, 5]);
+    node(&mut survey, 1).epoch = Epoch(1);
+    let [mut newest, mut behind] = ["n1", "n2"].map(|name| Run::new(Command::Recover(name.into())));
+    assert_eq!([newest.instructions(&survey), behind.instructions(&survey)], [[], []]);
+    assert_eq!(newest.instructions(&survey), [Instruction::VoteAlone]);
+    assert_eq!(behind.poll(&survey), Outcome::Refused(Refusal::NewerSurvivor("n1".into())));
+}
+
+#[test]
+fn upgrade_finalizes_only_after_every_disk_is_raised() {
+    let (state, version) = (initial_cluster(3), ClusterVersion::LATEST);
+    let start = || Run::new(Command::Upgrade(version));
+    assert_eq!(start().poll(&survey(&state, &[3])), Outcome::Refused(Refusal::MemberUnavailable("n3".into())));
+    let (mut run, mut all_up) = (start(), survey(&state, &[]));
+    assert_eq!(advice(&all_up), [Advice::Upgrade(version)]);
+    for at in 0..3 {
+        assert_eq!(run.instructions(&all_up), vec![Instruction::RaiseDiskVersion(version); 3 - at]);
+        node(&mut all_up, at).disk_version = version;
+    }
+    assert_eq!(run.instructions(&all_up), [Instruction::Amend(Amendment::Finalize { version }, state.epoch())]);
+    assert_eq!(run.progress(&survey(&cluster(3), &[3])).obstacle, Some(Obstacle::Down("n3".into())));
+    assert_eq!(run.poll(&survey(&cluster(3), &[])), Outcome::Done);
+}
+
+#[test]
+fn levels_need_every_member_and_an_unchanged_layout() {
+    let (state, levels) = (cluster(3), Amendment::SetLevels { prefix: "".into(), r: 1, w: 3, level: None });
+    let [mut run, mut overtaken] = [(); 2].map(|()| Run::amending(&levels));
+    assert_eq!(run.instructions(&survey(&state, &[])), overtaken.instructions(&survey(&state, &[])));
+    assert_eq!(
+        overtaken.poll(&survey(&admit(&state, 4), &[])),
+        Outcome::Refused(Refusal::Amendment(AmendmentError::Stale))
+    );
+    let changed = amend(&state, levels);
+    assert_eq!(run.progress(&survey(&changed, &[3])).obstacle, Some(Obstacle::Down("n3".into())));
+    assert_eq!(run.poll(&survey(&changed, &[])), Outcome::Done);
+}
+
+#[test]
+fn drain_waits_while_paused_and_fails_if_it_is_undone() {
+    let weight = |weight| Amendment::SetWeight { node: NodeId(4), weight };
+    let paused = amend(&amend(&cluster(4), Amendment::Pause), weight(0));
+    let mut run = Run::amending(&weight(0));
+    assert_eq!(run.progress(&survey(&paused, &[])).obstacle, Some(Obstacle::Paused));
+    assert_eq!(run.poll(&survey(&amend(&paused, weight(100)), &[])), Outcome::Refused(Refusal::Superseded));
+}
+
+#[test]
+fn ids_of_former_members_and_waiting_nodes_are_not_offered() {
+    let first = first_unused_id(&commit(&admit(&cluster(3), 4), Change::Remove { node: NodeId(4) }));
+    assert_eq!(["a", "b"].map(|name| id_to_offer(name, first, &[(NodeId(5), "a")]).0), [5, 6]);
+}
