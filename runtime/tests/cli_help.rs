@@ -4,7 +4,7 @@
 use assert_cmd::Command;
 
 /// All commands and subcommands.
-const COMMANDS: [&str; 50] = [
+const COMMANDS: [&str; 62] = [
     "",
     "sim",
     "sim list",
@@ -42,6 +42,18 @@ const COMMANDS: [&str; 50] = [
     "cluster replace",
     "cluster merkle",
     "cluster hints",
+    "cluster upgrade",
+    "cluster keyspace",
+    "cluster keyspace add",
+    "cluster keyspace cancel",
+    "cluster keyspace levels",
+    "cluster keyspace replicas",
+    "cluster weight",
+    "cluster drain",
+    "cluster rebalance",
+    "cluster rebalance pause",
+    "cluster rebalance resume",
+    "cluster rebalance abort",
     "demo",
     "get",
     "siblings",

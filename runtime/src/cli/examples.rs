@@ -104,6 +104,15 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     ),
     #[cfg(feature = "store")]
     (
+        "cluster keyspace",
+        &[
+            ("quorate cluster keyspace add lock: --mode chain", ""),
+            ("quorate cluster keyspace levels sib: --r 1 --w 3", ""),
+            ("quorate cluster keyspace replicas --all --n 5 --dry-run", "show what would move"),
+            ("quorate cluster keyspace replicas lin: --regions eu=3,us=2", ""),
+        ],
+    ),
+    (
         "cluster status",
         &[
             ("quorate cluster status", "query the node on this machine"),

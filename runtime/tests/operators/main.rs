@@ -11,6 +11,7 @@ mod harness;
 mod joining;
 mod leadership;
 mod members;
+mod online_changes;
 mod recording;
 mod removal;
 mod repair;

@@ -51,7 +51,19 @@ const COMMANDS: &[(Need, &[&str])] = &[
     (ReadWrite, &["SETNX K 2", "GETSET K 2", "GETDEL K", "DELEX K IFEQ 1", "APPEND K 2", "Q.CAS K 1 2"]),
     (ReadWrite, &["INCR K", "DECR K", "INCRBY K 2", "DECRBY K 2"]),
     (ReadWrite, &["SET K 2 GET", "SET K 2 NX", "SET K 2 XX", "SET K 2 IFEQ 1"]),
-    (Admin, &["Q.REPAIR", "Q.EPOCH NEXT", "Q.ADMIT n9", "Q.RECOVER COPIES", "Q.REJOIN n9", "Q.REMOVE n9"]),
+    (
+        Admin,
+        &[
+            "Q.REPAIR",
+            "Q.EPOCH NEXT",
+            "Q.ADMIT n9",
+            "Q.RECOVER COPIES",
+            "Q.REJOIN n9",
+            "Q.REMOVE n9",
+            "Q.UPGRADE 9",
+            "Q.AMEND 1 x",
+        ],
+    ),
 ];
 
 impl Need {
@@ -295,7 +307,7 @@ fn admin_pages_under_a_host_name_need_the_token_or_the_admin_right() {
     let host = "Host: db1.example";
     let get = |client: &Client, path, headers: &[&str]| client.http(&node.addresses, "GET", path, headers, "");
     let login = |user, password| ca.anonymous().with_login(user, password);
-    for path in ["/v1/status", "/v1/members", "/v1/ring", "/v1/epochs", "/v1/events", "/ui/"] {
+    for path in ["/v1/status", "/v1/members", "/v1/ring", "/v1/metadata", "/v1/epochs", "/v1/events", "/ui/"] {
         get(&ca.anonymous(), path, &[host, "Authorization: Bearer the-token"]).unwrap();
         for client in [login("anyone", "the-token"), login("admin", PASSWORD), ca.user("admin")] {
             get(&client, path, &[host]).unwrap();

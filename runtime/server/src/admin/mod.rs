@@ -10,6 +10,7 @@
 //! | `/v1/status` | this node's view of the cluster and its own health, as JSON |
 //! | `/v1/members` | the members, the Raft leader and pending join requests |
 //! | `/v1/ring` | the replicas of each partition |
+//! | `/v1/metadata` | the bootstrap configuration and the metadata rows, from which a tool can plan a change |
 //! | `/v1/epochs` | the most recent configuration changes |
 //! | `/v1/events` | this node's most recent log lines; `?of=NAME` selects events by name prefix |
 //! | `/ui/` | a status page that works with or without JavaScript |
@@ -215,6 +216,7 @@ fn router(status: Arc<Status>) -> Router {
         .route("/v1/epochs", get(|State(status): State<Arc<Status>>| async move { json(&history::epochs(&status)) }))
         .route("/v1/events", get(events))
         .route("/v1/ring", get(|State(status): State<Arc<Status>>| async move { json(&status::ring(&status)) }))
+        .route("/v1/metadata", get(|State(status): State<Arc<Status>>| async move { json(&status::metadata(&status)) }))
         .route("/ui/", get(|State(status): State<Arc<Status>>| async move { page::page(&status::report(&status)) }))
         .route("/ui", get(|| async { Redirect::permanent("/ui/") }))
         .route_layer(from_fn_with_state(Arc::clone(&status), require_authorization));
@@ -226,7 +228,8 @@ fn router(status: Arc<Status>) -> Router {
         .merge(guarded)
         .route("/v1/kv/{*key}", get(keys::serve).put(keys::serve).delete(keys::serve))
         .fallback(|| async {
-            let paths = "/ui/, /livez, /readyz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/epochs, /v1/events, /openapi.json";
+            let paths = "/ui/, /livez, /readyz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/metadata, /v1/epochs, \
+                 /v1/events, /openapi.json";
             (StatusCode::NOT_FOUND, format!("not found; the available paths are {paths} and /v1/kv/KEY\n"))
         })
         .layer(from_fn_with_state(Arc::clone(&status), check_connection))

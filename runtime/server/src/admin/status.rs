@@ -14,6 +14,8 @@ use crate::observe::log_tail::log_tail;
 use crate::observe::metrics::NodeState;
 use crate::peer::PeerState;
 use crate::view::ClusterView;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::types::keyspace::{Keyspace, Regional};
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
 
@@ -30,9 +32,11 @@ pub(super) fn report(status: &Status) -> Value {
             summary += &format!("; local_quorum works in region {region}");
         }
     }
-    let keyspaces = cluster.bootstrap().keyspaces().iter().map(|keyspace| {
-        let (prefix, mode) = (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
-        json!({ "prefix": prefix, "mode": mode, "n": keyspace.n, "r": keyspace.r, "w": keyspace.w })
+    let state = cluster.state();
+    let pending_keyspace = state.reservation().map(|reservation| {
+        let mut entry = keyspace(reservation.keyspace());
+        entry["waits_for"] = state.unconfirmed_members().into_iter().map(|member| cluster.name_of(member)).collect();
+        entry
     });
     json!({
         "schema": "quorate.status/1",
@@ -46,10 +50,20 @@ pub(super) fn report(status: &Status) -> Value {
             "ok": partitions.ok, "quorum": partitions.quorum, "lost": partitions.lost,
             "failures_tolerated": partitions.failures_tolerated, "weakest": partitions.weakest,
         },
-        "keyspaces": keyspaces.collect::<Vec<_>>(),
+        "keyspaces": state.keyspaces().iter().map(keyspace).collect::<Vec<_>>(),
+        "pending_keyspace": pending_keyspace,
+        "cluster_version": state.version().0,
+        "rebalancing_paused": state.is_rebalancing_paused(),
         "members": members(status, &cluster, &health),
         "newcomers": health.newcomers.iter().map(newcomer).collect::<Vec<_>>(),
         "log": log_tail().lines().iter().map(log_line).collect::<Vec<_>>(),
+    })
+}
+
+fn keyspace(Keyspace { prefix, mode, n, r, w, sloppy, regions, level }: &Keyspace) -> Value {
+    json!({
+        "prefix": prefix.escape_ascii().to_string(), "mode": mode.rules().name, "n": n, "r": r, "w": w,
+        "sloppy": sloppy, "regions": regions, "level": level.map(Regional::name),
     })
 }
 
@@ -78,6 +92,13 @@ pub(super) fn ring(status: &Status) -> Value {
     json!({ "schema": "quorate.ring/1", "epoch": cluster.epoch(), "homes": cluster.replicas() })
 }
 
+/// `/v1/metadata`: everything needed to rebuild this node's `ClusterState`. It changes only with the epoch.
+pub(super) fn metadata(status: &Status) -> Value {
+    let cluster = status.cluster();
+    let rows: Vec<_> = cluster.state().rows().all().collect();
+    json!({ "schema": "quorate.metadata/1", "epoch": cluster.epoch(), "bootstrap": cluster.bootstrap(), "rows": rows })
+}
+
 fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value> {
     let now = Instant::now();
     let (replicas, rebuilding) = (cluster.replicas(), cluster.rebuilding_counts());
@@ -88,6 +109,7 @@ fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value
             "client": format!("{}:{}", member.host, member.port), "admin": member.admin, "partitions": partitions,
             "region": cluster.region_of(member.id), "leaving": cluster.is_leaving(member.id),
             "votes": cluster.is_voter(member.id), "lost": cluster.is_lost(member.id),
+            "weight": cluster.state().weight(member.id),
             "rebuilding": rebuilding.get(&member.id).unwrap_or(&0), "note": cluster.unused_region_note(member.id),
         });
         let details = if at == cluster.me() {
@@ -145,6 +167,8 @@ fn node(status: &Status, health: &Health) -> Value {
         "state": metrics.node_state().label(),
         "version": env!("CARGO_PKG_VERSION"),
         "commit": option_env!("QUORATE_COMMIT"),
+        "supported_version": ClusterVersion::LATEST.0,
+        "disk_version": metrics.disk_version().0,
         "uptime_us": micros(status.started.elapsed()),
         "troubles": problems,
         // Unlike troubles, these do not affect the verdict.

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use quorate_core::io::wire::{Hello, HelloError, Names};
+use quorate_core::operator::id_to_offer;
 use quorate_core::types::config::BootstrapConfig;
-use quorate_core::types::id::ClusterId;
+use quorate_core::types::id::{ClusterId, NodeId};
 use serde_json::{Value, json};
 
 use super::handshake::{Established, Handshake, HandshakeError, Side};
@@ -148,9 +149,8 @@ impl Invitation {
 /// and is never offered the id of another node in `newcomers`.
 pub(super) fn addressed_to(name: &str, invitation: &[u8], newcomers: &BTreeMap<u32, &str>) -> Vec<u8> {
     let Ok(Some(generic)) = Invitation::decode(&mut BytesMut::from(invitation)) else { return invitation.to_vec() };
-    let existing_id = newcomers.iter().find(|(_, waiting)| **waiting == name).map(|(id, _)| *id);
-    let unused = (generic.free..).find(|id| !newcomers.contains_key(id));
-    Invitation { free: existing_id.or(unused).expect("there are more ids than nodes"), ..generic }.encode()
+    let waiting: Vec<(NodeId, &str)> = newcomers.iter().map(|(id, name)| (NodeId(*id), *name)).collect();
+    Invitation { free: id_to_offer(name, NodeId(generic.free), &waiting).0, ..generic }.encode()
 }
 
 /// Returns whether a hello only requests an invitation, or an error if it requests one for a different cluster.
@@ -168,7 +168,6 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use quorate_core::types::config::Member;
-    use quorate_core::types::id::NodeId;
     use quorate_core::types::keyspace::{Keyspace, Mode};
 
     #[test]

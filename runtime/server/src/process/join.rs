@@ -15,6 +15,7 @@ use std::time::Duration;
 use quorate_console::{info, warn};
 use quorate_core::IdentityStatus;
 use quorate_core::io::wire::Names;
+use quorate_core::operator::id_to_join_with;
 use quorate_core::types::id::NodeId;
 use quorate_storage::atomic_file::{self, Magic};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -93,11 +94,9 @@ pub(super) async fn until_id_is_taken(settings: &Settings, security: &Arc<Securi
 
 /// Returns the id of the member with this name, or else a free id.
 fn offered_id(Invitation { members, free, .. }: &Invitation, name: &str) -> NodeId {
-    let known = || members.iter().filter_map(|(id, address)| MemberView::from_address(NodeId(*id), address));
-    let own = known().find(|member| member.name == name).map(|member| member.id);
-    // A seed of release 0.1.0 offers the id of the member that it admitted last.
-    let unused = (*free..).map(NodeId).find(|id| known().all(|member| member.id != *id));
-    own.or(unused).expect("there are more ids than members")
+    let known: Vec<MemberView> =
+        members.iter().filter_map(|(id, address)| MemberView::from_address(NodeId(*id), address)).collect();
+    id_to_join_with(name, NodeId(*free), &Vec::from_iter(known.iter().map(|member| (member.id, member.name.as_str()))))
 }
 
 /// Returns the settings that [`join`] would return without asking a seed, if the data directory has the member list.

@@ -1,9 +1,11 @@
-//! Pending join requests, and the configuration changes that admit, remove or recover members.
+//! Pending join requests, and the host's side of operator instructions. `quorate_core::operator` decides on them.
 
 use std::time::{Duration, Instant};
 
-use quorate_core::cluster::{Change, ChangeError};
-use quorate_core::types::id::{EntryId, Incarnation, NodeId};
+use quorate_core::IdentityStatus;
+use quorate_core::cluster::{Change, ClusterVersion};
+use quorate_core::operator::{Action, Applicant, Instruction, NodeView, Peer, Refusal};
+use quorate_core::types::id::{Incarnation, NodeId};
 
 use super::Cluster;
 use crate::join_request::JoinRequest;
@@ -60,33 +62,7 @@ impl Cluster {
     /// Returns the configuration change that admits the node called `name`: a new member, or a member that lost its
     /// data and asks to rejoin. Returns `None` if no such node has a pending request.
     pub fn admit_change(&self, name: &str) -> Option<Change> {
-        let pending: Vec<NodeId> = self.pending_joins.borrow().keys().copied().collect();
-        pending.into_iter().find_map(|node| {
-            let PendingJoin { incarnation, request, .. } = self.pending_join(node)?;
-            let view = self.view();
-            let known = view.member(node);
-            let requested_name = known.map(|known| &known.name).or(request.as_ref().map(|request| &request.name));
-            if requested_name.is_none_or(|requested_name| requested_name != name) {
-                return None;
-            }
-            // A new node that was offered the same ID as a member that joined before it is not that member.
-            if !view.bootstrap().has_member(node) && request.as_ref().is_some_and(|request| request.name != name) {
-                return None;
-            }
-            // A rejoining member may have moved to another machine.
-            let address = match (&request, known) {
-                (Some(request), Some(known))
-                    if request.peer == known.peer && request.client == format!("{}:{}", known.host, known.port) =>
-                {
-                    None
-                }
-                (request, _) => request.as_ref().map(JoinRequest::address),
-            };
-            let before = || view.state.member_row(node).map(|row| row.address.clone()).unwrap_or_default();
-            let member = view.state.members().find(|member| member.id == node).cloned();
-            let member = member.or_else(|| request.as_ref().map(|request| request.member(node)))?;
-            Some(Change::Admit { member, address: address.unwrap_or_else(before), incarnation })
-        })
+        self.change_for(&Instruction::Admit(name.to_owned())).ok()
     }
 
     /// Returns the configuration change for disaster recovery, or `None` if none is needed.
@@ -94,30 +70,72 @@ impl Cluster {
     /// With `accept_data_loss`, the change marks replicas as in sync even though they can never be proven complete.
     /// Otherwise it makes this node the only voter.
     pub fn recovery_change(&self, accept_data_loss: bool) -> Option<Change> {
-        let view = self.view();
-        match accept_data_loss {
-            true => view.state.accept_data_loss(|node| self.is_reachable(node)),
-            false => view.state.as_voter(view.members[view.me].id).map(Change::Alone),
-        }
+        self.change_for(if accept_data_loss { &Instruction::AcceptDataLoss } else { &Instruction::VoteAlone }).ok()
     }
 
     /// Returns the configuration change that removes the member called `name`, or the reason why it cannot be removed.
     /// `is_lost` means that the member will never return, so the cluster does not wait for it.
     pub fn remove_change(&self, name: &str, is_lost: bool) -> Result<Change, String> {
+        let instruction = if is_lost { Instruction::RemoveLost } else { Instruction::Remove };
+        self.change_for(&instruction(name.to_owned())).map_err(|refusal| refusal.to_string())
+    }
+
+    /// Carries out an operator's instruction. Returns the change that the caller must propose, if any.
+    pub(crate) fn carry_out(&self, instruction: &Instruction) -> Result<Option<Change>, Refusal> {
+        // A host that embeds the endpoints may report readiness only through its statistics.
+        let is_member = self.stats().is_ready && !self.is_fenced_or_joining();
+        let mut node = self.node_view(if is_member { IdentityStatus::Member } else { self.standing() });
+        node.has_leader = self.metrics.copies().leader.is_some();
+        match node.decide(instruction)? {
+            Action::Propose(change) => return Ok(Some(change)),
+            Action::Rejoin => self.rejoin_requested.notify_one(),
+            Action::RaiseDiskVersion(version) => self.request_disk_version(version),
+            other => unreachable!("the core of this build has no action {other:?}"),
+        }
+        Ok(None)
+    }
+
+    /// Returns the change for a membership instruction, whether or not this node may propose it now.
+    fn change_for(&self, instruction: &Instruction) -> Result<Change, Refusal> {
+        match self.node_view(IdentityStatus::Member).decide(instruction)? {
+            Action::Propose(change) => Ok(change),
+            other => unreachable!("a membership instruction yields a proposal, not {other:?}"),
+        }
+    }
+
+    fn node_view(&self, standing: IdentityStatus) -> NodeView {
         let view = self.view();
-        let member = view.members.iter().find(|member| member.name == name);
-        let Some(node) = member.map(|member| member.id) else { return Err(format!("no member is named '{name}'")) };
-        if is_lost && self.is_reachable(node) && !view.is_lost(node) {
-            return Err(format!(
-                "{name} is still running and cannot be removed as lost; nothing was changed. Remove it without \
-                 LOST, or stop it first"
-            ));
+        let mut node = NodeView::new(view.members[view.me].id, standing, view.state.clone());
+        for member in &view.members {
+            let is_reachable = self.is_reachable(member.id) && self.pending_join(member.id).is_none();
+            let mut peer = Peer::new(member.id, member.name.clone(), member.peer.clone(), is_reachable);
+            peer.supported_version = self.supported_version_of(member.id);
+            node.members.push(peer);
         }
-        let change = Change::Leave { node, is_lost };
-        let next = EntryId { epoch: view.state.epoch().next(), ..view.state.last_applied() };
-        match view.state.rows_of(next, view.state.epoch(), &change).1 {
-            None | Some(ChangeError::Leaving { .. }) => Ok(change),
-            Some(error) => Err(error.to_string()),
-        }
+        node.applicants = self.pending_joins.borrow().keys().filter_map(|&id| self.applicant(id)).collect();
+        node
+    }
+
+    fn applicant(&self, id: NodeId) -> Option<Applicant> {
+        let PendingJoin { incarnation, request, .. } = self.pending_join(id)?;
+        let view = self.view();
+        let known = view.member(id);
+        let (member, name, address) = match &request {
+            Some(request) => (request.member(id), &request.name, &request.peer),
+            None => (view.state.members().find(|member| member.id == id)?.clone(), &known?.name, &known?.peer),
+        };
+        // The id of an initial member comes from the configuration files, so it cannot be another node's by accident.
+        let name = known.filter(|_| view.bootstrap().has_member(id)).map_or(name, |known| &known.name);
+        let version = self.supported_version_of(id).unwrap_or(ClusterVersion::INITIAL);
+        let mut applicant = Applicant::new(member, incarnation, name.clone(), version);
+        applicant.address.clone_from(address);
+        // A rejoining member may have moved to another machine.
+        let has_moved = |request: &JoinRequest| {
+            known.is_none_or(|known| {
+                request.peer != known.peer || request.client != format!("{}:{}", known.host, known.port)
+            })
+        };
+        applicant.row_address = request.filter(has_moved).map(|request| request.address());
+        Some(applicant)
     }
 }

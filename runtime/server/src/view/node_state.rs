@@ -9,7 +9,7 @@
 //! new one.
 
 use quorate_core::IdentityStatus;
-use quorate_core::io::effect::FenceReason;
+use quorate_core::operator::{Condition, Instruction};
 
 use super::Cluster;
 
@@ -34,18 +34,7 @@ impl Cluster {
     /// Tells this node to rejoin with a new incarnation. Returns an error message unless the node is named `name` and
     /// has been refused.
     pub fn rejoin(&self, name: &str) -> Result<(), String> {
-        let view = self.view();
-        let own = &view.members[view.me].name;
-        if own != name {
-            return Err(format!("wrong node: this node is named '{own}'"));
-        }
-        if !self.is_refused() {
-            return Err(format!(
-                "{own} has not been refused by the cluster and does not need to rejoin; its data was kept"
-            ));
-        }
-        self.rejoin_requested.notify_one();
-        Ok(())
+        self.carry_out(&Instruction::Rejoin(name.to_owned())).map(drop).map_err(|refusal| refusal.to_string())
     }
 
     /// Resolves once an operator has told this node to rejoin.
@@ -67,8 +56,5 @@ impl Cluster {
 }
 
 fn is_refused(standing: IdentityStatus) -> bool {
-    matches!(
-        standing,
-        IdentityStatus::Blank(FenceReason::NoIdentity | FenceReason::Refused { .. } | FenceReason::Removed)
-    )
+    Condition::from(standing) == Condition::Refused
 }

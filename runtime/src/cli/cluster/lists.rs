@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::query::AdminArgs;
 use super::replica_status::{str_field, u64_field};
+use super::table::table;
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, OrExit};
 
@@ -44,18 +45,6 @@ pub(crate) struct Events {
     admins: AdminArgs,
     #[command(flatten)]
     file: ResultFile,
-}
-
-/// Formats rows as a table, with each column as wide as its content.
-fn table(rows: &[Vec<String>]) -> String {
-    let columns = rows.first().map_or(0, Vec::len);
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..columns).map(width).collect();
-    let line = |row: &Vec<String>| {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
-    };
-    rows.iter().map(line).collect()
 }
 
 impl Members {

@@ -4,6 +4,9 @@
 //! |---|---|
 //! | `query` | queries every node's admin endpoint |
 //! | `report` | merges the nodes' reports and renders the status screen |
+//! | `survey` | converts the reports into the types of `quorate_core::operator` |
+//! | `layout` | describes the keyspaces, weights and versions |
+//! | `table` | formats tables |
 //! | `settings` | finds the settings that differ between members |
 //! | `status` | `quorate cluster status` |
 //! | `replica_status` | extracts the hint and anti-entropy state from the reports |
@@ -12,11 +15,19 @@
 //! | `replace` | `quorate cluster replace` and `add`: admits a node that asks to join |
 //! | `recover` | `quorate cluster recover`: disaster recovery after losing a majority |
 //! | `remove` | `quorate cluster remove`: moves a member's data away and removes it |
-//! | `waiting` | shows the progress of a membership change, and what blocks it |
+//! | `upgrade`, `keyspace`, `rebalance` | the online changes, including `weight` and `drain` |
+//! | `change` | plans, previews and applies an online change |
+//! | `procedure` | runs a procedure of the core, which makes all decisions |
+//! | `waiting` | shows the progress of a change, and what blocks it |
 //! | `lists` | `quorate cluster members`, `ring` and `events` |
 
+mod change;
+mod keyspace;
+mod layout;
 mod lists;
+mod procedure;
 mod query;
+mod rebalance;
 mod recover;
 mod remove;
 mod repair;
@@ -26,6 +37,9 @@ mod replication;
 mod report;
 mod settings;
 mod status;
+mod survey;
+mod table;
+mod upgrade;
 mod waiting;
 
 pub(crate) use status::status_screen;
@@ -50,6 +64,11 @@ enum Action {
     Add(replace::Add),
     Remove(remove::Remove),
     Recover(recover::Recover),
+    Upgrade(upgrade::Upgrade),
+    Keyspace(keyspace::Keyspaces),
+    Weight(rebalance::Weight),
+    Drain(rebalance::Drain),
+    Rebalance(rebalance::Rebalance),
     Members(lists::Members),
     Ring(lists::Ring),
     Events(lists::Events),
@@ -66,6 +85,11 @@ impl Cluster {
             Action::Add(add) => add.run(console),
             Action::Remove(remove) => remove.run(console),
             Action::Recover(recover) => recover.run(console),
+            Action::Upgrade(upgrade) => upgrade.run(console),
+            Action::Keyspace(keyspace) => keyspace.run(console),
+            Action::Weight(weight) => weight.run(console),
+            Action::Drain(drain) => drain.run(console),
+            Action::Rebalance(rebalance) => rebalance.run(console),
             Action::Members(members) => members.run(console),
             Action::Ring(ring) => ring.run(console),
             Action::Events(events) => events.run(console),

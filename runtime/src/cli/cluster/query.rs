@@ -14,10 +14,11 @@ use futures::future::join_all;
 use serde_json::Value;
 
 use super::super::access::{Access, AccessArgs};
-use super::super::error_reply::{advice, connection_failure, is_tls_refusal, reply_failure};
+use super::super::error_reply::{advice, connection_failure, is_tls_refusal, printable, reply_failure};
 use super::super::http;
 use super::replica_status::str_field;
 use super::report::{Report, merge};
+use super::survey::read_metadata;
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::node_config::{self, Credentials, invalid_config};
@@ -88,10 +89,37 @@ impl ControlArgs {
         Ok(merge(self.admins.fetch_reports().await?))
     }
 
-    /// Sends a command to a member.
-    pub(super) async fn send_command(&self, member: &Value, command: &[&[u8]]) -> Result<(), Failure> {
-        send_command(member, command, &self.admins.client()?.access, self.admins.timeout).await
+    /// Like [`Self::report`], with the cluster's metadata.
+    pub(super) async fn survey(&self) -> Result<Report, Failure> {
+        self.admins.client()?.survey(None).await
     }
+
+    /// Sends a command that is answered with OK to one member of a report.
+    pub(super) async fn send_command(&self, member: &Value, command: &[&[u8]]) -> Result<(), Failure> {
+        self.try_command(member, command)
+            .await?
+            .map_or(Ok(()), |reason| Err(member_error(member, Exit::Temporary, &reason)))
+    }
+
+    /// Like [`Self::send_command`], but returns the member's error reply unless it denies access.
+    pub(super) async fn try_command(&self, member: &Value, command: &[&[u8]]) -> Result<Option<String>, Failure> {
+        let (access, timeout) = (&self.admins.client()?.access, self.admins.timeout);
+        let mut connection = access.open(str_field(member, "client"), timeout).await.map_err(connection_failure)?;
+        access.log_in(&mut connection, timeout).await?;
+        let Reply::Error(message) = connection.call(command, timeout).await.map_err(connection_failure)? else {
+            return Ok(None);
+        };
+        match reply_failure(&message) {
+            Failure { exit: Exit::Permission, error } => {
+                Err(member_error(member, Exit::Permission, &error.to_string()))
+            }
+            Failure { error, .. } => Ok(Some(error.to_string())),
+        }
+    }
+}
+
+fn member_error(member: &Value, exit: Exit, reason: &str) -> Failure {
+    Failure { exit, error: anyhow::anyhow!("{}: {reason}", printable(str_field(member, "name"))) }
 }
 
 /// The reason why a node returned no report.
@@ -135,6 +163,32 @@ impl AdminArgs {
 }
 
 impl AdminClient {
+    /// Fetches and merges the reports of all nodes, and adds the metadata if the best node provides it. The `previous`
+    /// report supplies more addresses, in case the nodes in `--admin` are restarting.
+    pub(super) async fn survey(&self, previous: Option<&Report>) -> Result<Report, Failure> {
+        let reports = match (self.fetch_reports().await, previous) {
+            (Err(failure), Some(previous)) if failure.exit == Exit::Unreachable => {
+                let admin =
+                    previous.admin_addresses().map(|(_, address)| address).filter(|it| !it.is_empty()).collect();
+                Self { admin, ..self.clone() }.fetch_reports().await.or(Err(failure))?
+            }
+            (reports, _) => reports?,
+        };
+        let mut report = merge(reports);
+        let known = previous.and_then(|previous| previous.survey.state.clone());
+        let state = match known.filter(|state| state.epoch() == report.survey.epoch) {
+            _ if !report.survey.is_from_member() => None,
+            Some(state) => Some(state),
+            // Release 0.1.0 has no such route. A procedure that needs the metadata says so.
+            None => self.get(&report.source, "/v1/metadata").await.ok().and_then(|body| read_metadata(&body)),
+        };
+        // A node that has restarted since its report may have an older state.
+        if let Some(state) = state.filter(|state| state.epoch() >= report.survey.epoch) {
+            report.survey.set_state(state);
+        }
+        Ok(report)
+    }
+
     /// Fetches a JSON document from the first node that returns it.
     pub(super) async fn fetch_document(&self, path: &str) -> Result<Value, Failure> {
         let mut failures = Vec::new();
@@ -187,7 +241,7 @@ impl AdminClient {
     }
 
     async fn fetch_report(&self, address: &str) -> Result<Report, QueryError> {
-        Report::read(&self.get(address, "/v1/status").await?)
+        Report::read(address, &self.get(address, "/v1/status").await?)
             .ok_or_else(|| QueryError::Unreachable("the response is not a Quorate status report".to_owned()))
     }
 
@@ -227,18 +281,4 @@ fn no_report_error(failures: &[(&String, QueryError)], has_token: bool) -> Failu
     let advice = "Give the admin address of a running node with --admin HOST:PORT (listen.admin in its configuration, also \
          logged at startup). If no node is running, start them with: quorate serve --config FILE";
     Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no node is reachable; {details}\n{advice}") }
-}
-
-/// Sends a command that is answered with OK to one member of a report.
-async fn send_command(member: &Value, command: &[&[u8]], access: &Access, timeout: Duration) -> Result<(), Failure> {
-    let mut connection = access.open(str_field(member, "client"), timeout).await.map_err(connection_failure)?;
-    access.log_in(&mut connection, timeout).await?;
-    match connection.call(command, timeout).await.map_err(connection_failure)? {
-        Reply::Error(message) => {
-            let Failure { exit, error } = reply_failure(&message);
-            let exit = if exit == Exit::Permission { exit } else { Exit::Temporary };
-            Err(Failure { exit, error: anyhow::anyhow!("{}: {error}", str_field(member, "name")) })
-        }
-        _ => Ok(()),
-    }
 }

@@ -41,25 +41,7 @@ impl Repair {
         let started = Instant::now();
         let mut report = self.orders.report().await?;
         let before = repair_totals(report.members());
-        let mut progress = console.progress(pairs(report.members()).len() as u64, "pairs");
-        let mut last_request = None;
-        let differ = loop {
-            // A pair is done only if it was found equal after this command started.
-            let unequal =
-                pairs(report.members()).into_iter().filter(|(_, ago)| ago.is_none_or(|ago| ago >= started.elapsed()));
-            let unequal: Vec<String> = unequal.map(|([one, other], _)| format!("{one} and {other}")).collect();
-            progress.update((pairs(report.members()).len() - unequal.len()) as u64, String::new);
-            if unequal.is_empty() || started.elapsed() >= self.within {
-                break unequal;
-            }
-            if last_request.is_none_or(|last_request: Instant| last_request.elapsed() >= REQUEST_INTERVAL) {
-                self.request_repair(&report).await?;
-                last_request = Some(Instant::now());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-            report = self.orders.report().await?;
-        };
-        progress.end();
+        let differ = until_equal(&self.orders, console, &mut report, self.within).await?;
         let now = repair_totals(report.members());
         let [bytes, keys] = [0, 1].map(|at| now[at].saturating_sub(before[at]));
         let unresponsive = unresponsive_members(report.members());
@@ -95,11 +77,41 @@ impl Repair {
         };
         Ok((output, if differ.is_empty() && unresponsive.is_empty() { Exit::Ok } else { Exit::Temporary }))
     }
+}
 
-    /// Asks every responding member to start anti-entropy.
-    async fn request_repair(&self, report: &Report) -> Result<(), Failure> {
-        let responding = report.members().iter().filter(|member| member["node"].is_object());
-        let requests = responding.map(|member| self.orders.send_command(member, &[b"Q.REPAIR"]));
-        join_all(requests).await.into_iter().collect()
-    }
+/// Runs anti-entropy for at most `within`, and keeps `report` current. Returns the pairs that were not found equal.
+pub(super) async fn until_equal(
+    orders: &ControlArgs,
+    console: &Console,
+    report: &mut Report,
+    within: Duration,
+) -> Result<Vec<String>, Failure> {
+    let started = Instant::now();
+    let mut progress = console.progress(pairs(report.members()).len() as u64, "pairs");
+    let mut last_request = None;
+    let differ = loop {
+        // A pair is done only if it was found equal after this command started.
+        let unequal =
+            pairs(report.members()).into_iter().filter(|(_, ago)| ago.is_none_or(|ago| ago >= started.elapsed()));
+        let unequal: Vec<String> = unequal.map(|([one, other], _)| format!("{one} and {other}")).collect();
+        progress.update((pairs(report.members()).len() - unequal.len()) as u64, String::new);
+        if unequal.is_empty() || started.elapsed() >= within {
+            break unequal;
+        }
+        if last_request.is_none_or(|last_request: Instant| last_request.elapsed() >= REQUEST_INTERVAL) {
+            request_repair(orders, report).await?;
+            last_request = Some(Instant::now());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        *report = orders.report().await?;
+    };
+    progress.end();
+    Ok(differ)
+}
+
+/// Asks every responding member to start anti-entropy.
+async fn request_repair(orders: &ControlArgs, report: &Report) -> Result<(), Failure> {
+    let responding = report.members().iter().filter(|member| member["node"].is_object());
+    let requests = responding.map(|member| orders.send_command(member, &[b"Q.REPAIR"]));
+    join_all(requests).await.into_iter().collect()
 }

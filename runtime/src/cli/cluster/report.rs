@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_console::format::{format_duration, format_elapsed, grouped, size};
+use quorate_core::operator::{Advice, Survey, advice};
 use quorate_storage::alarms::AlarmKind;
 use serde_json::Value;
 
 use super::replica_status::{HintBacklog, abbreviate_list, comparison_summary, hint_backlogs, str_field, u64_field};
-use super::settings;
+use super::survey::read_status;
+use super::table::table_lines;
+use super::{layout, settings};
 use crate::cli::console::Console;
+use crate::cli::error_reply::printable;
 
 const SCHEMA: &str = "quorate.status/1";
 
@@ -17,12 +21,20 @@ const SCHEMA: &str = "quorate.status/1";
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Report {
     pub(super) value: Value,
+    /// The parts of `value` that decisions depend on.
+    pub(super) survey: Survey,
+    /// The admin address that returned the report.
+    pub(super) source: String,
 }
 
 impl Report {
-    pub(super) fn read(body: &[u8]) -> Option<Self> {
+    pub(super) fn read(source: &str, body: &[u8]) -> Option<Self> {
         let value: Value = serde_json::from_slice(body).ok()?;
-        (value["schema"] == SCHEMA && value["members"].is_array()).then_some(Self { value })
+        (value["schema"] == SCHEMA && value["members"].is_array()).then(|| Self {
+            survey: read_status(&value),
+            value,
+            source: source.to_owned(),
+        })
     }
 
     pub(super) fn text(&self, key: &str) -> &str {
@@ -31,6 +43,11 @@ impl Report {
 
     pub(super) fn members(&self) -> &[Value] {
         self.value["members"].as_array().map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the entry of the member with this name, or null.
+    pub(super) fn member(&self, name: &str) -> &Value {
+        self.members().iter().find(|member| member["name"] == name).unwrap_or(&Value::Null)
     }
 
     /// Returns the name and admin address of each member.
@@ -49,20 +66,14 @@ impl Report {
     fn own_details(&self) -> &Value {
         self.members().iter().map(|member| &member["node"]).find(|node| node.is_object()).unwrap_or(&Value::Null)
     }
-
-    /// Ranks how reliable the report is. Prefers, in order: a node that is serving, one that has its data, one that
-    /// sees more partitions available, and one with a longer uptime.
-    fn rank(&self) -> (bool, bool, std::cmp::Reverse<u64>, u64) {
-        let node = self.own_details();
-        let lost = self.value["partitions"]["lost"].as_u64().unwrap_or(u64::MAX);
-        (node["state"] == "ready", node["state"] != "blank", std::cmp::Reverse(lost), u64_field(node, "uptime_us"))
-    }
 }
 
 /// Takes the highest-ranked report and fills in each node's details from that node's own report.
 pub(super) fn merge(reports: Vec<Report>) -> Report {
-    let best = reports.iter().max_by_key(|report| report.rank()).expect("there is at least one report");
-    let mut merged = best.clone();
+    let surveys: Vec<Survey> = reports.iter().map(|report| report.survey.clone()).collect();
+    let (best, survey) = Survey::best(&surveys).zip(Survey::merge(&surveys)).expect("there is at least one report");
+    let best = &reports[best];
+    let mut merged = Report { survey, ..best.clone() };
     let nodes: BTreeMap<&str, &Value> = reports
         .iter()
         .flat_map(|report| report.members())
@@ -135,21 +146,16 @@ fn reduce_tolerance(value: &mut Value, names: &[String], reason: &str) {
 
 /// Renders the status screen.
 pub(super) fn text(report: &Report, console: &Console) -> String {
-    let Report { value } = report;
+    let Report { value, .. } = report;
     let verdict = report.text("verdict").to_uppercase();
     let (cluster, epoch) = (report.text("cluster"), u64_field(value, "epoch"));
     let headline = format!("{verdict}  {cluster}, epoch {epoch}: {}", report.text("summary"));
-    let mut lines = vec![console.color_verdict(&headline), String::new()];
+    let mut lines = vec![String::new()];
     lines.extend(table(report.members()));
-    let keyspaces = value["keyspaces"].as_array().into_iter().flatten().map(|keyspace| {
-        let (prefix, mode, n) = (str_field(keyspace, "prefix"), str_field(keyspace, "mode"), u64_field(keyspace, "n"));
-        let counts = format!("n={n} r={} w={}", u64_field(keyspace, "r"), u64_field(keyspace, "w"));
-        format!("{prefix:?} {mode} {counts}")
-    });
     let partitions = u64_field(&value["partitions"], "all");
     lines.push(String::new());
     lines.extend(replication_lines(report.members()));
-    lines.push(format!("keyspaces  {}", keyspaces.collect::<Vec<_>>().join(", ")));
+    lines.extend(layout::lines(value, report.members()));
     lines.push(format!("{partitions} partitions, seen by {}", report.text("seen_by")));
     for member in report.members() {
         let lists = ["troubles", "notes"].map(|field| member["node"][field].as_array());
@@ -158,13 +164,10 @@ pub(super) fn text(report: &Report, console: &Console) -> String {
         lines.extend(problems.map(|problem| format!("{}  {problem}", str_field(member, "name"))));
     }
     lines.extend(settings::differences(report.members()));
-    lines.extend(report.members().iter().filter_map(advice));
-    lines.extend(voter_majority_warning(report.members()).or_else(|| data_loss_warning(report)));
-    lines.extend(value["newcomers"].as_array().into_iter().flatten().map(|request| {
-        let (name, peer) = (str_field(request, "name"), str_field(request, "peer"));
-        format!("{name} at {peer} is waiting to be admitted: quorate cluster add {name}")
-    }));
-    lines.join("\n") + "\n"
+    lines.extend(report.members().iter().filter_map(member_note));
+    lines.extend(advice_lines(report));
+    let body: String = lines.iter().map(|line| printable(line) + "\n").collect();
+    format!("{}\n{body}", console.color_verdict(&printable(&headline)))
 }
 
 /// Returns the lines about pending hints and anti-entropy.
@@ -181,65 +184,21 @@ fn replication_lines(members: &[Value]) -> Vec<String> {
     lines
 }
 
-/// Returns advice for a member that needs attention.
-fn advice(member: &Value) -> Option<String> {
+/// Explains why a member's row has no details, if that calls for no change to the cluster.
+fn member_note(member: &Value) -> Option<String> {
     let name = str_field(member, "name");
-    match (str_field(member, "state"), member["node"].is_object()) {
-        ("up", true) => None,
+    match str_field(member, "admin") {
         _ if member["lost"] == true => Some(format!("{name} is being removed as lost")),
-        // It has disconnected from its peers, and its own report gives the reason.
-        _ if member["node"]["refused"] == true => None,
-        ("up", false) => Some(match str_field(member, "admin") {
-            "" => format!("{name} is up; to see its details, pass its admin address with --admin"),
-            admin => format!("{name} is up, but its admin address {admin} does not respond"),
-        }),
-        // Its own report already explains this.
-        ("blank", true) => None,
-        ("blank", false) => Some(format!("{name} has lost its data; to readmit it: quorate cluster replace {name}")),
-        (_, true) => {
-            Some(format!("{name} is running, but the other members cannot reach it: check the network between them"))
-        }
-        (_, false) if member["leaving"] == true => Some(format!(
-            "{name} is being removed, but is down: restart it, or if it will not come back: quorate cluster remove \
-             {name} --lost"
-        )),
-        (_, false) => Some(format!("{name} is still a member: restart it with the same data directory")),
+        _ if member["state"] != "up" || member["node"].is_object() => None,
+        "" => Some(format!("{name} is up; to see its details, pass its admin address with --admin")),
+        admin => Some(format!("{name} is up, but its admin address {admin} does not respond")),
     }
 }
 
-/// Returns a warning if no majority of the voters is available, so that the membership cannot be changed.
-pub(super) fn voter_majority_warning(members: &[Value]) -> Option<String> {
-    let voters = || members.iter().filter(|member| member["votes"] == true);
-    let is_available = |voter: &Value| voter["state"] == "up" && voter["node"]["state"] != "blank";
-    let (available, unavailable): (Vec<&Value>, Vec<&Value>) = voters().partition(|voter| is_available(voter));
-    let names = |voters: &[&Value]| voters.iter().map(|voter| str_field(voter, "name")).collect::<Vec<_>>().join(", ");
-    let is_bootstrapping = members.iter().any(|member| member["node"]["bootstrapping"] == true);
-    let survivor = available.iter().copied().chain(members).find(|member| can_recover(member));
-    (2 * available.len() <= voters().count() && !unavailable.is_empty() && (survivor.is_some() || !is_bootstrapping)).then(|| {
-        let (unavailable, advice) = (names(&unavailable), "if they are permanently lost: quorate cluster recover");
-        let survivor_name = survivor.map_or("NAME", |voter| str_field(voter, "name"));
-        format!("members cannot be added, replaced or removed: too many voters are unavailable ({unavailable}); {advice} {survivor_name}")
-    })
-}
-
-/// Returns a warning if partitions lack a quorum only because of members that were declared lost.
-pub(super) fn data_loss_warning(report: &Report) -> Option<String> {
-    let (lost, others): (Vec<&Value>, Vec<&Value>) = report.members().iter().partition(|member| member["lost"] == true);
-    let has_no_quorum = u64_field(&report.value["partitions"], "lost") > 0;
-    (has_no_quorum && !lost.is_empty() && others.iter().all(|member| member["state"] == "up")).then(|| {
-        let survivor = others.iter().find(|member| can_recover(member)).map_or("NAME", |it| str_field(it, "name"));
-        format!(
-            "some partitions had most of their replicas on lost members; if they stay without a quorum, continue with \
-             the data that is left: quorate cluster recover {survivor}"
-        )
-    })
-}
-
-/// Returns whether `quorate cluster recover` accepts a member: it is running with its own data, possibly still waiting
-/// for a majority after a restart.
-pub(super) fn can_recover(member: &Value) -> bool {
-    let node = &member["node"];
-    node["state"] == "ready" || node["state"] == "starting" && node["bootstrapping"] != true
+fn advice_lines(report: &Report) -> Vec<String> {
+    // A fenced node's own report gives this advice together with the reason.
+    let is_shown = |step: &Advice| matches!(step, Advice::Replace(name) if report.member(name)["node"].is_object());
+    advice(&report.survey).iter().filter(|step| !is_shown(step)).map(Advice::to_string).collect()
 }
 
 /// Formats the member table, with each column as wide as its content.
@@ -259,17 +218,7 @@ fn table(members: &[Value]) -> Vec<String> {
     ];
     let mut rows: Vec<Vec<String>> = vec![headers.map(str::to_owned).to_vec()];
     rows.extend(members.iter().map(row));
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..headers.len()).map(width).collect();
-    let aligned = rows.iter().map(|row| {
-        let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| match column {
-            // Left-align text and right-align numbers.
-            0..3 => format!("{cell:<width$}"),
-            _ => format!("{cell:>width$}"),
-        });
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    });
-    aligned.collect()
+    table_lines(&rows, 3)
 }
 
 fn row(member: &Value) -> Vec<String> {
@@ -330,7 +279,14 @@ mod tests {
             "keyspaces": [{ "prefix": "lin:", "mode": "register", "n": 3, "r": 2, "w": 2 }],
             "members": [member("n1"), member("n2"), member("n3")],
         });
-        Report { value }
+        Report::read("h:2", value.to_string().as_bytes()).unwrap()
+    }
+
+    /// Merges reports whose JSON has been edited.
+    fn merge(reports: Vec<Report>) -> Report {
+        super::merge(
+            reports.into_iter().map(|report| Report { survey: read_status(&report.value), ..report }).collect(),
+        )
     }
 
     #[test]
@@ -339,9 +295,9 @@ mod tests {
         let merged = merge(vec![cut_off, young, old]);
         assert_eq!((merged.text("summary"), merged.text("verdict")), ("as n2 sees it", "degraded"));
         assert!(merged.members().iter().all(|member| member["node"].is_object()));
-        assert_eq!(advice(&merged.members()[2]).unwrap().split(',').next(), Some("n3 is running"));
+        assert_eq!(advice_lines(&merged)[0].split(',').next(), Some("n3 is running"));
         let merged = merge(vec![report("n1", "n3", 0, 5)]);
-        assert!(advice(&merged.members()[2]).unwrap().starts_with("n3 is still a member"));
+        assert!(advice_lines(&merged)[0].starts_with("n3 is still a member"));
     }
 
     #[test]
@@ -375,22 +331,21 @@ mod tests {
 
     #[test]
     fn lost_voter_majority_is_reported_with_recovery_advice() {
-        let member = |name: &str, state: &str, votes: bool| json!({ "name": name, "state": state, "votes": votes });
-        let all = |second: &str| [member("n1", "up", true), member("n2", second, true), member("n3", "down", true)];
-        assert_eq!(voter_majority_warning(&all("up")), None);
-        let advice = |first: Value| {
-            let mut members = all("blank");
-            members[0]["node"] = first;
-            voter_majority_warning(&members)
+        let advice = |second: &str, own: Value| {
+            let mut one = report("n1", "n3", 0, 5);
+            (0..3).for_each(|at| one.value["members"][at]["votes"] = true.into());
+            one.value["members"][0]["node"] = own;
+            one.value["members"][1]["state"] = second.into();
+            advice_lines(&merge(vec![one])).into_iter().find(|line| line.contains("cluster recover"))
         };
+        assert_eq!(advice("up", json!({ "state": "ready" })), None);
         for state in ["ready", "starting"] {
-            let output = advice(json!({ "state": state })).unwrap();
+            let output = advice("blank", json!({ "state": state })).unwrap();
             assert!(output.contains("(n2, n3)") && output.ends_with("quorate cluster recover n1"), "{output}");
         }
         // Recovery would reject a node that does not respond, or that is still bootstrapping.
-        assert!(advice(Value::Null).unwrap().ends_with("quorate cluster recover NAME"));
-        assert_eq!(advice(json!({ "state": "starting", "bootstrapping": true })), None);
-        assert_eq!(voter_majority_warning(&[member("n1", "up", true), member("n2", "down", false)]), None);
+        assert!(advice("blank", Value::Null).unwrap().ends_with("quorate cluster recover NAME"));
+        assert_eq!(advice("blank", json!({ "state": "starting", "bootstrapping": true })), None);
     }
 
     #[test]
@@ -399,7 +354,7 @@ mod tests {
         one.value["verdict"] = "ok".into();
         one.value["members"][0]["node"]["troubles"] = json!(["disk-full: no space"]);
         assert_eq!(merge(vec![one]).text("verdict"), "degraded");
-        assert_eq!(Report::read(b"{\"schema\":\"other\"}"), None);
+        assert_eq!(Report::read("h:2", b"{\"schema\":\"other\"}"), None);
     }
 
     #[test]

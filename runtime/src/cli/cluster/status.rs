@@ -8,10 +8,10 @@ use std::time::Duration;
 use clap::Args;
 
 use super::query::{AdminArgs, AdminClient};
-use super::report::{merge, text};
+use super::report::text;
 use crate::cli::access::Access;
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::exit::{CommandResult, Exit};
+use crate::cli::exit::{CommandResult, Exit, OrExit};
 
 /// Show which members are up, which keys are available, and the state of each node
 ///
@@ -26,7 +26,8 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
-        let merged = self.admins.report()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
+        let merged = runtime.block_on(self.admins.client()?.survey(None))?;
         let output = match console.format {
             Format::Text => text(&merged, console),
             Format::Json | Format::Jsonl => format!("{}\n", merged.value),
@@ -39,6 +40,5 @@ impl Status {
 /// Renders the status screen for the given admin addresses. Returns `None` if no node responds.
 pub(crate) async fn status_screen(access: &Access, admin: Vec<String>, console: &Console) -> Option<String> {
     let admins = AdminClient { admin, access: access.clone(), token: None, timeout: Duration::from_secs(1) };
-    let reports = admins.fetch_reports().await.ok()?;
-    Some(text(&merge(reports), console))
+    Some(text(&admins.survey(None).await.ok()?, console))
 }

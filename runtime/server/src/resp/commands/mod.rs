@@ -8,6 +8,7 @@ mod conditional;
 mod connection;
 mod data;
 mod explain;
+mod operator;
 mod overview;
 mod server;
 mod single_key;
@@ -318,17 +319,17 @@ pub(super) static COMMANDS: &[Command] = &[
     ),
     row(
         "q.admit",
-        2,
-        Admin(server::admit),
+        -2,
+        Admin(operator::admit),
         NO_KEY,
         "quorate",
-        "Admits the named node, which must have sent a join request. `quorate cluster add` and `replace` run this \
-         and wait.",
+        "Admits the named node, which must have sent a join request: name [NEW]. NEW never replaces a member. \
+         `quorate cluster add` and `replace` run this and wait.",
     ),
     row(
         "q.recover",
         2,
-        Admin(server::recover),
+        Admin(operator::recover),
         NO_KEY,
         "quorate",
         "Forces recovery after a loss beyond the cluster's fault tolerance: ALONE|COPIES. `quorate cluster recover` \
@@ -337,7 +338,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.rejoin",
         2,
-        Admin(server::rejoin),
+        Admin(operator::rejoin),
         NO_KEY,
         "quorate",
         "Makes this node, which must have the given name and be fenced, set its data aside and request readmission. \
@@ -346,11 +347,29 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.remove",
         -2,
-        Admin(server::remove),
+        Admin(operator::remove),
         NO_KEY,
         "quorate",
         "Removes a member once its data has moved to other members: name [LOST]. LOST is refused for a running \
          member. `quorate cluster remove` runs this and waits.",
+    ),
+    row(
+        "q.upgrade",
+        2,
+        Admin(operator::upgrade),
+        NO_KEY,
+        "quorate",
+        "Raises this node's disk format to the given cluster version, which rules out a rollback. `quorate cluster \
+         upgrade` runs this on all members.",
+    ),
+    row(
+        "q.amend",
+        3,
+        Admin(operator::amend),
+        NO_KEY,
+        "quorate",
+        "Proposes an online change, unless the layout has changed since the given epoch: epoch json. Used by `quorate \
+         cluster keyspace`, `weight`, `drain`, `rebalance` and `upgrade`.",
     ),
     row("ping", -1, Immediate(server::ping), NO_KEY, "connection", "Returns PONG, or its argument."),
     row("echo", 2, Immediate(server::echo), NO_KEY, "connection", "Returns its argument."),

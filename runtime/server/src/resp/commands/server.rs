@@ -8,13 +8,11 @@ use crate::resp::glob::matches;
 use crate::resp::options::number;
 use crate::resp::reply::REDIS_VERSION;
 use crate::security::Right;
-use crate::view::{Cluster, NodeStats};
+use crate::view::NodeStats;
 use bytes::Bytes;
-use quorate_core::IdentityStatus;
 use quorate_core::cluster::Change;
 use quorate_core::types::id::ClientId;
 use std::fmt::Write;
-use std::rc::Rc;
 
 /// Handles `PING`.
 pub(super) fn ping(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
@@ -110,70 +108,6 @@ pub(super) fn register(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
     match next {
         Some(client) => exchange.reply(|writer| writer.bulk(client.to_string().as_bytes())),
         None => exchange.error("LOADING this node has no identity yet; use another member"),
-    }
-}
-
-/// Handles `Q.ADMIT`.
-pub(super) fn admit(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    let cluster = Rc::clone(&exchange.endpoint.cluster);
-    let name = String::from_utf8_lossy(request.arg(1)).into_owned();
-    let change = cluster.admit_change(&name).ok_or_else(|| {
-        let name = name.escape_debug();
-        format!(
-            "no node named '{name}' is waiting for admission; start it without cluster.bootstrap. If it is running \
-             and reports that it is fenced, add its admin address to --admin"
-        )
-    });
-    propose(exchange, &cluster, change);
-}
-
-/// Handles `Q.REJOIN`.
-pub(super) fn rejoin(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    match exchange.endpoint.cluster.rejoin(&String::from_utf8_lossy(request.arg(1))) {
-        Ok(()) => exchange.reply(|writer| writer.ok()),
-        Err(why) => exchange.error(format_args!("ERR {why}")),
-    }
-}
-
-/// Handles `Q.REMOVE`.
-pub(super) fn remove(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    let cluster = Rc::clone(&exchange.endpoint.cluster);
-    let is_lost = match (request.len(), request.len() > 2 && request.arg(2).eq_ignore_ascii_case(b"lost")) {
-        (2, _) => false,
-        (3, true) => true,
-        _ => return exchange.error("ERR syntax error: Q.REMOVE name [LOST]"),
-    };
-    let name = String::from_utf8_lossy(request.arg(1)).into_owned();
-    propose(exchange, &cluster, cluster.remove_change(&name, is_lost));
-}
-
-/// Handles `Q.RECOVER`.
-pub(super) fn recover(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    let cluster = Rc::clone(&exchange.endpoint.cluster);
-    let change = match &request.arg(1).to_ascii_lowercase()[..] {
-        b"alone" if cluster.metrics.copies().leader.is_some() => {
-            Err("the cluster has a leader and can still commit changes; forced recovery is not needed".to_owned())
-        }
-        b"alone" => cluster.recovery_change(false).ok_or_else(|| "this node is not a member".to_owned()),
-        b"copies" => cluster.recovery_change(true).ok_or_else(|| "no replica is waiting for lost data".to_owned()),
-        _ => Err("syntax error: Q.RECOVER ALONE|COPIES".to_owned()),
-    };
-    propose(exchange, &cluster, change);
-}
-
-/// Proposes a configuration change. `OK` only means that it was submitted; the outcome shows in the cluster state.
-fn propose(exchange: &mut Exchange, cluster: &Cluster, change: Result<Change, String>) {
-    // A restarted node normally waits for a majority of the members, but forced recovery must work without one.
-    let is_forced = matches!(change, Ok(Change::Alone(_))) && cluster.standing() == IdentityStatus::Returning;
-    match change {
-        _ if !cluster.stats().is_ready && !is_forced => {
-            exchange.error("ERR this node is not serving yet; use another member");
-        }
-        Ok(change) => {
-            exchange.endpoint.proposes.replace(Some(change));
-            exchange.reply(|writer| writer.ok());
-        }
-        Err(why) => exchange.error(format_args!("ERR {why}")),
     }
 }
 
