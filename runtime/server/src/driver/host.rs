@@ -32,7 +32,8 @@ use super::replica_requests::ReplicaRequestTracker;
 use super::scans::Listings;
 use super::service_calls::ServiceCalls;
 use super::stalls::StallMonitor;
-use super::{Driver, LoopProgress, NodeFigures};
+use super::upgrade::Upgrade;
+use super::{Driver, LoopProgress, NodeFigures, OwnAddress};
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerHost, Peers};
 use crate::recorder::Recorder;
@@ -88,7 +89,7 @@ impl Host {
         let SessionLimits { batch_max, all_bytes_max, .. } = endpoint.limits.get();
         service.set_limits(batch_max, all_bytes_max);
         let clock = Clock::start();
-        let driver = Driver {
+        let mut driver = Driver {
             clock,
             now: clock.now(),
             in_iteration: false,
@@ -118,11 +119,29 @@ impl Host {
             should_transfer_leadership: false,
             replace_after: Duration::ZERO,
             lease_mismatches: Vec::new(),
+            upgrade: Upgrade::default(),
+            own_address: None,
             notice_logger: NoticeLogger::default(),
             stalls: StallMonitor::default(),
             loop_progress: Arc::default(),
         };
+        if let Some(state) = driver.node.cluster() {
+            driver.cluster.set_state(state.clone());
+        }
+        driver.publish_versions();
         Rc::new(Self { driver: RefCell::new(driver), wakeup, service, lingering: Cell::new(0) })
+    }
+
+    /// Sets the directory that records the disk version.
+    pub(crate) fn set_data_dir(&self, data_dir: &Path) {
+        self.driver.borrow_mut().upgrade.data_dir = Some(data_dir.to_owned());
+    }
+
+    /// Makes this node tell the cluster if its addresses have changed. Must be called before the first handshake.
+    pub(crate) fn set_own_address(&self, own_address: OwnAddress) {
+        let driver = &mut *self.driver.borrow_mut();
+        driver.own_address = Some(own_address);
+        driver.publish_own_address();
     }
 
     /// Starts recording all inputs of the node. Must be called before the first input.
@@ -312,7 +331,7 @@ impl PeerHost for Host {
     fn lost(&self, peer: NodeId) {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
-        driver.cluster.clear_join_request(peer);
+        driver.cluster.on_disconnected(peer);
         driver.cluster.set_peers(driver.peers.link_stats());
         driver.feed(Input::PeerLost { peer });
     }
@@ -321,6 +340,7 @@ impl PeerHost for Host {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
         driver.cluster.set_peers(driver.peers.link_stats());
+        driver.cluster.set_supported_version(peer, driver.peers.supported_version_of(peer));
         driver.feed(Input::PeerBack { peer });
     }
 
