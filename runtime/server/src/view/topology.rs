@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::cluster::placement::{SLOTS, partition_of_slot, slot};
 use quorate_core::cluster::{ChainMembers, ClusterState, KeyLocation, ReplicaSlot};
+use quorate_core::operator::first_unused_id;
 use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
 use quorate_core::types::keyspace::{Keyspace, Levels, Rules, Versions};
@@ -255,11 +256,12 @@ impl ClusterView {
     }
     /// Returns the description of the cluster for a peer that knows only this node's address.
     pub fn invitation(&self) -> Invitation {
-        let known = self.state.member_rows().map(|row| row.member.id.0);
-        let initial_members = self.bootstrap().members().iter().map(|member| member.id.0);
-        let last = known.chain(initial_members).max().unwrap_or_default();
         let members = self.members.iter().map(|member| (member.id.0, member.address()));
-        Invitation { founding: self.bootstrap().clone(), members: members.collect(), free: last + 1 }
+        Invitation {
+            founding: self.bootstrap().clone(),
+            members: members.collect(),
+            free: first_unused_id(&self.state).0,
+        }
     }
     /// Returns the configuration epoch of this view.
     pub fn epoch(&self) -> u64 {

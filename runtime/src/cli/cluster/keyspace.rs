@@ -30,7 +30,7 @@ enum Action {
 
 /// Add a keyspace for a prefix under which no key exists
 ///
-/// Every member must be up. Writes under the prefix are rejected until all members have confirmed that they hold no
+/// Every member must be up. Requests under the prefix may fail until all members have confirmed that they hold no
 /// such key or tombstone; if one does, the command is refused. A keyspace cannot be removed, and its mode never changes.
 ///
 /// Without --n and --regions, it gets the replicas of the keyspace that now contains the prefix. R and W default to a
@@ -53,7 +53,7 @@ struct Add {
     change: ChangeArgs,
 }
 
-/// Stop adding a keyspace, so that writes under its prefix are accepted again
+/// Stop adding a keyspace, so that its prefix stays with the enclosing keyspace
 #[derive(Args, Debug)]
 struct Cancel {
     /// The prefix of the pending keyspace, as shown by `quorate cluster status`

@@ -15,7 +15,7 @@ pub(super) fn lines(status: &Value, members: &[Value]) -> Vec<String> {
         let awaited: Vec<&str> =
             pending["waits_for"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         lines.push(format!(
-            "adding     {}: its writes are rejected while it waits for {}; to stop: quorate cluster keyspace cancel '{}'",
+            "adding     {}: waits for {}; to stop: quorate cluster keyspace cancel '{}'",
             keyspace(pending),
             if awaited.is_empty() { "the leader".to_owned() } else { awaited.join(", ") },
             str_field(pending, "prefix")
