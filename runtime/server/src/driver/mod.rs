@@ -20,6 +20,7 @@
 
 mod accept;
 mod admission;
+mod amendments;
 mod callers;
 mod clients;
 mod clock;
@@ -29,15 +30,18 @@ mod housekeeping;
 mod leadership;
 mod members;
 mod notices;
+mod own_address;
 mod replica_requests;
 mod scans;
 mod service_calls;
 mod stalls;
 mod traffic;
 mod turn;
+mod upgrade;
 
 pub use accept::{accept_clients, accept_internal};
 pub use host::Host;
+pub(crate) use own_address::OwnAddress;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -66,6 +70,7 @@ use replica_requests::ReplicaRequestTracker;
 use scans::Listings;
 use service_calls::ServiceCalls;
 use stalls::StallMonitor;
+use upgrade::Upgrade;
 
 /// The event loop's progress counter, readable from other threads.
 #[derive(Debug, Default)]
@@ -136,6 +141,9 @@ struct Driver {
     replace_after: Duration,
     /// The members that were last logged as having different lease settings.
     lease_mismatches: Vec<NodeId>,
+    upgrade: Upgrade,
+    /// `None` for a node that does not announce address changes, such as one that keeps no data across restarts.
+    own_address: Option<OwnAddress>,
     notice_logger: NoticeLogger,
     changes: ChangeReporter,
     leadership: LeaderTracker,

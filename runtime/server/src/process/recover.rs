@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_console::warn;
 use quorate_core::Node;
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
 use quorate_core::storage::store::Opened;
 use quorate_core::storage::wal::Lost;
@@ -25,6 +26,8 @@ pub(super) struct Recovered {
     pub(super) node: Node,
     pub(super) engine: Engine<FileDisk>,
     pub(super) replayed: u64,
+    /// Whether the node had become a member before this start.
+    pub(super) was_member: bool,
     /// The cluster's bootstrap configuration. If the node's configuration lists no keyspaces, these come from the data
     /// directory.
     pub(super) bootstrap: BootstrapConfig,
@@ -49,7 +52,13 @@ pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms
         Err(error) if error.is_data_loss() && settings.members.len() > 1 => {
             alarms.raise(AlarmKind::Damaged, settings.data_dir(), None, error.to_string());
             let engine = Engine::Memory(MemoryStore::default());
-            Ok(Recovered { node: Node::fenced(), engine, replayed: 0, bootstrap: settings.founding.clone() })
+            Ok(Recovered {
+                node: Node::fenced(),
+                engine,
+                replayed: 0,
+                was_member: false,
+                bootstrap: settings.founding.clone(),
+            })
         }
         opened => opened,
     }
@@ -60,14 +69,15 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let seed = entropy()?;
     let Settings { me, founding: configured, node: config, .. } = settings;
     let bootstrap = settings.sections.cluster.bootstrap && !quarantine::has_earlier_incarnation(settings.data_dir());
-    let bootstrap_node = || Node::bootstrap(*me, configured.clone(), config.clone(), seed);
+    let bootstrap_node =
+        || Node::bootstrap(*me, configured.clone(), config.clone(), seed).with_disk_version(ClusterVersion::LATEST);
     let empty_node = || Node::join(*me, configured.clone(), config.clone(), seed);
     let options = match &settings.engine {
         EngineSettings::Memory => {
             check_no_disk_data(settings.data_dir())?;
             let node = if bootstrap { bootstrap_node() } else { empty_node() };
             let engine = Engine::Memory(MemoryStore::default());
-            return Ok(Recovered { node, engine, replayed: 0, bootstrap: configured.clone() });
+            return Ok(Recovered { node, engine, replayed: 0, was_member: false, bootstrap: configured.clone() });
         }
         EngineSettings::Lsm(options) => options,
     };
@@ -116,12 +126,14 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
         None if bootstrap && recovered == LogPosition(0) => bootstrap_node(),
         None => empty_node(),
     };
-    marker::write(settings.data_dir())?;
+    let disk_version = marker::raise(settings.data_dir(), node.disk_version())?;
+    let node = node.with_disk_version(disk_version);
     // If bootstrap has just restarted, the configuration's values apply instead of the stored ones.
     let effective = stored_config
         .filter(|stored_config| may_keep_stored_keyspaces(settings, stored_config))
         .unwrap_or_else(|| configured.clone());
-    Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, bootstrap: effective })
+    let was_member = facts.identity.is_some_and(|identity| identity.stage == IdentityStage::Member);
+    Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, was_member, bootstrap: effective })
 }
 
 /// Migrates a data directory of format 1. A directory that the node would reject is left unchanged.
