@@ -1,6 +1,5 @@
 //! The host's interface to a node: constructors, the input handler and read-only queries.
 
-use crate::protocol::join_contacts::JoinContacts;
 use crate::cluster::{ClusterState, ClusterVersion};
 use crate::io::effect::{Effects, FenceReason, IdentityNotice, Unavailable};
 use crate::io::input::Input;
@@ -18,6 +17,7 @@ use crate::protocol::coordinator::Coordinator;
 use crate::protocol::data_loss::DataLoss;
 use crate::protocol::hints::Hints;
 use crate::protocol::identity::{Identity, IdentityStatus};
+use crate::protocol::join_contacts::JoinContacts;
 use crate::protocol::prefix_check::PrefixCheck;
 use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
@@ -211,7 +211,8 @@ impl Node {
             chain,
             data_loss,
             version_gate: VersionGate::recover(&shared.cluster),
-            prefix_check: PrefixCheck::recover(&shared), join_contacts: JoinContacts::default(),
+            prefix_check: PrefixCheck::recover(&shared),
+            join_contacts: JoinContacts::default(),
         };
         Self {
             now: Instant::ZERO,

@@ -3,7 +3,6 @@
 //! This is the only wiring between protocols: a protocol returns whatever another one needs to know, and the router
 //! passes it on.
 
-use crate::protocol::join_contacts::JoinContacts;
 use crate::cluster::{Change, ClusterState, Extension};
 use crate::io::input::Input;
 use crate::io::message::{Body, ForwardMessage, Sender};
@@ -17,6 +16,7 @@ use crate::protocol::coordinator::{Caller, Coordinator, EpochMismatch};
 use crate::protocol::data_loss::DataLoss;
 use crate::protocol::hints::{self, Hints};
 use crate::protocol::identity::{Identity, IdentityStatus};
+use crate::protocol::join_contacts::JoinContacts;
 use crate::protocol::prefix_check::PrefixCheck;
 use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
@@ -49,8 +49,8 @@ pub(crate) struct Protocols {
     pub(crate) version_gate: VersionGate,
     #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) prefix_check: PrefixCheck,
-#[serde(default, deserialize_with = "codec::if_present")]
-pub(crate) join_contacts: JoinContacts,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    pub(crate) join_contacts: JoinContacts,
 }
 
 impl Protocols {
@@ -76,10 +76,12 @@ impl Protocols {
                         self.config_log.on_peer_ahead(cx, from, message.epoch);
                     }
                     self.route(cx, from, (message.sender, message.epoch), message.body);
-                } else if self.identity.status() == IdentityStatus::Joining && self.join_contacts.is_answer(from, &message.body) {
-cx.observe_peer_hlc(from, message.clock);
-self.route(cx, from, (message.sender, message.epoch), message.body);
-} else if self.identity.is_from_removed_member(cx, from, &message) {
+                } else if self.identity.status() == IdentityStatus::Joining
+                    && self.join_contacts.is_answer(from, &message.body)
+                {
+                    cx.observe_peer_hlc(from, message.clock);
+                    self.route(cx, from, (message.sender, message.epoch), message.body);
+                } else if self.identity.is_from_removed_member(cx, from, &message) {
                     self.config_log.on_fetch(cx, from, message.epoch);
                 }
             }
@@ -101,7 +103,10 @@ self.route(cx, from, (message.sender, message.epoch), message.body);
             }
             Input::PeerBack { peer } => {
                 cx.shared.reachability.mark_reachable(peer);
-                self.identity.on_peer_back(cx, peer); if self.identity.is_joining() { self.join_contacts.on_connected(peer); }
+                self.identity.on_peer_back(cx, peer);
+                if self.identity.is_joining() {
+                    self.join_contacts.on_connected(peer);
+                }
             }
             Input::PeerWall { peer, within, wall: wall_clock } => {
                 if cx.on_peer_wall_clock(peer, within, wall_clock) {
@@ -272,7 +277,10 @@ self.route(cx, from, (message.sender, message.epoch), message.body);
         let is_serving = self.identity.status() == IdentityStatus::Member;
         match timer {
             Timer::Identity(timer) => {
-                self.identity.on_timeout(cx, timer); if self.identity.status() == IdentityStatus::Joining { self.join_contacts.request_join(cx); }
+                self.identity.on_timeout(cx, timer);
+                if self.identity.status() == IdentityStatus::Joining {
+                    self.join_contacts.request_join(cx);
+                }
                 if let Some((peer, epoch)) = self.identity.catch_up_source(cx) {
                     self.config_log.on_peer_ahead(cx, peer, epoch);
                 }

@@ -93,9 +93,13 @@ impl Keys {
     }
 
     /// Changes the information about each key, after a change of its keyspace.
-pub(crate) fn update(&mut self, change: impl FnMut(&mut KeyInfo)) { let mut entries = self.entries.to_vec(); entries.iter_mut().for_each(change); *self = Self::from(entries); }
+    pub(crate) fn update(&mut self, change: impl FnMut(&mut KeyInfo)) {
+        let mut entries = self.entries.to_vec();
+        entries.iter_mut().for_each(change);
+        *self = Self::from(entries);
+    }
 
-/// Returns the number of `key`.
+    /// Returns the number of `key`.
     pub(crate) fn index_of(&self, key: &[u8]) -> usize {
         self.index.find(&self.entries, key)
     }

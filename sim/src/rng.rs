@@ -61,8 +61,8 @@ pub(crate) enum Purpose {
     DivergentLogs = 22,
     /// The timeouts of each process, if the plan does not fix them.
     NodeSettings = 23,
-/// Operator steps.
-Operations = 24,
+    /// Operator steps.
+    Operations = 24,
 }
 
 /// An independent stream of random numbers.

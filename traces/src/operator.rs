@@ -71,11 +71,23 @@ impl OperatorAction {
     /// Returns the nodes that the action names.
     pub fn nodes(&self) -> Vec<NodeId> {
         match *self {
-            Self::Add(node) | Self::Replace(node) | Self::Remove(node) | Self::RemoveLost(node) | Self::Weight(node, _)
-            | Self::Move(node) | Self::Install(node, _) | Self::Destroy(node) => vec![node],
+            Self::Add(node)
+            | Self::Replace(node)
+            | Self::Remove(node)
+            | Self::RemoveLost(node)
+            | Self::Weight(node, _)
+            | Self::Move(node)
+            | Self::Install(node, _)
+            | Self::Destroy(node) => vec![node],
             Self::ReuseName(node, other) | Self::ReuseAddress(node, other) => vec![node, other],
-            Self::Upgrade | Self::Pause | Self::Resume | Self::Abort | Self::Levels(..) | Self::Replicas(..)
-            | Self::AddKeyspace(_) | Self::CancelKeyspace(_) => Vec::new(),
+            Self::Upgrade
+            | Self::Pause
+            | Self::Resume
+            | Self::Abort
+            | Self::Levels(..)
+            | Self::Replicas(..)
+            | Self::AddKeyspace(_)
+            | Self::CancelKeyspace(_) => Vec::new(),
         }
     }
 }

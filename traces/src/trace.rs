@@ -17,10 +17,10 @@
 //!
 //! Digests are compared only by a binary built from the same sources (`core`). Verdicts are always compared.
 
-use crate::operator::OperatorStep;
 use crate::directive::Directive;
 use crate::lines::{Line, LineError, TraceError, lines, push_line, read_file};
 use crate::op::Op;
+use crate::operator::OperatorStep;
 use crate::plan::{Plan, Shape};
 use crate::{FaultRecord, names};
 use serde::{Deserialize, Serialize};
@@ -155,7 +155,12 @@ impl PlanTrace {
         push_line(&mut text, &Cfg { cfg: plan.shape.clone() });
         plan.ops.iter().for_each(|op| push_line(&mut text, op));
         plan.faults.iter().for_each(|fault| push_line(&mut text, fault));
-        for directive in &plan.directives { match directive.operator_step() { Some(step) => push_line(&mut text, &step), None => push_line(&mut text, directive), } }
+        for directive in &plan.directives {
+            match directive.operator_step() {
+                Some(step) => push_line(&mut text, &step),
+                None => push_line(&mut text, directive),
+            }
+        }
         checkpoints.iter().for_each(|checkpoint| push_line(&mut text, checkpoint));
         if let Some(end) = end {
             push_line(&mut text, end);
@@ -218,9 +223,12 @@ impl PlanTrace {
             let directive: Directive = line.parse()?;
             check_record_limit(line, plan.directives.len())?;
             plan.directives.push(directive);
-        } else if has("operator") { let step: OperatorStep = line.parse()?;
-step.action.nodes().into_iter().try_for_each(|node| check_node(line, plan, node.0))?;
-check_record_limit(line, plan.directives.len())?; plan.directives.push(step.into()); } else if has("step") {
+        } else if has("operator") {
+            let step: OperatorStep = line.parse()?;
+            step.action.nodes().into_iter().try_for_each(|node| check_node(line, plan, node.0))?;
+            check_record_limit(line, plan.directives.len())?;
+            plan.directives.push(step.into());
+        } else if has("step") {
             check_record_limit(line, self.checkpoints.len())?;
             self.checkpoints.push(line.parse()?);
         } else if has("end") {

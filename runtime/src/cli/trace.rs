@@ -322,7 +322,7 @@ impl Show {
             }
         }
         rows.extend(plan.operator_steps().iter().map(|step| (step.at, step.to_string())));
-rows.sort_by_key(|(at, _)| *at);
+        rows.sort_by_key(|(at, _)| *at);
         for (at, message) in rows {
             line(format!("{:>12.6}s  {message}", at as f64 / 1e6));
         }

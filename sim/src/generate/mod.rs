@@ -231,9 +231,11 @@ impl GenerateOptions {
     }
 
     /// Returns whether a seed may become a kind of run that needs its own faults and cluster size.
-fn is_unrestricted(&self) -> bool { self.nodes.is_none() && self.ops.is_none() && FaultKind::ALL.iter().all(|kind| self.allows(*kind)) }
+    fn is_unrestricted(&self) -> bool {
+        self.nodes.is_none() && self.ops.is_none() && FaultKind::ALL.iter().all(|kind| self.allows(*kind))
+    }
 
-fn allows(&self, kind: FaultKind) -> bool {
+    fn allows(&self, kind: FaultKind) -> bool {
         self.scenario.allows(kind) && self.faults.contains(&kind)
     }
 }
@@ -257,20 +259,23 @@ pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     let scenario =
         if options.scenario == Scenario::Default { choose_mixed_scenario(seed, options) } else { options.scenario };
     let has_operator = Stream::new(seed, Purpose::Operations, 0).one_in(OPERATIONS_ONE_IN);
-if has_operator && scenario == Scenario::Default && options.is_unrestricted() { return generate_with_operator(seed, options); }
-let plan = generate_scenario(seed, &GenerateOptions { scenario, ..options.clone() });
+    if has_operator && scenario == Scenario::Default && options.is_unrestricted() {
+        return generate_with_operator(seed, options);
+    }
+    let plan = generate_scenario(seed, &GenerateOptions { scenario, ..options.clone() });
     Plan { scenario: options.scenario.name().to_owned(), ..plan }
 }
 
 /// Generates a default plan with operator steps, whether or not [`generate`] would give them to `seed`.
 pub fn generate_with_operator(seed: u64, options: &GenerateOptions) -> Plan {
-// The operator's steps decide which disks are lost.
-let faults = options.faults.iter().copied().filter(|kind| !chains::is_permanent_damage(*kind)).collect();
-let options = &GenerateOptions { scenario: Scenario::Default, faults, ..options.clone() };
-let rng = &mut Stream::new(seed, Purpose::Operations, 1);
-let mut plan = fill_shape(seed, options, operations::shape(seed, options, rng));
-operations::add_steps(&mut plan, rng);
-plan }
+    // The operator's steps decide which disks are lost.
+    let faults = options.faults.iter().copied().filter(|kind| !chains::is_permanent_damage(*kind)).collect();
+    let options = &GenerateOptions { scenario: Scenario::Default, faults, ..options.clone() };
+    let rng = &mut Stream::new(seed, Purpose::Operations, 1);
+    let mut plan = fill_shape(seed, options, operations::shape(seed, options, rng));
+    operations::add_steps(&mut plan, rng);
+    plan
+}
 
 /// Chooses the scenario that a default seed is generated as. One seed in 20 gives all nodes one exact clock, so that
 /// timestamp ordering across nodes is checked too.
@@ -279,7 +284,7 @@ fn choose_mixed_scenario(seed: u64, options: &GenerateOptions) -> Scenario {
     if rng.one_in(20) {
         return Scenario::OneClock;
     }
-    
+
     let mut shares = MIXED_SCENARIO_PERCENT.into_iter().flat_map(|(scenario, share)| (0..share).map(move |_| scenario));
     shares.nth(rng.below(100) as usize).filter(|_| options.is_unrestricted()).unwrap_or(Scenario::Default)
 }
@@ -288,11 +293,12 @@ fn generate_scenario(seed: u64, options: &GenerateOptions) -> Plan {
     let mut rng = Stream::new(seed, Purpose::Shape, 0);
     let mut generated = topology::generate(seed, options, &mut rng);
     service::generate(options, &mut generated, &mut Stream::new(seed, Purpose::Service, 0));
-    fill_shape(seed, options, generated) }
+    fill_shape(seed, options, generated)
+}
 
 /// Generates the workload and the faults for a shape.
 fn fill_shape(seed: u64, options: &GenerateOptions, generated: topology::GeneratedShape) -> Plan {
-let ops = workload::generate(options, &generated, &mut Stream::new(seed, Purpose::Ops, 0));
+    let ops = workload::generate(options, &generated, &mut Stream::new(seed, Purpose::Ops, 0));
     let mut plan = Plan {
         scenario: options.scenario.name().to_owned(),
         shape: generated.shape.clone(),

@@ -10,7 +10,10 @@ use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
-use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, OperatorAction as Action, OperatorStep, Plan, ServicePlan};
+use quorate_traces::{
+    ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, OperatorAction as Action, OperatorStep,
+    Plan, ServicePlan,
+};
 
 /// The longest time for a message and its processing. Slower runs would consist of little but heartbeats.
 const STEP_MAX: u64 = 8_000;
@@ -19,7 +22,9 @@ const STEP_MAX: u64 = 8_000;
 pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> GeneratedShape {
     let options = GenerateOptions { nodes: Some(rng.pick(&[3, 3, 4, 5])), ..options.clone() };
     let is_quick = |generated: &GeneratedShape| generated.step <= STEP_MAX && !generated.large_values;
-    let mut generated = std::iter::repeat_with(|| topology::generate(seed, &options, rng)).find(is_quick).expect("the iterator is endless");
+    let mut generated = std::iter::repeat_with(|| topology::generate(seed, &options, rng))
+        .find(is_quick)
+        .expect("the iterator is endless");
     let election = 20 * generated.step.max(4_000);
     generated.work_to = generated.work_from + rng.between(30, 100) * election;
     let shape = &mut generated.shape;
@@ -29,7 +34,11 @@ pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> G
     (shape.phases.heal_at, shape.phases.live_within) = (generated.work_to + election, Some(3_000 * election));
     // The oracles scale ONE, QUORUM and ALL with the replica count, and tell them apart by their initial numbers.
     let n = shape.cluster.rf;
-    shape.cluster.keyspaces.iter_mut().for_each(|keyspace| (keyspace.n, keyspace.r, keyspace.w) = (n, n / 2 + 1, n / 2 + 1));
+    shape
+        .cluster
+        .keyspaces
+        .iter_mut()
+        .for_each(|keyspace| (keyspace.n, keyspace.r, keyspace.w) = (n, n / 2 + 1, n / 2 + 1));
     for _ in 0..rng.pick(&[0, 0, 1, 1, 2]) {
         shape.cluster.joins.push(rng.between(1, generated.work_to));
         shape.clocks.push(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
@@ -45,7 +54,10 @@ pub(super) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
     if plan.shape.patience.repair > 0 {
         plan.shape.patience.repair = plan.shape.patience.repair.max(5 * election);
     }
-    plan.ops.iter_mut().filter(|op| matches!(op.level, Level::Two | Level::Homes(_))).for_each(|op| op.level = Level::Quorum);
+    plan.ops
+        .iter_mut()
+        .filter(|op| matches!(op.level, Level::Two | Level::Homes(_)))
+        .for_each(|op| op.level = Level::Quorum);
     let mut script = Script { plan, rng, election, steps: Vec::new() };
     script.choose_builds();
     script.change_members();
@@ -104,7 +116,8 @@ impl Script<'_> {
     }
 
     fn crash(&mut self, at: u64, n: NodeId) {
-        let fault = Fault::Crash { n, point: CrashPoint::Now, disk: DiskFate::AnySubset, down: self.soon_after(self.election) };
+        let fault =
+            Fault::Crash { n, point: CrashPoint::Now, disk: DiskFate::AnySubset, down: self.soon_after(self.election) };
         self.plan.faults.push(FaultRecord { at, fault });
     }
 
@@ -141,7 +154,12 @@ impl Script<'_> {
             self.command(at, Action::Add(NodeId(id)));
         }
         let other = self.founder();
-        for (odds, action) in [(3, Action::Remove(leaver)), (6, Action::Remove(other)), (8, Action::Replace(other)), (8, Action::Move(other))] {
+        for (odds, action) in [
+            (3, Action::Remove(leaver)),
+            (6, Action::Remove(other)),
+            (8, Action::Replace(other)),
+            (8, Action::Move(other)),
+        ] {
             let at = self.time();
             if self.rng.one_in(odds) {
                 self.command(at, action);
@@ -175,7 +193,14 @@ impl Script<'_> {
     }
 
     fn maybe_stop_moves(&mut self, mut at: u64) {
-        for action in self.rng.pick(&[&[][..], &[], &[], &[Action::Abort], &[Action::Abort, Action::Resume], &[Action::Pause, Action::Resume]]) {
+        for action in self.rng.pick(&[
+            &[][..],
+            &[],
+            &[],
+            &[Action::Abort],
+            &[Action::Abort, Action::Resume],
+            &[Action::Pause, Action::Resume],
+        ]) {
             at = self.soon_after(at);
             self.command(at, action.clone());
         }

@@ -168,10 +168,17 @@ impl DurabilityOracle {
     ) -> CheckResult {
         let holds = |replica: &&u32| self.disks[key * self.nodes + **replica as usize].ever.covers(write);
         let mut sets = sets.peekable();
-let (initial, count) = (sets.peek().map_or(0, |(old, _)| old.len()), usize::from(needed));
-// `needed` refers to the initial replica count. In a resized set, a majority stays a majority and all stay all.
-let needed_of = |size: usize| match count { _ if size == initial || count == 1 => count, _ if count == initial / 2 + 1 => size / 2 + 1, _ if count == initial => size, _ => count, };
-let have = |replicas: &[u32]| (replicas.iter().filter(holds).count() + count).saturating_sub(needed_of(replicas.len()));
+        let (initial, count) = (sets.peek().map_or(0, |(old, _)| old.len()), usize::from(needed));
+        // `needed` refers to the initial replica count. In a resized set, a majority stays a majority and all stay all.
+        let needed_of = |size: usize| match count {
+            _ if size == initial || count == 1 => count,
+            _ if count == initial / 2 + 1 => size / 2 + 1,
+            _ if count == initial => size,
+            _ => count,
+        };
+        let have = |replicas: &[u32]| {
+            (replicas.iter().filter(holds).count() + count).saturating_sub(needed_of(replicas.len()))
+        };
         let both = |(old, new): (&[u32], &[u32])| match new {
             [] => have(old),
             new => have(old).min(have(new)),

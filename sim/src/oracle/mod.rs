@@ -290,7 +290,7 @@ impl Oracles {
         for (key, info) in keys.iter().enumerate().filter(|(_, info)| !info.is_chained()) {
             let replicas = cluster.replicas(info.partition.0, info.partition.1);
             let is_intact = |node| !self.wal_loss.is_damaged(node);
-violations.record(key, None, self.copies.check_reconciled(key, replicas, &self.durable, is_intact));
+            violations.record(key, None, self.copies.check_reconciled(key, replicas, &self.durable, is_intact));
             violations.record(
                 key,
                 None,

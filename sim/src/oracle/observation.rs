@@ -1,8 +1,8 @@
 //! Observations: the events from which the oracles learn about a run. They see nothing else.
 
-use super::property::Property;
 use super::garbage::Leftover;
 use super::hints::HintBytes;
+use super::property::Property;
 use super::traffic::MessageCounts;
 use crate::history::OpRecord;
 use bytes::Bytes;
@@ -154,8 +154,8 @@ pub(crate) enum Observation<'a> {
 
     /// An intact frame was rejected, or a corrupt frame was accepted.
     FrameMishandled { reason: String },
-/// A check of an operator's command or of the layout has failed. No disk loss excuses that.
-OperationFailed { property: Property, reason: String },
+    /// A check of an operator's command or of the layout has failed. No disk loss excuses that.
+    OperationFailed { property: Property, reason: String },
     /// All faults had healed, but the run did not finish in time.
     TimedOut { reason: String },
     /// The hint bytes on a node's disk, and the node's limit.

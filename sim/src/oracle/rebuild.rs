@@ -22,8 +22,8 @@ pub(super) struct NewReplicaOracle {
     epoch: Epoch,
     /// Replicas that are not yet in sync, by key and node.
     transfers: BTreeMap<(usize, usize), PendingTransfer>,
-/// The keys whose partition is shrinking.
-shrinking: BTreeMap<usize, Shrinking>,
+    /// The keys whose partition is shrinking.
+    shrinking: BTreeMap<usize, Shrinking>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -37,10 +37,11 @@ struct PendingTransfer {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Shrinking {
-/// The size of the old replica set.
-size: usize,
-/// The versions that each in-sync replica held when the move began.
-held: Vec<(usize, Summary)>, }
+    /// The size of the old replica set.
+    size: usize,
+    /// The versions that each in-sync replica held when the move began.
+    held: Vec<(usize, Summary)>,
+}
 
 impl NewReplicaOracle {
     pub(super) fn new(are_streamed: bool) -> Self {
@@ -62,21 +63,34 @@ impl NewReplicaOracle {
     }
 
     /// Checks that the remaining replicas of a partition that has shrunk hold what any replica held before.
-pub(super) fn check_reconciled(&mut self, key: usize, replicas: Replicas<'_>, durable: &DurabilityOracle, is_intact: impl Fn(usize) -> bool) -> CheckResult {
-let size = replicas.old_replicas().count();
-let in_sync = || replicas.old_replicas().filter(|slot| slot.counted).map(|slot| slot.node.0 as usize - 1);
-if replicas.is_shrinking() {
-let held = in_sync().map(|node| (node, durable.held(node, key).clone()));
-self.shrinking.entry(key).or_insert_with(|| Shrinking { size, held: held.collect() });
-return Ok(()); }
-let Some(before) = self.shrinking.remove(&key).filter(|before| size < before.size) else { return Ok(()) };
-for (source, held) in before.held.iter().filter(|(source, _)| is_intact(*source)) {
-if let Some(node) = in_sync().find(|node| is_intact(*node) && !durable.held(*node, key).covers(held)) {
-let (node, held, source) = (node_id_at(node), describe_versions(held), node_id_at(*source));
-return fail_check(Property::WholeCopies, format!("the partition has shrunk, but {node} lacks {held}, which {source} held")); } }
-Ok(()) }
+    pub(super) fn check_reconciled(
+        &mut self,
+        key: usize,
+        replicas: Replicas<'_>,
+        durable: &DurabilityOracle,
+        is_intact: impl Fn(usize) -> bool,
+    ) -> CheckResult {
+        let size = replicas.old_replicas().count();
+        let in_sync = || replicas.old_replicas().filter(|slot| slot.counted).map(|slot| slot.node.0 as usize - 1);
+        if replicas.is_shrinking() {
+            let held = in_sync().map(|node| (node, durable.held(node, key).clone()));
+            self.shrinking.entry(key).or_insert_with(|| Shrinking { size, held: held.collect() });
+            return Ok(());
+        }
+        let Some(before) = self.shrinking.remove(&key).filter(|before| size < before.size) else { return Ok(()) };
+        for (source, held) in before.held.iter().filter(|(source, _)| is_intact(*source)) {
+            if let Some(node) = in_sync().find(|node| is_intact(*node) && !durable.held(*node, key).covers(held)) {
+                let (node, held, source) = (node_id_at(node), describe_versions(held), node_id_at(*source));
+                return fail_check(
+                    Property::WholeCopies,
+                    format!("the partition has shrunk, but {node} lacks {held}, which {source} held"),
+                );
+            }
+        }
+        Ok(())
+    }
 
-/// Records the new replica set of a key, and checks each replica that has become in sync.
+    /// Records the new replica set of a key, and checks each replica that has become in sync.
     pub(super) fn check_replica_set(
         &mut self,
         (key, info): (usize, &KeyInfo),

@@ -1,9 +1,9 @@
 //! Dispatches each [`Observation`] to the oracles that need it.
 
-use super::property::PendingViolation;
 use super::acked_writes::AckedWriteOracle;
 use super::availability::AvailabilityOracle;
 use super::election::ElectionOracle;
+use super::property::PendingViolation;
 use super::property::{Property, fail_check, node_id_at};
 use super::wal_loss::WalLossOracle;
 use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety};
@@ -267,9 +267,10 @@ impl Oracles {
             }
 
             Observation::OperationFailed { property, reason } => {
-let unexcused = |violation| PendingViolation { relies_on_disks: false, ..violation };
-violations.record(None, None, fail_check(property, reason).map_err(unexcused)); }
-Observation::FrameMishandled { reason: why } => {
+                let unexcused = |violation| PendingViolation { relies_on_disks: false, ..violation };
+                violations.record(None, None, fail_check(property, reason).map_err(unexcused));
+            }
+            Observation::FrameMishandled { reason: why } => {
                 violations.record(None, None, fail_check(Property::SoundFrames, why))
             }
             Observation::TimedOut { reason: why } => violations.record(None, None, fail_check(Property::Liveness, why)),

@@ -1,12 +1,12 @@
 //! Converts a plan into the core's bootstrap configuration and node configuration.
 
-use quorate_traces::KeyspacePlan;
 use crate::node_settings;
 use bytes::Bytes;
 use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::{ClusterId, NodeId};
 use quorate_core::types::keyspace::Keyspace;
 use quorate_core::types::time::Duration;
+use quorate_traces::KeyspacePlan;
 use quorate_traces::{Cluster, Plan, Shape};
 use std::collections::BTreeMap;
 
@@ -20,7 +20,18 @@ pub(crate) fn bootstrap_config_of(plan: &Plan) -> Result<BootstrapConfig, String
         .map_err(|error| format!("invalid cluster in the plan: {error}"))
 }
 
-pub(super) fn keyspace_of(keyspace: &KeyspacePlan) -> Keyspace { Keyspace { prefix: Bytes::copy_from_slice(keyspace.prefix.as_bytes()), mode: keyspace.mode, n: keyspace.n, r: keyspace.r, w: keyspace.w, sloppy: keyspace.sloppy, regions: replicas_by_region(&keyspace.regions), level: None, } }
+pub(super) fn keyspace_of(keyspace: &KeyspacePlan) -> Keyspace {
+    Keyspace {
+        prefix: Bytes::copy_from_slice(keyspace.prefix.as_bytes()),
+        mode: keyspace.mode,
+        n: keyspace.n,
+        r: keyspace.r,
+        w: keyspace.w,
+        sloppy: keyspace.sloppy,
+        regions: replicas_by_region(&keyspace.regions),
+        level: None,
+    }
+}
 
 pub(super) fn replicas_by_region(replicas: &[u8]) -> BTreeMap<String, u8> {
     let by_name = replicas.iter().enumerate().map(|(region, &replicas)| (region.to_string(), replicas));

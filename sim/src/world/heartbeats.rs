@@ -27,7 +27,9 @@ const UNREACHABLE_AFTER_CHECKS: u8 = 2;
 
 /// Returns whether heartbeats could reveal anything in this plan.
 pub(crate) fn needs_heartbeats(plan: &Plan) -> bool {
-    !plan.faults.is_empty() || !plan.operator_steps().is_empty() || plan.shape.clocks.iter().any(|clock| clock.skew != 0 || clock.drift_ppm != 0)
+    !plan.faults.is_empty()
+        || !plan.operator_steps().is_empty()
+        || plan.shape.clocks.iter().any(|clock| clock.skew != 0 || clock.drift_ppm != 0)
 }
 
 impl Hosts {

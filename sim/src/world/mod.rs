@@ -121,7 +121,7 @@ impl World {
             cx,
         };
         world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts)?;
-world.schedule_plan();
+        world.schedule_plan();
         world.hosts.start_all(&mut world.cx);
         world.route_outputs();
         Ok(world)

@@ -18,12 +18,12 @@
 //! The state consists of the committed changes, the resulting cluster state, and the epoch that each node has reported.
 //! All changes are kept, so a restarted node is notified from the epoch on its disk onward.
 
-use super::operations::Operations;
 use super::bootstrap::{MOVES_MAX, member};
 use super::clients::Clients;
 use super::context::{Context, NodeOutput};
 use super::event::Event;
 use super::machine::hosts::Hosts;
+use super::operations::Operations;
 use super::operator::Operator;
 use crate::history::Ending;
 use crate::oracle::Observation;
@@ -60,8 +60,8 @@ pub(crate) struct ConfigService {
     /// Whether the planned removal of a member has been requested, or found impossible.
     has_requested_leave: bool,
     operator: Option<Operator>,
-/// The operator of a plan with operator steps. The service then only tracks the committed changes.
-pub(super) operations: Option<Operations>,
+    /// The operator of a plan with operator steps. The service then only tracks the committed changes.
+    pub(super) operations: Option<Operations>,
 }
 
 /// The stage of the replica replacement.
@@ -95,7 +95,8 @@ impl ConfigService {
             applied_epochs: vec![ClusterState::BOOTSTRAP_EPOCH; machines],
             is_notifying: vec![false; machines],
             pending_changes: Vec::new(),
-            has_requested_leave: false, operations: None,
+            has_requested_leave: false,
+            operations: None,
         }
     }
 
@@ -113,8 +114,10 @@ impl ConfigService {
         let is_notified = |node: usize| !self.is_committed_by_cluster() || hosts.is_member(node);
         let is_up_to_date =
             |node: usize| !is_notified(node) || hosts.epoch(node).is_none_or(|epoch| epoch >= self.cluster.epoch());
-        if let Some(operations) = &self.operations { return operations.is_done() && (0..hosts.len()).all(is_up_to_date) && self.is_fully_replicated(hosts); }
-let is_ready_to_leave =
+        if let Some(operations) = &self.operations {
+            return operations.is_done() && (0..hosts.len()).all(is_up_to_date) && self.is_fully_replicated(hosts);
+        }
+        let is_ready_to_leave =
             |member: &Member| self.cluster.has_handed_over(member.id) && hosts.has_replayed_all_hints(member.id);
         let is_settled = self.pending_changes.is_empty()
             && (self.has_requested_leave || !self.is_operator())
@@ -282,8 +285,10 @@ let is_ready_to_leave =
             NodeOutput::Configured { node, epoch, cluster } => {
                 self.applied_epochs[node as usize] = epoch;
                 if self.is_committed_by_cluster() && epoch > self.cluster.epoch() {
-                    if let Some(operations) = &mut self.operations { operations.on_committed(cx, hosts, &self.cluster, &cluster); }
-self.on_committed_by_cluster(cx, cluster);
+                    if let Some(operations) = &mut self.operations {
+                        operations.on_committed(cx, hosts, &self.cluster, &cluster);
+                    }
+                    self.on_committed_by_cluster(cx, cluster);
                 }
             }
             NodeOutput::Started { node } => {
@@ -406,8 +411,10 @@ self.on_committed_by_cluster(cx, cluster);
 
     /// Runs one step of the service, and advances the replacement if possible.
     pub(crate) fn step(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts) {
-        if let Some(operations) = &mut self.operations { return operations.step(cx, hosts, &self.cluster); }
-if let Some(operator) = &mut self.operator {
+        if let Some(operations) = &mut self.operations {
+            return operations.step(cx, hosts, &self.cluster);
+        }
+        if let Some(operator) = &mut self.operator {
             operator.apply_repairs(cx, hosts, &self.cluster);
         }
         if self.is_operator() {

@@ -156,7 +156,9 @@ impl Hosts {
                 if let Body::Repair(RepairMessage::Compare { sums: hashes }) = &message.body {
                     self.record_sent_hashes(node, to, hashes);
                 }
-                if self.check_message_version(cx, node, to, &message) { self.send(cx, node, to, &message); }
+                if self.check_message_version(cx, node, to, &message) {
+                    self.send(cx, node, to, &message);
+                }
             }
             Effect::Reply { call, response } => on_reply(cx, node, self.all[node].cluster(), call, response),
             Effect::Store { token, op } => self.submit_store_op(cx, node, token, op, completed),
@@ -177,7 +179,7 @@ impl Hosts {
             StoreOp::Apply { steps } => {
                 for step in steps.iter() {
                     self.check_stored_step(cx, node, step);
-let written = written_key(cx, step);
+                    let written = written_key(cx, step);
                     if let Some((key, _)) =
                         written.as_ref().filter(|(key, _)| !self.is_replica(node, &cx.keys[*key as usize]))
                     {
@@ -339,7 +341,7 @@ let written = written_key(cx, step);
                 let key = key_number(cx, &key);
                 if cx.keys[key].is_register {
                     self.check_majorities(cx, node, key, &replicas);
-let repliers = self.actors_of(&replicas);
+                    let repliers = self.actors_of(&replicas);
                     let (by, repliers) = ((node, request.counter), &repliers[..]);
                     cx.observe(Observation::PhaseDone { by, key, phase, summary, repliers });
                 }

@@ -65,16 +65,18 @@ pub(crate) struct Host {
     pub(crate) is_created: bool,
     /// Backups of the disk and tree, by the number of the fault that will restore them.
     pub(crate) backups: Vec<(u32, SimDisk, SimTree)>,
-pub(crate) versions: HostVersions, }
+    pub(crate) versions: HostVersions,
+}
 
 /// The cluster versions of a machine. They stay at 1 in a plan without operator steps.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct HostVersions {
-/// The highest version that the installed build supports.
-pub(crate) build: ClusterVersion,
-/// The version that the disk's format allows, and (`disk_at_start`) the one that the process's hello announces.
-pub(crate) disk: ClusterVersion,
-pub(crate) disk_at_start: ClusterVersion, }
+    /// The highest version that the installed build supports.
+    pub(crate) build: ClusterVersion,
+    /// The version that the disk's format allows, and (`disk_at_start`) the one that the process's hello announces.
+    pub(crate) disk: ClusterVersion,
+    pub(crate) disk_at_start: ClusterVersion,
+}
 
 /// The state of a machine's process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -180,7 +182,8 @@ impl Host {
             was_member: false,
             is_bootstrap_node: index < shape.cluster.nodes,
             is_created: false,
-            backups: Vec::new(), versions: HostVersions::default(),
+            backups: Vec::new(),
+            versions: HostVersions::default(),
         }
     }
 
@@ -265,10 +268,12 @@ impl Host {
                 }
             }
         };
-        if start == Start::Bootstrapped { self.versions.disk = self.versions.build; }
-self.versions.disk_at_start = self.versions.disk;
-let node = node.with_disk_version(self.versions.disk);
-// Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
+        if start == Start::Bootstrapped {
+            self.versions.disk = self.versions.build;
+        }
+        self.versions.disk_at_start = self.versions.disk;
+        let node = node.with_disk_version(self.versions.disk);
+        // Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
         if let (Some(sender), false) = (node.sender(), self.was_member) {
             self.incarnation = sender.incarnation;
         }
@@ -340,7 +345,8 @@ let node = node.with_disk_version(self.versions.disk);
 
     /// Replaces the disk with an empty one. The machine must be down.
     pub(crate) fn wipe(&mut self) {
-        self.disk.wipe(); self.versions.disk = ClusterVersion::INITIAL;
+        self.disk.wipe();
+        self.versions.disk = ClusterVersion::INITIAL;
         (self.open_failures, self.may_hide_rot, self.synced) = (0, false, LogPosition::ZERO);
         self.process = Process::Down { tree: SimTree::default() };
     }

@@ -14,8 +14,10 @@ use std::collections::BTreeSet;
 /// Returns whether the cluster is in the state that a command reports when it succeeds.
 pub(super) fn has_happened(command: &Command, hosts: &Hosts, fleet: &Fleet, cluster: &ClusterState) -> bool {
     // A chain excludes and readmits members by itself, at any time.
-    let quorum_replicas = || configs(cluster).filter(|config| !cluster.is_chain(config.group)).flat_map(|config| config.old);
-    let is_in_sync = |node: NodeId| hosts.is_member(index(node)) && quorum_replicas().all(|slot| slot.node != node || slot.counted);
+    let quorum_replicas =
+        || configs(cluster).filter(|config| !cluster.is_chain(config.group)).flat_map(|config| config.old);
+    let is_in_sync =
+        |node: NodeId| hosts.is_member(index(node)) && quorum_replicas().all(|slot| slot.node != node || slot.counted);
     let has_moved_data = |amendment: &Amendment| match amendment {
         Amendment::SetWeight { node, weight: 0 } => !holds_replicas(cluster, *node),
         Amendment::SetReplicas { prefix, .. } => {
@@ -31,7 +33,9 @@ pub(super) fn has_happened(command: &Command, hosts: &Hosts, fleet: &Fleet, clus
         }
         Command::Recover(_) => cluster.members().all(|member| is_in_sync(member.id)),
         Command::Upgrade(version) => cluster.version() >= *version,
-        Command::Amend { amendments, .. } => amendments.iter().all(|one| cluster.is_in_effect(one) && has_moved_data(one)),
+        Command::Amend { amendments, .. } => {
+            amendments.iter().all(|one| cluster.is_in_effect(one) && has_moved_data(one))
+        }
         other => unreachable!("no step or advice gives the command {other:?}"),
     }
 }
@@ -49,16 +53,25 @@ pub(super) fn health_problem(hosts: &Hosts, cluster: &ClusterState) -> Option<St
             return Some(format!("{node} is still leaving or draining"));
         }
     }
-    let is_settled = |config: &PartitionConfig| config.new.is_empty() && config.old.iter().all(|slot| slot.counted) && has_shape(cluster, config);
+    let is_settled = |config: &PartitionConfig| {
+        config.new.is_empty() && config.old.iter().all(|slot| slot.counted) && has_shape(cluster, config)
+    };
     if let Some(config) = configs(cluster).find(|config| !is_settled(config)) {
         return Some(format!("a partition has not settled: {config:?}"));
     }
-    let is_finished = cluster.version() == ClusterVersion::LATEST && cluster.reservation().is_none() && cluster.is_balanced();
+    let is_finished =
+        cluster.version() == ClusterVersion::LATEST && cluster.reservation().is_none() && cluster.is_balanced();
     (!is_finished).then(|| "an upgrade, a new keyspace or rebalancing is unfinished".to_owned())
 }
 
 /// Checks one committed change, and moves the keys of a keyspace that it has added.
-pub(super) fn check_change(cx: &mut Context, hosts: &Hosts, fleet: &Fleet, before: &ClusterState, after: &ClusterState) {
+pub(super) fn check_change(
+    cx: &mut Context,
+    hosts: &Hosts,
+    fleet: &Fleet,
+    before: &ClusterState,
+    after: &ClusterState,
+) {
     let problems = [
         (Property::SoundFrames, unprepared_member(hosts, before, after)),
         (Property::OneOrder, duplicate_name(fleet, after)),
@@ -77,7 +90,8 @@ fn unprepared_member(hosts: &Hosts, before: &ClusterState, after: &ClusterState)
     let version = after.version();
     let is_unprepared = |node: &NodeId| {
         let host = &hosts.all[index(*node)];
-        host.versions.build < version || version > before.version() && host.versions.disk < version && !host.is_disk_damaged
+        host.versions.build < version
+            || version > before.version() && host.versions.disk < version && !host.is_disk_damaged
     };
     let node = after.members().map(|member| member.id).find(is_unprepared)?;
     Some(format!("the cluster has version {version}, but its member {node} has {:?}", hosts.all[index(node)].versions))
@@ -92,17 +106,22 @@ fn duplicate_name(fleet: &Fleet, cluster: &ClusterState) -> Option<String> {
 /// Finds a partition that the change has left without a quorum of in-sync replicas, although no disk was lost or
 /// declared lost.
 fn lost_quorum(hosts: &Hosts, fleet: &Fleet, before: &ClusterState, after: &ClusterState) -> Option<String> {
-    if let Some(row) = after.member_rows().find(|row| after.is_lost(row.member.id) && !fleet.declared_lost.contains(&row.member.id)) {
+    if let Some(row) =
+        after.member_rows().find(|row| after.is_lost(row.member.id) && !fleet.declared_lost.contains(&row.member.id))
+    {
         return Some(format!("the replicas of {} were discarded without --lost", row.member.id));
     }
     let has_quorum = |config: &PartitionConfig, counts: &dyn Fn(&ReplicaSlot) -> bool| {
         let needed = |side: &[ReplicaSlot]| if after.is_chain(config.group) { 1 } else { side.len() / 2 + 1 };
-        let is_met = |side: &[ReplicaSlot]| side.is_empty() || side.iter().filter(|slot| counts(slot)).count() >= needed(side);
+        let is_met =
+            |side: &[ReplicaSlot]| side.is_empty() || side.iter().filter(|slot| counts(slot)).count() >= needed(side);
         is_met(&config.old) && is_met(&config.new)
     };
     let is_intact = |slot: &ReplicaSlot| slot.counted && !hosts.all[index(slot.node)].is_disk_damaged;
-    let changed = before.all_partitions().filter(|&(group, partition)| after.partition_epoch(group, partition) > before.epoch());
-    let mut pairs = changed.map(|(group, partition)| [before, after].map(|state| state.partition_config(group, partition)));
+    let changed =
+        before.all_partitions().filter(|&(group, partition)| after.partition_epoch(group, partition) > before.epoch());
+    let mut pairs =
+        changed.map(|(group, partition)| [before, after].map(|state| state.partition_config(group, partition)));
     let [old, new] = pairs.find(|[old, new]| has_quorum(old, &is_intact) && !has_quorum(new, &|slot| slot.counted))?;
     Some(format!("a change has cost a partition its quorum: {old:?} became {new:?}"))
 }
@@ -110,14 +129,19 @@ fn lost_quorum(hosts: &Hosts, fleet: &Fleet, before: &ClusterState, after: &Clus
 /// Finds a key that has changed its group although a member stores it, or might.
 fn regrouped_key(cx: &Context, hosts: &Hosts, before: &ClusterState, after: &ClusterState) -> Option<String> {
     let unconfirmed = before.unconfirmed_members();
-    if after.keyspaces().len() > before.keyspaces().len() && after.epoch() == before.epoch().next() && unconfirmed.len() > 1 {
+    if after.keyspaces().len() > before.keyspaces().len()
+        && after.epoch() == before.epoch().next()
+        && unconfirmed.len() > 1
+    {
         return Some(format!("one confirmation has added a keyspace, but those of {unconfirmed:?} were missing"));
     }
     cx.keys.iter().find_map(|info| {
         let ((group, partition), now) = (info.partition, after.locate(&info.key)?.group);
         let row = |kind| RowRange { kind, group, partition }.row(info.key.bytes().clone());
         let stores_it = |node: &NodeId| {
-            [RowKind::Data, RowKind::Hint].into_iter().any(|kind| hosts.all[index(*node)].tree().value(&row(kind)).is_some())
+            [RowKind::Data, RowKind::Hint]
+                .into_iter()
+                .any(|kind| hosts.all[index(*node)].tree().value(&row(kind)).is_some())
         };
         let holder = after.members().map(|member| member.id).filter(|_| now != group).find(stores_it)?;
         Some(format!("{} went from group {group} to {now}, although {holder} stores it", info.name))
@@ -136,6 +160,7 @@ fn holds_replicas(cluster: &ClusterState, node: NodeId) -> bool {
 fn has_shape(cluster: &ClusterState, config: &PartitionConfig) -> bool {
     let in_region = |region: &str| config.old.iter().filter(|slot| cluster.region(slot.node) == Some(region)).count();
     cluster.keyspaces_of(config.group).all(|keyspace| {
-        config.old.len() == usize::from(keyspace.n) && keyspace.regions.iter().all(|(region, n)| in_region(region) == usize::from(*n))
+        config.old.len() == usize::from(keyspace.n)
+            && keyspace.regions.iter().all(|(region, n)| in_region(region) == usize::from(*n))
     })
 }

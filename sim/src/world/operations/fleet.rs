@@ -7,7 +7,10 @@ use crate::world::context::Context;
 use crate::world::faults::{mark_disk_damaged, wipe};
 use crate::world::machine::hosts::Hosts;
 use quorate_core::cluster::{ClusterState, ClusterVersion};
-use quorate_core::operator::{Action, Applicant, Condition, Instruction, Link, MemberReport, Newcomer, NodeReport, NodeView, Order, Peer, Reply, Survey};
+use quorate_core::operator::{
+    Action, Applicant, Condition, Instruction, Link, MemberReport, Newcomer, NodeReport, NodeView, Order, Peer, Reply,
+    Survey,
+};
 use quorate_core::types::id::NodeId;
 use quorate_core::{IdentityStatus, Input, Node};
 use quorate_traces::{DiskFate, OperatorAction, OperatorStep};
@@ -97,7 +100,8 @@ impl Fleet {
         }
         for id in applicants(hosts, &state, at) {
             let host = &hosts.all[index(id)];
-            let sender = host.running().and_then(|running| running.node.sender()).expect("an applicant has an identity");
+            let sender =
+                host.running().and_then(|running| running.node.sender()).expect("an applicant has an identity");
             let member = member(&cx.plan.shape.cluster, id.0 - 1);
             let mut applicant = Applicant::new(member, sender.incarnation, self.name(id), host.versions.build);
             applicant.address = self.address(id);
@@ -107,9 +111,17 @@ impl Fleet {
     }
 
     /// Delivers an order from a tool beside machine `origin`, and carries out the node's decision.
-    pub(super) fn deliver(&mut self, cx: &mut Context, hosts: &mut Hosts, (survey, origin): (&Survey, usize), order: &Order) -> Reply {
+    pub(super) fn deliver(
+        &mut self,
+        cx: &mut Context,
+        hosts: &mut Hosts,
+        (survey, origin): (&Survey, usize),
+        order: &Order,
+    ) -> Reply {
         let recipient = survey.member(&order.to).map(|member| index(member.id));
-        let Some((at, node)) = recipient.and_then(|at| Some((at, reach(hosts, origin, at)?))) else { return Reply::Unreachable };
+        let Some((at, node)) = recipient.and_then(|at| Some((at, reach(hosts, origin, at)?))) else {
+            return Reply::Unreachable;
+        };
         let view = self.view(cx, hosts, at, node);
         let action = match view.decide(&order.instruction) {
             Ok(action) => action,
@@ -124,7 +136,9 @@ impl Fleet {
                 }
             }
             // The operator has accepted that acknowledged writes may be lost.
-            Instruction::VoteAlone | Instruction::AcceptDataLoss => cx.observe(Observation::UndetectedDiskLoss { node: at }),
+            Instruction::VoteAlone | Instruction::AcceptDataLoss => {
+                cx.observe(Observation::UndetectedDiskLoss { node: at })
+            }
             _ => {}
         }
         match action {
@@ -150,7 +164,8 @@ impl Fleet {
                 inputs.extend(peers.map(|peer| Input::PeerBack { peer: node_id_at(peer) }));
             }
             if node.leader().1 == Some(node_id_at(at)) {
-                let announced = |id| (link(hosts, &state, at, id) == Link::Up).then(|| hosts.all[index(id)].versions.disk_at_start);
+                let announced =
+                    |id| (link(hosts, &state, at, id) == Link::Up).then(|| hosts.all[index(id)].versions.disk_at_start);
                 let change = state.finalization(announced).map(|amendment| amendment.into_change(state.epoch()));
                 inputs.extend(change.map(|change| Input::Propose { change }));
             }
@@ -214,7 +229,8 @@ fn start_empty(cx: &mut Context, hosts: &mut Hosts, node: usize) {
 
 /// Returns the node on machine `to`, if it answers a connection from machine `from`.
 fn reach(hosts: &Hosts, from: usize, to: usize) -> Option<&Node> {
-    let is_blocked = hosts.all[to].paused_until.is_some() || from != to && hosts.network.is_partitioned(from as u32, to as u32);
+    let is_blocked =
+        hosts.all[to].paused_until.is_some() || from != to && hosts.network.is_partitioned(from as u32, to as u32);
     hosts.all[to].running().filter(|_| !is_blocked).map(|running| &running.node)
 }
 

@@ -114,7 +114,13 @@ impl Operations {
     }
 
     /// Checks a committed change.
-    pub(super) fn on_committed(&mut self, cx: &mut Context, hosts: &Hosts, before: &ClusterState, after: &ClusterState) {
+    pub(super) fn on_committed(
+        &mut self,
+        cx: &mut Context,
+        hosts: &Hosts,
+        before: &ClusterState,
+        after: &ClusterState,
+    ) {
         checks::check_change(cx, hosts, &self.fleet, before, after);
         self.record_outcomes(hosts, after);
     }
@@ -204,7 +210,8 @@ impl RunningCommand {
             Outcome::Done if self.has_happened => self.on_done(cx),
             Outcome::Refused(refusal) => self.report(cx, "is refused", || format!(": {refusal}")),
             outcome => {
-                let reason = format!("{:?} ended as {outcome:?}, but the cluster was never in that state", self.command);
+                let reason =
+                    format!("{:?} ended as {outcome:?}, but the cluster was never in that state", self.command);
                 cx.observe(Observation::OperationFailed { property: Property::OneOrder, reason });
             }
         }
@@ -226,6 +233,8 @@ impl RunningCommand {
 
     fn report(&self, cx: &mut Context, ending: &str, detail: impl FnOnce() -> String) {
         cx.hit_coverage_point(format!("operator: {} {ending}", steps::name_of(&self.command)));
-        cx.record_action(|_| crate::action::Action::by_node(self.origin, format!("{:?} {ending}{}", self.command, detail())));
+        cx.record_action(|_| {
+            crate::action::Action::by_node(self.origin, format!("{:?} {ending}{}", self.command, detail()))
+        });
     }
 }

@@ -23,9 +23,12 @@ pub(super) fn prepare(cx: &mut Context, steps: &[OperatorStep]) -> Result<(), St
         match action {
             OperatorAction::AddKeyspace(added) => {
                 let added = keyspace_of(added);
-                let is_alike = |enclosing: &Keyspace| Keyspace { prefix: added.prefix.clone(), ..enclosing.clone() } == added;
+                let is_alike =
+                    |enclosing: &Keyspace| Keyspace { prefix: added.prefix.clone(), ..enclosing.clone() } == added;
                 if cx.keys.iter().any(|info| added.matches_key(info.key.bytes()) && !is_alike(&info.keyspace)) {
-                    return Err("an added keyspace that operations use must have the settings of the enclosing one".into());
+                    return Err(
+                        "an added keyspace that operations use must have the settings of the enclosing one".into()
+                    );
                 }
             }
             OperatorAction::Levels(prefix, r, w) => cx.keys.update(|info| {
@@ -53,7 +56,9 @@ pub(super) fn command_of(action: &OperatorAction, fleet: &Fleet) -> Option<Comma
         OperatorAction::Pause => amend(Amendment::Pause),
         OperatorAction::Resume => amend(Amendment::Resume),
         OperatorAction::Abort => amend(Amendment::Abort),
-        OperatorAction::Levels(prefix, r, w) => amend(Amendment::SetLevels { prefix: bytes(prefix), r: *r, w: *w, level: None }),
+        OperatorAction::Levels(prefix, r, w) => {
+            amend(Amendment::SetLevels { prefix: bytes(prefix), r: *r, w: *w, level: None })
+        }
         OperatorAction::Replicas(prefix, n, regions) => {
             amend(Amendment::SetReplicas { prefix: bytes(prefix), n: *n, regions: replicas_by_region(regions) })
         }

@@ -12,10 +12,20 @@ use quorate_core::types::keyspace::Need;
 
 impl Hosts {
     /// Checks that the build of `to` understands a message. Returns false if the handshake would have refused it.
-    pub(in crate::world) fn check_message_version(&self, cx: &mut Context, node: usize, to: NodeId, message: &Message) -> bool {
+    pub(in crate::world) fn check_message_version(
+        &self,
+        cx: &mut Context,
+        node: usize,
+        to: NodeId,
+        message: &Message,
+    ) -> bool {
         let version = match &message.body {
             Body::ConfigLog(message) => message.version(),
-            Body::Forward(ForwardMessage::Write { need: Need::Homes(count), .. }) if *count > BootstrapConfig::RF_LIMIT => ClusterVersion(2),
+            Body::Forward(ForwardMessage::Write { need: Need::Homes(count), .. })
+                if *count > BootstrapConfig::RF_LIMIT =>
+            {
+                ClusterVersion(2)
+            }
             _ => return true,
         };
         let (sender, build) = (&self.all[node], self.all[to.0 as usize - 1].versions.build);
@@ -23,7 +33,8 @@ impl Hosts {
             return false;
         }
         if version > build {
-            let reason = format!("{} sent a message of cluster version {version} to {to}, which supports {build}", sender.id);
+            let reason =
+                format!("{} sent a message of cluster version {version} to {to}, which supports {build}", sender.id);
             cx.observe(Observation::OperationFailed { property: Property::SoundFrames, reason });
         }
         true
@@ -40,15 +51,20 @@ impl Hosts {
                     _ => return,
                 };
                 if version > host.versions.disk {
-                    let reason = format!("{} stored a row of cluster version {version} before it raised its disk format", host.id);
+                    let reason = format!(
+                        "{} stored a row of cluster version {version} before it raised its disk format",
+                        host.id
+                    );
                     cx.observe(Observation::OperationFailed { property: Property::SoundFrames, reason });
                 }
             }
             Step::Merge { row, .. } | Step::Mint { row, .. } => {
                 let Some(cluster) = host.cluster() else { return };
-                let is_fenced = cluster.reservation().is_some_and(|open| open.is_fenced() && open.keyspace().matches_key(&row.key));
+                let is_fenced =
+                    cluster.reservation().is_some_and(|open| open.is_fenced() && open.keyspace().matches_key(&row.key));
                 // A chain member stores whatever its head has ordered.
-                if is_fenced && !cluster.is_chain(row.range.group) && !cluster.unconfirmed_members().contains(&host.id) {
+                if is_fenced && !cluster.is_chain(row.range.group) && !cluster.unconfirmed_members().contains(&host.id)
+                {
                     let reason = format!("{} stored {:?} after confirming that its prefix is unused", host.id, row.key);
                     cx.observe(Observation::OperationFailed { property: Property::NoLostAck, reason });
                 }
@@ -59,10 +75,15 @@ impl Hosts {
 
     /// Checks that a register's phase was answered by a majority of each replica set, whatever their sizes.
     pub(in crate::world) fn check_majorities(&self, cx: &mut Context, node: usize, key: usize, repliers: &[NodeId]) {
-        let Some(cluster) = self.all[node].cluster().filter(|cluster| cluster.version() > ClusterVersion::INITIAL) else { return };
+        let Some(cluster) = self.all[node].cluster().filter(|cluster| cluster.version() > ClusterVersion::INITIAL)
+        else {
+            return;
+        };
         let (group, partition) = cx.keys[key].partition;
         let config = cluster.partition_config(group, partition);
-        let lacks_majority = |side: &[ReplicaSlot]| !side.is_empty() && 2 * side.iter().filter(|slot| repliers.contains(&slot.node)).count() <= side.len();
+        let lacks_majority = |side: &[ReplicaSlot]| {
+            !side.is_empty() && 2 * side.iter().filter(|slot| repliers.contains(&slot.node)).count() <= side.len()
+        };
         if lacks_majority(&config.old) || lacks_majority(&config.new) {
             let reason = format!("a phase ended with the answers of {repliers:?}, which are no majority in {config:?}");
             cx.observe(Observation::OperationFailed { property: Property::QuorumsMeet, reason });

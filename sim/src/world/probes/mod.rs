@@ -2,5 +2,5 @@
 
 pub(crate) mod chain;
 pub(crate) mod garbage;
-pub(crate) mod merkle;
 pub(crate) mod layout;
+pub(crate) mod merkle;
