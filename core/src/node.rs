@@ -17,6 +17,7 @@ use crate::protocol::coordinator::Coordinator;
 use crate::protocol::data_loss::DataLoss;
 use crate::protocol::hints::Hints;
 use crate::protocol::identity::{Identity, IdentityStatus};
+use crate::protocol::join_contacts::JoinContacts;
 use crate::protocol::prefix_check::PrefixCheck;
 use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
@@ -211,6 +212,7 @@ impl Node {
             data_loss,
             version_gate: VersionGate::recover(&shared.cluster),
             prefix_check: PrefixCheck::recover(&shared),
+            join_contacts: JoinContacts::default(),
         };
         Self {
             now: Instant::ZERO,

@@ -3,6 +3,7 @@
 //! | module | protocol |
 //! |---|---|
 //! | `identity` | bootstrap, joining, and fencing of a node whose disk has lost data |
+//! | `join_contacts` | join requests to members that a new node's metadata does not list |
 //! | `raft` | the Raft log of configuration changes |
 //! | `config_apply` | applying committed configuration changes |
 //! | `version_gate` | keeping newer rows off a disk with an older format |
@@ -27,6 +28,7 @@ pub(crate) mod coordinator;
 pub(crate) mod data_loss;
 pub(crate) mod hints;
 pub(crate) mod identity;
+pub(crate) mod join_contacts;
 pub(crate) mod prefix_check;
 pub(crate) mod raft;
 pub(crate) mod rebuild;

@@ -13,6 +13,7 @@ mod joining;
 mod keyspace_reports;
 mod leadership;
 mod members;
+mod online_changes;
 mod recording;
 mod removal;
 mod repair;

@@ -2,6 +2,7 @@
 
 use super::garbage::Leftover;
 use super::hints::HintBytes;
+use super::property::Property;
 use super::traffic::MessageCounts;
 use crate::history::OpRecord;
 use bytes::Bytes;
@@ -153,6 +154,8 @@ pub(crate) enum Observation<'a> {
 
     /// An intact frame was rejected, or a corrupt frame was accepted.
     FrameMishandled { reason: String },
+    /// A check of an operator's command or of the layout has failed. No disk loss excuses that.
+    OperationFailed { property: Property, reason: String },
     /// All faults had healed, but the run did not finish in time.
     TimedOut { reason: String },
     /// The hint bytes on a node's disk, and the node's limit.

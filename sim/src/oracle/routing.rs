@@ -3,6 +3,7 @@
 use super::acked_writes::AckedWriteOracle;
 use super::availability::AvailabilityOracle;
 use super::election::ElectionOracle;
+use super::property::PendingViolation;
 use super::property::{Property, fail_check, node_id_at};
 use super::wal_loss::WalLossOracle;
 use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety};
@@ -265,6 +266,10 @@ impl Oracles {
                 self.ops.iter_mut().for_each(|op_state| op_state.must_serve = false);
             }
 
+            Observation::OperationFailed { property, reason } => {
+                let unexcused = |violation| PendingViolation { relies_on_disks: false, ..violation };
+                violations.record(None, None, fail_check(property, reason).map_err(unexcused));
+            }
             Observation::FrameMishandled { reason: why } => {
                 violations.record(None, None, fail_check(Property::SoundFrames, why))
             }

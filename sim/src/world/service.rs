@@ -23,6 +23,7 @@ use super::clients::Clients;
 use super::context::{Context, NodeOutput};
 use super::event::Event;
 use super::machine::hosts::Hosts;
+use super::operations::Operations;
 use super::operator::Operator;
 use crate::history::Ending;
 use crate::oracle::Observation;
@@ -59,6 +60,8 @@ pub(crate) struct ConfigService {
     /// Whether the planned removal of a member has been requested, or found impossible.
     has_requested_leave: bool,
     operator: Option<Operator>,
+    /// The operator of a plan with operator steps. The service then only tracks the committed changes.
+    pub(super) operations: Option<Operations>,
 }
 
 /// The stage of the replica replacement.
@@ -93,6 +96,7 @@ impl ConfigService {
             is_notifying: vec![false; machines],
             pending_changes: Vec::new(),
             has_requested_leave: false,
+            operations: None,
         }
     }
 
@@ -110,6 +114,9 @@ impl ConfigService {
         let is_notified = |node: usize| !self.is_committed_by_cluster() || hosts.is_member(node);
         let is_up_to_date =
             |node: usize| !is_notified(node) || hosts.epoch(node).is_none_or(|epoch| epoch >= self.cluster.epoch());
+        if let Some(operations) = &self.operations {
+            return operations.is_done() && (0..hosts.len()).all(is_up_to_date) && self.is_fully_replicated(hosts);
+        }
         let is_ready_to_leave =
             |member: &Member| self.cluster.has_handed_over(member.id) && hosts.has_replayed_all_hints(member.id);
         let is_settled = self.pending_changes.is_empty()
@@ -272,12 +279,15 @@ impl ConfigService {
     }
 
     /// Handles a node's output that concerns the service.
-    pub(crate) fn on_node_output(&mut self, cx: &mut Context, output: NodeOutput) {
+    pub(crate) fn on_node_output(&mut self, cx: &mut Context, hosts: &Hosts, output: NodeOutput) {
         match output {
             NodeOutput::JoinRequest { node, incarnation } => self.admit(cx, node, incarnation),
             NodeOutput::Configured { node, epoch, cluster } => {
                 self.applied_epochs[node as usize] = epoch;
                 if self.is_committed_by_cluster() && epoch > self.cluster.epoch() {
+                    if let Some(operations) = &mut self.operations {
+                        operations.on_committed(cx, hosts, &self.cluster, &cluster);
+                    }
                     self.on_committed_by_cluster(cx, cluster);
                 }
             }
@@ -294,7 +304,7 @@ impl ConfigService {
 
     /// Admits a node that asks to join, once per incarnation.
     fn admit(&mut self, cx: &mut Context, node: NodeId, incarnation: Incarnation) {
-        if self.plan.is_none() || self.cluster.was_admitted(node, incarnation) {
+        if self.plan.is_none() || self.operations.is_some() || self.cluster.was_admitted(node, incarnation) {
             return;
         }
         cx.hit_coverage_point("service: a node was admitted");
@@ -401,6 +411,9 @@ impl ConfigService {
 
     /// Runs one step of the service, and advances the replacement if possible.
     pub(crate) fn step(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts) {
+        if let Some(operations) = &mut self.operations {
+            return operations.step(cx, hosts, &self.cluster);
+        }
         if let Some(operator) = &mut self.operator {
             operator.apply_repairs(cx, hosts, &self.cluster);
         }

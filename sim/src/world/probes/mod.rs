@@ -2,4 +2,5 @@
 
 pub(crate) mod chain;
 pub(crate) mod garbage;
+pub(crate) mod layout;
 pub(crate) mod merkle;
