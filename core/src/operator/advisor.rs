@@ -25,7 +25,7 @@ pub enum Advice {
     LowerReplicas {
         /// The names of the members that are down.
         down: Vec<String>,
-        /// The new replica counts, after weights for the drained members that stay.
+        /// The new replica counts. They may be preceded by cancelling a pending keyspace and by undoing drains.
         amendments: Vec<Amendment>,
         /// The command lines that set them.
         commands: String,

@@ -39,6 +39,8 @@ pub enum Obstacle {
     NoReport(String),
     /// This member has not applied or confirmed the change.
     Unconfirmed(String),
+    /// The new levels need replicas of this member that are not in sync yet.
+    Rebuilding(String),
     /// Data has to move, but rebalancing is paused.
     Paused,
     /// The survey lacks the newest metadata.
@@ -141,6 +143,7 @@ impl fmt::Display for Obstacle {
                 "{name} is up, but does not report its state; check its admin address, or pass it with --admin"
             ),
             Self::Unconfirmed(name) => write!(f, "{name} has not confirmed the change yet"),
+            Self::Rebuilding(name) => write!(f, "the new levels need replicas on {name} that are still being rebuilt"),
             Self::Paused => f.write_str("rebalancing is paused; to continue: quorate cluster rebalance resume"),
             Self::StaleSurvey => f.write_str("no member that responds reports the newest configuration"),
             Self::Rejected { by, reason } => write!(f, "{by}: {reason}"),

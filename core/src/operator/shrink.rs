@@ -1,30 +1,26 @@
-//! The replica counts that a cluster must adopt before members can leave it.
+//! The layout that a cluster must adopt before members can leave it.
 
 use crate::cluster::{Amendment, ClusterState};
+use crate::types::config::Member;
 use crate::types::id::NodeId;
+use crate::types::keyspace::Keyspace;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Returns an amendment for each group whose replicas would not fit on the members that stay without `leaving`. Drained
-/// members that stay are put back into use first. Returns no amendment if no member would stay.
+/// Returns the amendments after which all replicas fit on the members that stay without `leaving`: cancels a pending
+/// keyspace that is too large, puts drained members back into use, and lowers replica counts. Returns none if no member
+/// would stay.
 pub(super) fn amendments(state: &ClusterState, leaving: &[NodeId]) -> Vec<Amendment> {
-    let staying = || state.members().filter(|member| !leaving.contains(&member.id) && !state.is_leaving(member.id));
-    let at_most = |replicas: u8, members: usize| replicas.min(u8::try_from(members).unwrap_or(u8::MAX));
-    let lowered = state.groups().filter_map(|(group, _)| {
-        let keyspace = state.keyspaces_of(group).last()?;
-        let mut regions = keyspace.regions.clone();
-        regions.retain(|region, replicas| {
-            *replicas = at_most(*replicas, staying().filter(|member| member.region == *region).count());
-            *replicas > 0
-        });
-        let n = if regions.is_empty() { at_most(keyspace.n, staying().count()) } else { regions.values().sum() };
-        let is_needed = n > 0 && (n, &regions) != (keyspace.n, &keyspace.regions);
-        is_needed.then(|| Amendment::SetReplicas { prefix: keyspace.prefix.clone(), n, regions })
-    });
-    let drained = staying().filter(|member| state.weight(member.id) == 0);
+    let staying: Vec<&Member> =
+        state.members().filter(|member| !leaving.contains(&member.id) && !state.is_leaving(member.id)).collect();
+    let pending = state.reservation().map(|reservation| reservation.keyspace());
+    let too_large = pending.filter(|keyspace| lowered(keyspace, &staying).is_some());
+    let cancelled = too_large.map(|keyspace| Amendment::CancelKeyspace { prefix: keyspace.prefix.clone() });
+    let drained = staying.iter().filter(|member| state.weight(member.id) == 0);
     let restored = drained.map(|member| Amendment::SetWeight { node: member.id, weight: ClusterState::DEFAULT_WEIGHT });
-    restored.chain(lowered).collect()
+    let resized = state.groups().filter_map(|(group, _)| lowered(state.keyspaces_of(group).last()?, &staying));
+    cancelled.into_iter().chain(restored).chain(resized).collect()
 }
 
 /// Returns the command lines that apply [`amendments`].
@@ -33,24 +29,42 @@ pub(super) fn command_lines(
     amendments: &[Amendment],
     name_of: impl Fn(NodeId) -> String,
 ) -> String {
-    const COMMAND: &str = "quorate cluster keyspace replicas";
-    let (mut lines, mut targets) = (Vec::new(), Vec::new());
+    let (mut lines, mut resized) = (Vec::new(), Vec::new());
     for amendment in amendments {
-        if let Amendment::SetWeight { node, weight } = amendment {
-            lines.push(format!("quorate cluster weight {} {weight}", name_of(*node)));
-        }
-        let Amendment::SetReplicas { prefix, n, regions } = amendment else { continue };
-        let regions: Vec<String> = regions.iter().map(|(region, count)| format!("{region}={count}")).collect();
-        let flags = if regions.is_empty() { format!("--n {n}") } else { format!("--regions {}", regions.join(",")) };
-        targets.push((prefix, flags));
-    }
-    match targets.first() {
-        Some((_, first)) if targets.len() == state.groups().count() && targets.iter().all(|it| it.1 == *first) => {
-            lines.push(format!("{COMMAND} --all {first}"));
-        }
-        Some(_) | None => {
-            lines.extend(targets.iter().map(|(prefix, flags)| format!("{COMMAND} '{}' {flags}", prefix.escape_ascii())))
+        match amendment {
+            Amendment::CancelKeyspace { prefix } => lines.push(format!("keyspace cancel {}", shell_word(prefix))),
+            Amendment::SetWeight { node, weight } => lines.push(format!("weight {} {weight}", name_of(*node))),
+            Amendment::SetReplicas { prefix, n, regions } => {
+                let regions =
+                    Vec::from_iter(regions.iter().map(|(region, count)| format!("{region}={count}"))).join(",");
+                let flags = if regions.is_empty() { format!("--n {n}") } else { format!("--regions {regions}") };
+                resized.push((shell_word(prefix), flags));
+            }
+            other => unreachable!("shrinking never needs {other:?}"),
         }
     }
-    lines.join("; ")
+    if resized.len() == state.groups().count() && resized.iter().all(|(_, flags)| *flags == resized[0].1) {
+        resized = [("--all".into(), resized.remove(0).1)].into();
+    }
+    lines.extend(resized.iter().map(|(keyspaces, flags)| format!("keyspace replicas {keyspaces} {flags}")));
+    Vec::from_iter(lines.iter().map(|line| format!("quorate cluster {line}"))).join("; ")
+}
+
+/// Returns the highest replica counts of a keyspace that fit on `members`, unless it has them already.
+fn lowered(keyspace: &Keyspace, members: &[&Member]) -> Option<Amendment> {
+    let at_most = |replicas: u8, members: usize| replicas.min(u8::try_from(members).unwrap_or(u8::MAX));
+    let mut regions = keyspace.regions.clone();
+    regions.retain(|region, replicas| {
+        *replicas = at_most(*replicas, members.iter().filter(|member| member.region == *region).count());
+        *replicas > 0
+    });
+    let n = if regions.is_empty() { at_most(keyspace.n, members.len()) } else { regions.values().sum() };
+    let is_needed = n > 0 && (n, &regions) != (keyspace.n, &keyspace.regions);
+    is_needed.then(|| Amendment::SetReplicas { prefix: keyspace.prefix.clone(), n, regions })
+}
+
+/// Quotes a prefix for a shell, which interprets escapes only in `$'...'`.
+fn shell_word(prefix: &[u8]) -> String {
+    let quoted = format!("'{}'", prefix.escape_ascii());
+    if quoted.contains('\\') { format!("${quoted}") } else { quoted }
 }

@@ -2,7 +2,6 @@
 
 use super::refusal::Refusal;
 use crate::cluster::{ClusterState, ClusterVersion};
-use crate::io::effect::FenceReason;
 use crate::protocol::identity::IdentityStatus;
 use crate::types::id::{Epoch, NodeId, PartitionId};
 use crate::types::time::Duration;
@@ -324,10 +323,8 @@ impl From<IdentityStatus> for Condition {
             IdentityStatus::Founding => Self::Bootstrapping,
             IdentityStatus::Starting | IdentityStatus::Returning => Self::Starting,
             IdentityStatus::Member => Self::Serving,
-            IdentityStatus::Blank(FenceReason::NoIdentity | FenceReason::Refused { .. } | FenceReason::Removed) => {
-                Self::Refused
-            }
-            IdentityStatus::Joining | IdentityStatus::Blank(_) => Self::Joining,
+            IdentityStatus::Joining => Self::Joining,
+            IdentityStatus::Blank(_) => Self::Refused,
         }
     }
 }

@@ -219,3 +219,28 @@ fn ids_of_former_members_and_waiting_nodes_are_not_offered() {
     let first = first_unused_id(&commit(&admit(&cluster(3), 4), Change::Remove { node: NodeId(4) }));
     assert_eq!(["a", "b"].map(|name| id_to_offer(name, first, &[(NodeId(5), "a")]).0), [5, 6]);
 }
+
+#[test]
+fn levels_wait_for_the_replicas_that_they_need() {
+    let rebuilding = survey(&admit(&cluster(3), 3), &[]);
+    let poll =
+        |w| Run::amending(&Amendment::SetLevels { prefix: "".into(), r: 1, w, level: None }).progress(&rebuilding);
+    assert_eq!((poll(3).orders, poll(3).obstacle), (vec![], Some(Obstacle::Rebuilding("n3".into()))));
+    assert_eq!(poll(2).orders.len(), 1);
+}
+
+#[test]
+fn advice_makes_a_lost_member_removable() {
+    let large = Amendment::AddKeyspace(Keyspace::new("it's".into(), Mode::Lww, [4, 3, 3]));
+    for (state, command) in [
+        (cluster(3), "keyspace replicas --all --n 2"),
+        (amend(&cluster(4), Amendment::SetWeight { node: NodeId(4), weight: 0 }), "weight n4 100"),
+        (amend(&cluster(4), large), r"keyspace cancel $'it\'s'"),
+    ] {
+        let step = advice(&survey(&state, &[3])).pop().unwrap();
+        assert!(step.to_string().ends_with(&format!(": quorate cluster {command}")), "{step}");
+        let Some(Command::Amend { amendments, .. }) = step.command() else { panic!("{step}") };
+        let state = amendments.into_iter().fold(state, |state, amendment| amend(&state, amendment));
+        assert_eq!(advice(&survey(&state, &[3])).pop(), Some(Advice::RemoveLost("n3".into())));
+    }
+}

@@ -42,6 +42,19 @@ fn add_never_gives_away_the_place_of_a_member() {
 }
 
 #[test]
+fn add_refuses_a_node_at_the_address_of_a_member() {
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
+    let taken = format!("listen.advertise_peer={}", machines.peer_address(2));
+    start(&mut machines, "n4", &[&taken]);
+    let reason = "which belongs to the member n3";
+    let status = machines.wait_for_status("the conflict is named", |_, output| output.contains(reason));
+    assert!(!status.contains("cluster add n4"), "{status}");
+    let (code, output) = machines.run_cluster_command(0, "add n4");
+    assert!(code == 2 && output.contains(reason), "{output}");
+    wait_until("the node refuses too", || machines.send_command(0, "Q.ADMIT n4").contains(reason));
+}
+
+#[test]
 fn add_finishes_without_the_admin_port_and_slot_masters_are_balanced() {
     let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
     let fourth = start(&mut machines, "n4", &["admin.enabled=false"]);

@@ -5,6 +5,7 @@ use crate::operator::instruction::{Instruction, check_identity};
 use crate::operator::obstacle::Obstacle;
 use crate::operator::refusal::Refusal;
 use crate::operator::survey::{Condition, Link, MemberReport};
+use crate::types::time::Duration;
 use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +87,10 @@ impl Admission {
             None if member.link == Link::Up => Ok(()),
             Some(Condition::Joining) | None => {
                 let will_ask = self.is_rejoining || member.node.is_some() && member.link != Link::Rejoining;
-                poll.submit(Instruction::Admit(name), if will_ask { timeouts.new_node } else { timeouts.detection })
+                let grace = if will_ask { timeouts.new_node } else { timeouts.detection };
+                // An admitted node no longer asks, however long it takes to catch up, so refusals then mean nothing.
+                let grace = if poll.delivery.was_accepted { Duration::from_micros(u64::MAX) } else { grace };
+                poll.submit(Instruction::Admit(name), grace)
             }
         }
     }

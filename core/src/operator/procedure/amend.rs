@@ -5,7 +5,8 @@ use crate::cluster::{Amendment, AmendmentError, ClusterState, ClusterVersion};
 use crate::operator::instruction::Instruction;
 use crate::operator::obstacle::Obstacle;
 use crate::operator::refusal::Refusal;
-use crate::types::id::Epoch;
+use crate::operator::survey::MemberReport;
+use crate::types::id::{Epoch, NodeId, PartitionId};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -85,8 +86,19 @@ impl Amendments {
         }
         state.check_amendment(&amendment, planned_at).map_err(Refusal::Amendment)?;
         // Higher levels could cost keys their quorum, and a reserved prefix would reject writes until the member is back.
-        if is_first_attempt && needs_all_members(&amendment) {
-            Poll::require_serving(survey.members.iter().filter(|member| !member.is_lost || member.partitions > 0))?;
+        let is_missing = |member: &&MemberReport| match member.is_lost {
+            true => member.partitions > 0,
+            false => !member.is_serving() || !member.is_up(),
+        };
+        match survey.members.iter().find(is_missing).filter(|_| needs_all_members(&amendment)) {
+            Some(member) if is_first_attempt => return Err(Refusal::MemberUnavailable(member.name.clone())),
+            // An earlier attempt may still be committed, so it is too late to say that nothing was changed.
+            Some(member) => return poll.wait(None, Some(Obstacle::waiting_for(member))),
+            None => {}
+        }
+        if let Some(node) = replica_needed_by(&amendment, state) {
+            let rebuilding = Obstacle::Rebuilding(survey.name_of(node));
+            return poll.wait(None, Obstacle::to_rebuilds(survey, None).or(Some(rebuilding)));
         }
         poll.submit(Instruction::Amend(amendment, planned_at), poll.timeouts.detection)?;
         poll.wait(None, Obstacle::no_majority(survey))
@@ -96,6 +108,15 @@ impl Amendments {
 /// Returns whether an amendment's guarantee holds only once every coordinator has applied it.
 fn needs_all_members(amendment: &Amendment) -> bool {
     matches!(amendment, Amendment::SetLevels { .. } | Amendment::AddKeyspace(_))
+}
+
+/// Returns a member whose replica must be rebuilt before new levels can be met.
+fn replica_needed_by(amendment: &Amendment, state: &ClusterState) -> Option<NodeId> {
+    let Amendment::SetLevels { prefix, r, w, level } = amendment else { return None };
+    let (group, _) = state.groups().find(|(group, _)| state.keyspaces_of(*group).any(|it| it.prefix == *prefix))?;
+    let partitions = (0..state.partitions()).map(|at| state.replicas(group, PartitionId(at)));
+    let short = partitions.filter(|replicas| level.is_some() || !replicas.can_reach_quorum(*r.max(w)));
+    short.flat_map(|replicas| replicas.replicas()).find(|replica| !replica.counted).map(|replica| replica.node)
 }
 
 impl Amendment {

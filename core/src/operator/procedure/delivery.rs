@@ -24,6 +24,8 @@ pub(super) struct Delivery {
     outbox: Vec<Order>,
     sent_at: Option<Instant>,
     attempts: usize,
+    /// Whether a member has accepted any attempt.
+    pub(super) was_accepted: bool,
     /// The number of attempts that have failed since a member last accepted one.
     failures: usize,
     failing: Stopwatch,
@@ -42,7 +44,7 @@ impl Delivery {
         self.has_failed = reply != Reply::Accepted;
         self.failures = if self.has_failed { self.failures + 1 } else { 0 };
         match reply {
-            Reply::Accepted => self.rejection = None,
+            Reply::Accepted => (self.was_accepted, self.rejection) = (true, None),
             Reply::Refused(reason) => self.rejection = Some((order.to.clone(), reason)),
             Reply::Unreachable => {}
         }

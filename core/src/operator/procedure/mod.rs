@@ -153,12 +153,6 @@ impl<'a> Poll<'a> {
         self.wait(remaining, Obstacle::no_majority(self.survey).or(Some(Obstacle::StaleSurvey)))
     }
 
-    /// Checks that every member in `members` serves and answers.
-    fn require_serving(mut members: impl Iterator<Item = &'a MemberReport>) -> Result<(), Refusal> {
-        let missing = members.find(|member| !member.is_serving() || !member.is_up());
-        missing.map_or(Ok(()), |member| Err(Refusal::MemberUnavailable(member.name.clone())))
-    }
-
     /// Returns the members that have not applied `epoch`. Unless `needs_all` is set, those that are down or without
     /// data are exempt, because they catch up when they return.
     fn behind(&self, epoch: Epoch, needs_all: bool) -> Vec<&'a MemberReport> {

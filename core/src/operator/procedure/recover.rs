@@ -45,7 +45,8 @@ impl Recovery {
             let instructions = self.repairs(poll, out_of_sync).into_iter();
             poll.repeat(instructions.map(|instruction| Order { to: self.survivor.clone(), instruction }).collect());
         }
-        let silent = members().find(|member| !member.is_lost && (member.node.is_none() || !member.is_up()));
+        let mut awaited = members().filter(|member| !member.is_lost && !asks_to_rejoin(member));
+        let silent = awaited.find(|member| member.node.is_none() || !member.is_up());
         let is_paused = survey.is_paused() && members().any(|member| member.is_lost);
         let obstacle = silent.map(Obstacle::waiting_for).or(is_paused.then_some(Obstacle::Paused));
         poll.wait(Some(out_of_sync), obstacle)
@@ -62,9 +63,11 @@ impl Recovery {
 
     fn repairs(&mut self, poll: &Poll<'_>, out_of_sync: u64) -> Vec<Instruction> {
         let survey = poll.survey;
-        let asks =
-            |member: &&MemberReport| member.needs_replacement() && member.condition() != Some(Condition::Refused);
-        let rejoining = survey.members.iter().filter(asks).map(|member| Instruction::Admit(member.name.clone()));
+        let rejoining = survey
+            .members
+            .iter()
+            .filter(|member| asks_to_rejoin(member))
+            .map(|member| Instruction::Admit(member.name.clone()));
         let new = survey.newcomers.iter().map(|newcomer| Instruction::AdmitNew(newcomer.name.clone()));
         // A member that is restarting may hold the newest copy, so it gets time to return.
         let is_incomplete = Obstacle::unavailable_member(survey, None).is_some();
@@ -73,4 +76,8 @@ impl Recovery {
         let has_loss = is_settled && survey.has_data_loss().unwrap_or(out_of_sync > 0);
         rejoining.chain(new).chain(has_loss.then_some(Instruction::AcceptDataLoss)).collect()
     }
+}
+
+fn asks_to_rejoin(member: &MemberReport) -> bool {
+    member.needs_replacement() && member.condition() != Some(Condition::Refused)
 }

@@ -32,14 +32,13 @@ impl Upgrade {
         for member in &survey.members {
             member.node.iter().try_for_each(|node| check_version(&member.name, node.supported_version, version))?;
         }
-        if !self.has_begun {
-            Poll::require_serving(survey.members.iter())?;
+        match survey.members.iter().find(|member| !member.is_serving() || !member.is_up()) {
+            Some(missing) if self.has_begun => return poll.wait(None, Some(Obstacle::waiting_for(missing))),
+            Some(missing) => return Err(Refusal::MemberUnavailable(missing.name.clone())),
+            None => {}
         }
         let Some(state) = &survey.state else { return poll.wait_for_metadata(None) };
         self.has_begun = true;
-        if let Some(missing) = survey.members.iter().find(|member| !member.is_serving() || !member.is_up()) {
-            return poll.wait(None, Some(Obstacle::waiting_for(missing)));
-        }
         let disk_version = |member: &MemberReport| member.node.as_ref().map(|node| node.disk_version);
         if let Some(amendment) = state.finalization(|id| survey.member_with_id(id).and_then(disk_version)) {
             poll.submit(Instruction::Amend(amendment, survey.epoch), poll.timeouts.detection)?;

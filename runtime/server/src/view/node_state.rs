@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     /// Returns whether this node can never serve with its current data: it has no identity, a peer refused it, or it
-    /// was removed.
+    /// was replaced or removed.
     pub(super) fn is_refused(&self) -> bool {
         is_refused(*self.standing.borrow())
     }

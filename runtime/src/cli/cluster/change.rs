@@ -166,7 +166,7 @@ impl ChangeArgs {
         match ending.remaining {
             _ if ending.is_done => format!("DONE  {summary}; {}", format_duration(ending.took)),
             Some(_) => format!("NOT YET  {summary}: committed, but not finished after {within}; the cluster continues"),
-            None => format!("NOT YET  {summary}: not committed after {within}; run the command again"),
+            None => format!("NOT YET  {summary}: not fully committed after {within}; run the command again"),
         }
     }
 }

@@ -12,13 +12,15 @@ pub(super) fn lines(status: &Value, members: &[Value]) -> Vec<String> {
     let keyspaces: Vec<String> = status["keyspaces"].as_array().into_iter().flatten().map(keyspace).collect();
     let mut lines = vec![format!("keyspaces  {}", keyspaces.join(", "))];
     if let pending @ Value::Object(_) = &status["pending_keyspace"] {
+        let prefix = str_field(pending, "prefix");
+        // A shell interprets escapes only in `$'...'`.
+        let dollar = if prefix.contains('\\') { "$" } else { "" };
         let awaited: Vec<&str> =
             pending["waits_for"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         lines.push(format!(
-            "adding     {}: waits for {}; to stop: quorate cluster keyspace cancel '{}'",
+            "adding     {}: waits for {}; to stop: quorate cluster keyspace cancel {dollar}'{prefix}'",
             keyspace(pending),
             if awaited.is_empty() { "the leader".to_owned() } else { awaited.join(", ") },
-            str_field(pending, "prefix")
         ));
     }
     if members.iter().any(|member| member["weight"] != members[0]["weight"]) {
