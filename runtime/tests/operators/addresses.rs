@@ -1,4 +1,4 @@
-//! Tests of members that restart with their data at other addresses.
+//! Tests of clusters whose members are no longer at the addresses of the bootstrap.
 
 use std::fs;
 use std::net::TcpStream;
@@ -163,4 +163,31 @@ fn neither_a_copy_nor_a_restart_changes_an_address() {
     wait_until_known(&machines, &[0, 1], "n1", &first[0]);
     wait_until_known(&machines, &[0], "n2", &aliased);
     assert!(!machines.http_get(0, "/v1/epochs").contains("changed its address"));
+}
+
+#[test]
+fn nodes_join_and_are_replaced_after_every_initial_member_has_left() {
+    let mut machines = ProcessCluster::start_small(&["n1", "n2"]);
+    let run = |machines: &ProcessCluster, at, line: &str| {
+        let (code, output) = machines.run_cluster_command(at, &format!("{line} --within 60s"));
+        assert_eq!(code, 0, "{line}: {output}");
+    };
+    wait_until("the key is stored", || machines.send_command(0, "SET kept v") == "+OK");
+    for name in ["n3", "n4", "n5"] {
+        machines.join(name, &machines.peer_address(0));
+        run(&machines, 0, &format!("add {name}"));
+    }
+    let seed = machines.peer_address_of("n3");
+    for (at, name) in ["n1", "n2"].into_iter().enumerate() {
+        run(&machines, 2, &format!("remove {name}"));
+        machines.kill(at);
+    }
+    let added = machines.join("n6", &seed);
+    run(&machines, 2, "add n6");
+    machines.kill(3);
+    let replaced = machines.join("n4", &seed);
+    run(&machines, 2, "replace n4");
+    for at in [added, replaced] {
+        wait_until("the new node serves the key", || machines.send_command(at, "GET kept") == "$1 v");
+    }
 }

@@ -1,12 +1,16 @@
 //! Directories of c59d46f keep cluster version 1 until every member's disk version is raised, and every key afterwards.
 
 use std::fs;
-use std::io::Write;
-use std::net::TcpStream;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+
+use bytes::BytesMut;
+use quorate_core::io::wire::{Hello, Names};
+use quorate_core::types::id::{ClusterId, NodeId};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::client::poll;
-use crate::expected::from_hex;
-use crate::fixture::{Fixture, corrupt, fixtures_dir};
+use crate::fixture::{Fixture, corrupt};
 use crate::node::Node;
 
 const NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
@@ -22,6 +26,20 @@ fn raise(node: &mut Node) {
 fn assert_raised(fixture: &Fixture, name: &str) {
     assert_eq!(fs::read_to_string(fixture.path(&format!("{name}.data/FORMAT"))).unwrap(), RAISED_MARKER);
     assert!(fixture.path(&format!("{name}.data/{GUARD}")).is_dir());
+}
+
+/// Connects as n1 with a hello that has no versions, as c59d46f does.
+fn greet_as_old_member(port: u16) {
+    let exchange = |hello: Hello, node: &str| {
+        let (mut stream, mut answer) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), Vec::new());
+        stream.write_all(&hello.encode_with(&Names { node: node.to_owned(), ..Names::default() })).unwrap();
+        stream.shutdown(Shutdown::Write).unwrap();
+        stream.read_to_end(&mut answer).unwrap();
+        Hello::take(&mut BytesMut::from(&answer[..])).unwrap().unwrap()
+    };
+    // The answer has the fingerprint of the bootstrap configuration.
+    let theirs = exchange(Hello::anonymous(ClusterId(xxh3_64(b"fixture"))), "n9");
+    exchange(Hello { from: NodeId(1), to: theirs.from, ..theirs }, "n1");
 }
 
 #[test]
@@ -51,9 +69,8 @@ fn cluster_finalizes_only_with_every_disk_and_keeps_every_key_across_two_restart
         assert!(nodes.iter().all(|node| !node.log().contains("disk.corrupt")));
         NAMES.into_iter().for_each(|name| assert_raised(&fixture, name));
     }
-    let hello = from_hex(&fs::read_to_string(fixtures_dir("c59d46f").join("hello.hex")).unwrap());
-    let mut stream = TcpStream::connect(("127.0.0.1", fixture.port("n2", "peer"))).unwrap();
-    stream.write_all(&hello).unwrap();
+    nodes[1].wait_for_log("node.ready");
+    greet_as_old_member(fixture.port("n2", "peer"));
     nodes[1].wait_for_log("n1 runs a release that supports only cluster version 1");
 }
 

@@ -298,7 +298,9 @@ impl Host {
         driver.begin_iteration(&self.wakeup);
         if let Some(cluster) = driver.node.cluster() {
             let me = driver.peers.me();
-            members.retain(|member| member.id == me || cluster.is_member(member.id));
+            // A joining node knows later members only from its invitation, and the initial ones may all have left.
+            let is_unknown = |node| driver.node.is_awaiting_admission() && cluster.member_row(node).is_none();
+            members.retain(|member| member.id == me || cluster.is_member(member.id) || is_unknown(member.id));
             for member in cluster.members().filter_map(|member| cluster.member_row(member.id)) {
                 if let Some(view) = MemberView::from_address(member.member.id, &member.address) {
                     members.retain(|member| member.id != view.id);
