@@ -168,7 +168,7 @@ mod tests {
     use super::*;
     use crate::types::config::BootstrapConfig;
     use crate::types::config::Member;
-    use crate::types::id::{ClusterId, EntryId, Incarnation, Term};
+    use crate::types::id::{ClusterId, EntryId, Incarnation, PartitionId, Term};
     use crate::types::keyspace::Mode;
     use alloc::collections::BTreeMap;
     use alloc::collections::BTreeSet;

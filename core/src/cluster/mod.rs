@@ -468,6 +468,12 @@ impl ClusterState {
         self.member_row(node).is_some_and(|row| row.stage == MemberStage::Lost)
     }
 
+    /// Returns whether `nodes`, which must be distinct members, are a majority of the members that are not lost.
+    pub(crate) fn is_member_majority(&self, nodes: impl Iterator<Item = NodeId>) -> bool {
+        let lost = self.member_rows().filter(|row| row.stage == MemberStage::Lost).count();
+        2 * nodes.filter(|node| !self.is_lost(*node)).count() > self.members_len() - lost
+    }
+
     /// Returns whether a leaving member is no longer a replica or a voter. A departed voter would still count in every
     /// Raft majority.
     pub fn has_handed_over(&self, node: NodeId) -> bool {

@@ -64,7 +64,11 @@ pub fn advice(survey: &Survey) -> Vec<Advice> {
     }
     steps.extend(survey.newcomers.iter().map(|newcomer| {
         let members = survey.members.iter().map(|member| (member.name.as_str(), member.address.as_str()));
+        let is_ambiguous = survey.newcomers.iter().filter(|other| other.name == newcomer.name).count() > 1;
         match check_identity(&newcomer.name, &newcomer.address, members) {
+            Ok(()) if is_ambiguous => {
+                Advice::Stop { name: newcomer.name.clone(), reason: Refusal::SeveralApplicants(newcomer.name.clone()) }
+            }
             Ok(()) => Advice::Add(newcomer.clone()),
             Err(reason) => Advice::Stop { name: newcomer.name.clone(), reason },
         }

@@ -74,8 +74,9 @@ impl Obstacle {
         if survivor.is_none() && members().any(|member| member.condition() == Some(Condition::Bootstrapping)) {
             return None;
         }
-        // A restarted voter takes part only after a majority of all members has confirmed its disk.
-        let can_return = 2 * members().filter(|member| member.is_up()).count() > survey.members.len();
+        // A restarted voter takes part only after a majority of the members that are not lost has confirmed its disk.
+        let remaining = || members().filter(|member| !member.is_lost);
+        let can_return = 2 * remaining().filter(|member| member.is_up()).count() > remaining().count();
         if survey.is_majority(|voter| voter.is_up() && (can_return || voter.condition() != Some(Condition::Starting))) {
             return None;
         }

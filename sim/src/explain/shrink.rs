@@ -92,7 +92,7 @@ impl Shrinker<'_> {
         }
         let mut plan = self.best.clone();
         change(&mut plan);
-        if plan == self.best {
+        if plan == self.best || !keeps_operator(&self.best, &plan) {
             return false;
         }
         self.runs += 1;
@@ -265,6 +265,14 @@ impl Shrinker<'_> {
             }
         }
     }
+}
+
+/// Returns whether a smaller plan still has an operator, if it had one, and the nodes that its steps name. Otherwise it
+/// would fail for another reason.
+fn keeps_operator(before: &Plan, after: &Plan) -> bool {
+    let steps = after.operator_steps();
+    let mut nodes = steps.iter().flat_map(|step| step.action.nodes());
+    nodes.all(|node| node.0 <= after.shape.cluster.machines()) && steps.is_empty() == before.operator_steps().is_empty()
 }
 
 /// Returns a short key in the same keyspace, if the key of operation `at` is long.

@@ -18,7 +18,7 @@
 //! data that it has lost. Every other reachable member that replies promptly must confirm too. An old copy of a disk
 //! has forgotten both the writes it acknowledged and the dots it assigned, and one member that ran in the meantime is
 //! enough to reject it before it serves. A node that is rejected, or has no identity, is fenced (`Blank`): it answers
-//! no replica requests and reports the reason.
+//! no replica requests and reports the reason. Members that were declared lost are left out of the majority.
 //!
 //! Limit: advertised durable positions are kept only in memory, so an old copy of a disk is detected only if some
 //! member has been running since the disk's owner last sent a message. A copy taken during the same boot and restored
@@ -298,7 +298,7 @@ impl Identity {
 
     /// Lets a restarted node start serving once enough peers have confirmed that it has lost no data.
     fn complete_return(&mut self, cx: &mut Context<'_>) {
-        let is_majority = 2 * (self.accepted_by.len() + 1) > cx.shared.cluster.members_len();
+        let is_majority = cx.shared.cluster.is_member_majority(self.accepted_by.iter().copied().chain([cx.shared.me]));
         let have_all_replied =
             self.peers(cx).all(|peer| self.accepted_by.contains(&peer) || !cx.shared.reachability.is_reachable(peer));
         let is_write_pending = self.pending.values().any(|purpose| matches!(purpose, PendingWrite::Return));
@@ -481,8 +481,12 @@ impl Identity {
     /// join.
     fn fence_reason(&self, cx: &Context<'_>) -> Option<FenceReason> {
         let (me, incarnation, cluster) = (cx.shared.me, cx.shared.sender.incarnation, &cx.shared.cluster);
-        let is_same_incarnation =
-            || cluster.admitted_incarnation(me).is_none_or(|admission| admission.incarnation == incarnation);
+        // No change records a bootstrap member's first incarnation, but a joining node is never that one.
+        let is_same_incarnation = || {
+            cluster
+                .admitted_incarnation(me)
+                .map_or(!self.is_joining(), |admission| admission.incarnation == incarnation)
+        };
         if has_left(cluster, me) && (self.stage == IdentityStage::Member || is_same_incarnation()) {
             return Some(FenceReason::Removed);
         }

@@ -349,7 +349,7 @@ impl Raft {
         }
         // After forced recovery, another restarted survivor is reachable but cannot vote until a majority of the members is
         // back. As the second voter it would block the admissions that bring them back.
-        let has_majority = 2 * (cx.shared.accepted_peers.len() + 1) > cx.shared.cluster.members_len();
+        let has_majority = cx.shared.cluster.is_member_majority(cx.shared.accepted_peers.keys().copied().chain([me]));
         let may_grow = has_majority || cx.shared.cluster.voters().len() > 1;
         let voters_max = if may_grow { usize::from(cx.shared.config.voters_max) } else { 1 };
         let epoch = cx.shared.cluster.epoch();

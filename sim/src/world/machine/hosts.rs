@@ -331,7 +331,9 @@ impl Hosts {
 
     /// Returns whether any node holds hints for a replica that could accept them, or may still have to store some.
     fn has_pending_hints(&self) -> bool {
-        if self.all.iter().filter_map(Host::running).any(|running| running.node.has_background_writes()) {
+        // A node that is fenced at its start never opens its chains.
+        let mut nodes = self.all.iter().filter_map(Host::running).map(|running| &running.node);
+        if nodes.any(|node| node.has_background_writes() && !matches!(node.standing(), IdentityStatus::Blank(_))) {
             return true;
         }
         let holders = self.all.iter().enumerate().filter(|(holder, _)| self.is_intact_member(*holder));

@@ -11,6 +11,11 @@ use quorate_core::types::row::RowValue;
 use quorate_core::types::version::Version;
 
 impl Hosts {
+    /// Returns whether a node has lost its disk and does not serve, although a configuration may still list it.
+    fn awaits_readmission(&self, node: usize) -> bool {
+        self.all[node].is_disk_damaged && !self.is_member(node)
+    }
+
     /// Checks the members' disks when the tail `node` reports all updates through position `up_to` as committed.
     pub(in crate::world) fn check_chain_commit(&self, cx: &mut Context, node: usize, chain: ChainId, up_to: u64) {
         // A report from a stale epoch is ignored by every node. Members may have been removed and readmitted since.
@@ -23,7 +28,9 @@ impl Hosts {
         let members = cluster.replicas(chain.group, chain.partition).chain();
         for member in members.all().map(|member| member.0 as usize - 1) {
             // Skip members that are down: their latest writes may be only in their WAL.
-            let Some(running) = self.all[member].running() else { continue };
+            let Some(running) = self.all[member].running().filter(|_| !self.awaits_readmission(member)) else {
+                continue;
+            };
             if update_at(running.store.tree(), chain, up_to) != tail_update
                 && !is_covered_by_transfer(running.store.tree(), chain, up_to)
             {
@@ -35,7 +42,7 @@ impl Hosts {
     /// Checks that `node`, having applied a new configuration, holds the acknowledged writes of every chain key that it
     /// serves.
     pub(in crate::world) fn check_chains_served(&self, cx: &mut Context, node: usize, cluster: &ClusterState) {
-        if !cluster.has_chains() {
+        if !cluster.has_chains() || self.awaits_readmission(node) {
             return;
         }
         let tree = self.all[node].tree();
