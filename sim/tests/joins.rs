@@ -1,9 +1,10 @@
-//! Tests nodes outside the bootstrap configuration: they start during a run, and do not serve until they are admitted.
+//! Tests nodes outside the bootstrap configuration, which do not serve until they are admitted, and operator commands.
 
 use quorate_core::types::id::NodeId;
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, Session, TimeTravel, VerdictWord, generate, run};
 use quorate_traces::{ClockPlan, Plan, Scheduler};
+use std::collections::BTreeSet;
 
 /// Generates a plan in which two nodes start later.
 fn with_joins(scenario: Scenario, seed: u64) -> Plan {
@@ -37,5 +38,35 @@ fn run_with_unadmitted_nodes_satisfies_all_properties() {
     for seed in 0..40 {
         let report = run(&with_joins(Scenario::Default, seed));
         assert_eq!(report.verdict, VerdictWord::Ok, "seed {seed}: {:?}", report.violations);
+    }
+}
+
+#[test]
+fn operator_completes_every_kind_of_command() {
+    let mut reached = BTreeSet::new();
+    for seed in 0..150 {
+        let report = run(&generate::generate_with_operator(seed, &GenerateOptions::default()));
+        assert_eq!(report.verdict, VerdictWord::Ok, "seed {seed}: {:?}", report.violations);
+        reached.extend(report.audit.coverage_points().into_keys().map(str::to_owned));
+    }
+    let of_members = ["add", "replace", "remove", "remove --lost", "recover", "upgrade"];
+    for command in
+        of_members.into_iter().chain(["keyspace add", "keyspace levels", "keyspace replicas", "weight", "rebalance"])
+    {
+        assert!(reached.contains(&format!("operator: {command} succeeds")), "{command}");
+    }
+}
+
+#[test]
+fn snapshot_resumes_the_commands_in_progress() {
+    for seed in 0..8 {
+        let plan = generate::generate_with_operator(seed, &GenerateOptions::default());
+        let (whole, mut session) = (run(&plan), Session::new(&plan).expect("the plan is valid"));
+        for quarter in 1..4 {
+            session.run_to_event(whole.events * quarter / 4);
+            session = Session::load(&session.save("build"), "build").expect("the snapshot loads");
+        }
+        while session.step() {}
+        assert_eq!(session.report().digest, whole.digest, "seed {seed}");
     }
 }

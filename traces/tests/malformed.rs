@@ -36,6 +36,19 @@ fn valid_trace_round_trips() {
 }
 
 #[test]
+fn operator_steps_round_trip_and_are_validated() {
+    let steps =
+        [r#"{"at":7,"operator":{"remove-lost":"n3"},"within":9}"#, r#"{"at":8,"operator":{"levels":["a#/",1,3]}}"#];
+    let text = file(&[HEADER, CFG, steps[0], steps[1]]);
+    let trace = PlanTrace::read(&text).expect("the trace is valid");
+    assert_eq!((trace.plan.operator_steps().len(), trace.write().trim_end()), (2, &*text));
+    for invalid in [r#"{"at":7,"operator":{"remove":"n4"}}"#, r#"{"at":7,"operator":"reboot"}"#] {
+        let error = PlanTrace::read(&file(&[HEADER, CFG, invalid])).expect_err("the step is invalid");
+        assert!(error.to_string().starts_with("line 3: "), "{error}");
+    }
+}
+
+#[test]
 fn malformed_trace_error_names_line() {
     let long = format!("{{\"x-note\":\"{}\"}}", "y".repeat(5 << 20));
     for (lines, expected) in [

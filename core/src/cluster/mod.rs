@@ -638,4 +638,6 @@ fn merge_sorted<'a>(
 }
 
 #[cfg(test)]
+mod layout_tests;
+#[cfg(test)]
 mod tests;

@@ -13,10 +13,10 @@ const P: PartitionId = PartitionId(0);
 fn member(id: u32) -> Member {
     Member::new(NodeId(id), "z", format!("r{id}"))
 }
-fn keyspace(prefix: &'static str, n: u8) -> Keyspace {
+pub(super) fn keyspace(prefix: &'static str, n: u8) -> Keyspace {
     Keyspace::new(Bytes::from_static(prefix.as_bytes()), Mode::Register, [n, 1, 1])
 }
-fn bootstrapped(members: u32, keyspaces: Vec<Keyspace>) -> ClusterState {
+pub(super) fn bootstrapped(members: u32, keyspaces: Vec<Keyspace>) -> ClusterState {
     let members = (1..=members).map(member).collect();
     let bootstrap = BootstrapConfig::checked(ClusterId(1), members, 16, 3, keyspaces).unwrap();
     ClusterState::bootstrapped(bootstrap)
@@ -27,14 +27,14 @@ fn five_members() -> ClusterState {
 fn step(step: Step) -> Change {
     Change::Partitions(vec![PartitionChange { group: G, partition: P, step }])
 }
-fn admit(id: u32, incarnation: u64) -> Change {
+pub(super) fn admit(id: u32, incarnation: u64) -> Change {
     Change::Admit { member: member(id), address: String::new(), incarnation: Incarnation(incarnation) }
 }
 fn write_both(replicas: [u32; 3]) -> Change {
     step(Step::WriteBoth { homes: replicas.map(NodeId).into() })
 }
 /// Applies the next change and returns its error, if it is invalid.
-fn apply(state: &mut ClusterState, change: &Change) -> Result<(), ChangeError> {
+pub(super) fn apply(state: &mut ClusterState, change: &Change) -> Result<(), ChangeError> {
     let (rows, error) = state.rows_of(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), change);
     rows.into_iter().for_each(|row| state.learn(row));
     error.map_or(Ok(()), Err)

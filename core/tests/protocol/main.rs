@@ -9,6 +9,7 @@ mod handshakes;
 mod harness;
 mod hints;
 mod leases;
+mod online_changes;
 mod quorum;
 mod raft;
 mod rebuild;

@@ -1,4 +1,4 @@
-//! Forced recovery tests: two of three members have lost their disks, and an operator continues with the third.
+//! Recovery tests: members have lost their disks or are gone, and an operator continues with the others.
 
 use crate::harness::{TestCluster, get, key, put, value};
 use proptest::prelude::*;
@@ -7,7 +7,7 @@ use quorate_core::io::message::{Body, ConfigLogMessage};
 use quorate_core::types::config::Member;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::time::Duration;
-use quorate_core::{IdentityStatus, Node};
+use quorate_core::{IdentityStatus, Input, Node};
 
 const SECOND: Duration = Duration::from_secs(1);
 const KEYS: [&str; 3] = ["plain", "reg/x", "cas/x"];
@@ -48,9 +48,13 @@ fn forced_recovery(cluster: &TestCluster) -> Change {
 }
 
 fn admit(cluster: &mut TestCluster, id: u32) {
+    admit_through(cluster, 1, id);
+}
+
+fn admit_through(cluster: &mut TestCluster, on: u32, id: u32) {
     let incarnation = node(cluster, id).sender().unwrap().incarnation;
     let member = Member::new(NodeId(id), "z", format!("r{id}"));
-    cluster.propose(1, &Change::Admit { member, address: String::new(), incarnation });
+    cluster.propose(on, &Change::Admit { member, address: String::new(), incarnation });
 }
 
 /// Performs one round of the operator's steps after n1 has become the sole voter. Returns whether recovery is complete.
@@ -173,6 +177,55 @@ fn second_restarted_survivor_returns_once_the_lost_members_are_admitted() {
     cluster.run_for(Duration::from_secs(10));
     assert_eq!([1, 2, 3, 4, 5].map(|id| node(&cluster, id).standing()), [IdentityStatus::Member; 5]);
     assert_eq!(state(&cluster).voters().len(), 5);
+}
+
+#[test]
+fn second_restarted_survivor_returns_once_the_others_are_declared_lost() {
+    let mut cluster = TestCluster::with_raft(5);
+    cluster.run_for(SECOND);
+    (1..=5).for_each(|id| cluster.crash(id));
+    (1..=2).for_each(|id| cluster.restart(id));
+    cluster.run_for(Duration::from_secs(5));
+    cluster.propose(1, &forced_recovery(&cluster));
+    for (lost, expected) in [(5, IdentityStatus::Returning), (4, IdentityStatus::Member)] {
+        cluster.run_for(SECOND);
+        cluster.propose(1, &Change::Leave { node: NodeId(lost), is_lost: true });
+        cluster.run_for(Duration::from_secs(10));
+        assert_eq!(node(&cluster, 2).standing(), expected, "after n{lost}");
+    }
+}
+
+#[test]
+fn removed_bootstrap_member_is_admitted_again() {
+    let mut cluster = TestCluster::with_raft(4);
+    for seed in [780, 781] {
+        cluster.run_for(SECOND);
+        cluster.propose(1, &Change::Leave { node: NodeId(4), is_lost: false });
+        cluster.run_for(Duration::from_secs(20));
+        assert!(!state(&cluster).is_member(NodeId(4)));
+        cluster.crash(4);
+        cluster.restart_wiped(4, seed);
+        admit(&mut cluster, 4);
+        cluster.run_for(Duration::from_secs(10));
+        assert_eq!(node(&cluster, 4).standing(), IdentityStatus::Member);
+    }
+}
+
+#[test]
+fn node_joins_after_all_bootstrap_members_have_left() {
+    let mut cluster = cluster_with_data();
+    for id in 4..=8 {
+        cluster.add(id, 780 + u64::from(id));
+        (id - 3..id).for_each(|peer| cluster.handle(id, Input::PeerBack { peer: NodeId(peer) }));
+        admit_through(&mut cluster, id - 1, id);
+        cluster.run_for(Duration::from_secs(5));
+        assert_eq!(node(&cluster, id).standing(), IdentityStatus::Member, "n{id}");
+        cluster.propose(id, &Change::Leave { node: NodeId(id - 3), is_lost: false });
+        cluster.run_for(Duration::from_secs(20));
+        assert_eq!(node(&cluster, id).cluster().unwrap().members_len(), 3);
+        cluster.crash(id - 3);
+    }
+    assert_eq!(value(&cluster.get(8, "reg/x")), "v");
 }
 
 /// Destroys all nodes but the first three, and removes them as lost. Returns the keys, each with whether it had a

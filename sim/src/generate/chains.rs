@@ -6,7 +6,9 @@
 //! if the clocks are accurate enough for leases.
 
 use super::{GenerateOptions, Scenario, sort_and_renumber_ops};
+use crate::node_settings;
 use crate::rng::Stream;
+use quorate_core::types::config::Config;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
@@ -87,10 +89,24 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         *within += 110 * plan.shape.patience.election;
     }
     if plan.shape.patience.lease > 0 && options.scenario != Scenario::SlowClock && rng.one_in(2) {
-        plan.shape.patience.lease = Timeouts::LEASE_PER_NODE;
+        vary_leases(options, plan, rng);
     }
     if !options.leases {
         plan.shape.patience.lease = 0;
+    }
+}
+
+/// Gives each node its own lease settings. A node with a longer lease than all others is partitioned and sent reads.
+fn vary_leases(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
+    plan.shape.patience.lease = Timeouts::LEASE_PER_NODE;
+    let nodes = 0..plan.shape.cluster.nodes;
+    let lease = |node: u32| node_settings::generate(&plan.shape, &Config::default(), node as usize, 0).lease;
+    let longest = nodes.clone().find(|&node| nodes.clone().all(|other| other == node || lease(other) < lease(node)));
+    let has_disk_damage = plan.faults.iter().any(|record| is_permanent_damage(record.fault.kind()));
+    if let Some(node) = longest.filter(|_| options.allows(FaultKind::Partition) && !has_disk_damage) {
+        // A restart would change the settings.
+        plan.faults.clear();
+        isolate_reader(plan, rng, node, true);
     }
 }
 
@@ -185,6 +201,11 @@ fn read_during_partition(plan: &mut Plan, rng: &mut Stream, from_all: bool) {
     plan.shape.patience.lease = election * 5 / 6;
     let slow = plan.shape.clocks.iter().position(|clock| clock.drift_ppm < 0).filter(|_| from_all);
     let isolated = slow.map_or_else(|| rng.below(u64::from(nodes)) as u32, |slow| slow as u32);
+    isolate_reader(plan, rng, isolated, from_all);
+}
+
+fn isolate_reader(plan: &mut Plan, rng: &mut Stream, isolated: u32, from_all: bool) {
+    let (nodes, election) = (plan.shape.cluster.nodes, plan.shape.patience.election);
     let others: Vec<NodeId> = (0..nodes).filter(|node| *node != isolated).map(|node| NodeId(node + 1)).collect();
     let (isolated, mut at) = (NodeId(isolated + 1), plan.ops.iter().map(|op| op.at).min().unwrap_or(0) + 10 * election);
     for (number, op) in plan.ops.iter_mut().filter(|op| is_chained(op)).enumerate() {

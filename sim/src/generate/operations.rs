@@ -2,11 +2,12 @@
 //!
 //! Commands come at random times, so they overlap, meet members that are down, and are often refused. Some are given
 //! twice or interrupted. A run either loses disks or may keep fewer than three replicas, never both, unless it is a
-//! disaster that needs `cluster recover`.
+//! disaster that needs `cluster recover`. Three runs in eight aim at one online change instead.
 
 use super::topology::{self, GeneratedShape};
 use super::{GenerateOptions, sort_and_renumber_ops};
 use crate::rng::Stream;
+use quorate_core::io::message::{HintKind, Kind};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
@@ -59,15 +60,10 @@ pub(super) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
         .filter(|op| matches!(op.level, Level::Two | Level::Homes(_)))
         .for_each(|op| op.level = Level::Quorum);
     let mut script = Script { plan, rng, election, steps: Vec::new() };
-    script.choose_builds();
-    script.change_members();
-    match script.rng.below(12) {
-        0..=2 => script.resize(1),
-        3..=5 => script.add_keyspace(),
-        6 => script.set_levels(),
-        7 => script.rebalance(),
-        8..=10 => script.lose_member(),
-        _ => script.lose_majority(),
+    match script.rng.below(8) {
+        0 | 1 => script.resize_and_return(),
+        2 => script.add_keyspace(true),
+        _ => script.mix_commands(),
     }
     let mut steps = script.steps;
     steps.sort_by_key(|step| step.at);
@@ -119,6 +115,24 @@ impl Script<'_> {
         let fault =
             Fault::Crash { n, point: CrashPoint::Now, disk: DiskFate::AnySubset, down: self.soon_after(self.election) };
         self.plan.faults.push(FaultRecord { at, fault });
+    }
+
+    fn mix_commands(&mut self) {
+        self.choose_builds();
+        self.change_members();
+        match self.rng.below(10) {
+            0 | 1 => self.resize(1),
+            2 | 3 => self.add_keyspace(false),
+            4 => self.set_levels(),
+            5 => self.rebalance(),
+            6..=8 => self.lose_member(),
+            _ => self.lose_majority(),
+        }
+    }
+
+    /// Drops the faults that begin before `at`, so that a command at that time is not refused.
+    fn keep_calm_until(&mut self, at: u64) {
+        self.plan.faults.retain(|record| record.at >= at);
     }
 
     /// In some runs, one node or all start with the old build. They are upgraded one by one, some with a rollback.
@@ -180,8 +194,34 @@ impl Script<'_> {
             }
             let (at, prefix) = (self.time(), self.keyspace().prefix);
             self.command(at, Action::Replicas(prefix, n, regions));
+
             self.maybe_stop_moves(at);
         }
+    }
+
+    /// Changes a replica count and restores it, with all operations around the moves. Each time, one replica misses the
+    /// last writes and streaming stalls, so that the replicas differ and the moves last.
+    fn resize_and_return(&mut self) {
+        let (KeyspacePlan { prefix, n, .. }, election) = (self.keyspace(), self.election);
+        let has_room = u32::from(n) < self.plan.shape.cluster.nodes;
+        let other = if has_room { n + 1 } else { n.saturating_sub(self.rng.pick(&[1, 2, 2])).max(1) };
+        let starts = [8 * election, 32 * election];
+        self.keep_calm_until(starts[0]);
+        for (at, count) in starts.into_iter().zip([other, n]) {
+            let crash = Fault::Crash {
+                n: self.founder(),
+                point: CrashPoint::Now,
+                disk: DiskFate::AnySubset,
+                down: 3 * election,
+            };
+            let stall =
+                Fault::Filter { kind: Kind::Hint(HintKind::Bring).name().to_owned(), until: at + 10 * election };
+            self.plan.faults.extend([crash, stall].map(|fault| FaultRecord { at, fault }));
+            self.act(at + 3 * election, Action::Replicas(prefix.clone(), count, Vec::new()));
+        }
+        self.plan.ops.iter_mut().for_each(|op| op.at = self.rng.pick(&starts) + self.rng.below(12 * election));
+        sort_and_renumber_ops(self.plan);
+        self.plan.shape.phases.heal_at = self.plan.shape.phases.heal_at.max(starts[1] + 12 * election);
     }
 
     fn rebalance(&mut self) {
@@ -213,13 +253,23 @@ impl Script<'_> {
     }
 
     /// Adds a keyspace inside another. Clients start to use its keys at about that time, unless it has another mode.
-    fn add_keyspace(&mut self) {
+    /// With `is_slow`, one member's disk prolongs each round of confirmations.
+    fn add_keyspace(&mut self, is_slow: bool) {
         let (at, enclosing) = (self.time() / 2 + 2 * self.election, self.keyspace());
         let mut added = KeyspacePlan { prefix: format!("{}new/", enclosing.prefix), ..enclosing.clone() };
+        let slowness = if is_slow { self.election } else { 0 };
+        if is_slow {
+            self.keep_calm_until(at + self.election);
+            let fault = Fault::SlowDisk { n: self.founder(), by: slowness, until: at + 12 * slowness };
+            self.plan.faults.push(FaultRecord { at, fault });
+        }
         if self.rng.one_in(5) {
             (added.mode, added.sloppy) = (self.rng.pick(Mode::ALL), false);
         } else {
-            let (from, keyspaces) = (at + self.rng.below(3 * self.election), &self.plan.shape.cluster.keyspaces);
+            let (from, keyspaces) = (
+                at + 3 * slowness + self.rng.below(3 * (self.election + slowness)),
+                &self.plan.shape.cluster.keyspaces,
+            );
             for op in &mut self.plan.ops {
                 let matching = keyspaces.iter().filter(|keyspace| op.key.0.starts_with(keyspace.prefix.as_bytes()));
                 if matching.max_by_key(|keyspace| keyspace.prefix.len()) == Some(&enclosing) && self.rng.one_in(2) {
