@@ -85,7 +85,7 @@ impl Amendments {
             }
         }
         state.check_amendment(&amendment, planned_at).map_err(Refusal::Amendment)?;
-        // Higher levels could cost keys their quorum, and a reserved prefix would reject writes until the member is back.
+        // Higher levels could cost keys their quorum, and a reserved prefix would wait until the member is back.
         let is_missing = |member: &&MemberReport| match member.is_lost {
             true => member.partitions > 0,
             false => !member.is_serving() || !member.is_up(),

@@ -107,7 +107,8 @@ impl ChangeArgs {
             let moves = plan.preview(state, planned_at).map_err(|error| refused(&Refusal::Amendment(error)))?;
             // The first poll has no side effects, and refuses a dry run for the same reasons as the real one.
             let command = plan.command(planned_at);
-            if let Outcome::Refused(refusal) = Procedure::new(command.clone(), Timeouts::default()).poll(Instant::ZERO, &report.survey) {
+            let mut rehearsal = Procedure::new(command.clone(), Timeouts::default());
+            if let Outcome::Refused(refusal) = rehearsal.poll(Instant::ZERO, &report.survey) {
                 return Err(refused(&refusal));
             }
             plan.warnings.iter().for_each(|warning| console.print_diagnostic("warning", printable(warning)));
@@ -116,8 +117,9 @@ impl ChangeArgs {
                 console.note("this change was made before; nothing new is proposed");
             }
             let mut document = json!({
-                "schema": "quorate.change/1", "change": plan.summary, "dry_run": self.dry_run, "planned_at": planned_at.0,
-                "already_in_effect": was_in_effect, "warnings": plan.warnings, "moves": moves.to_json(&report.survey),
+                "schema": "quorate.change/1", "change": plan.summary, "dry_run": self.dry_run,
+                "planned_at": planned_at.0, "already_in_effect": was_in_effect, "warnings": plan.warnings,
+                "moves": moves.to_json(&report.survey),
             });
             let (text, exit) = if self.dry_run {
                 (moves.to_text(&plan, &report.survey, planned_at), Exit::Ok)

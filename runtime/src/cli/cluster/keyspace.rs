@@ -31,7 +31,8 @@ enum Action {
 /// Add a keyspace for a prefix under which no key exists
 ///
 /// Every member must be up. Requests under the prefix may fail until all members have confirmed that they hold no
-/// such key or tombstone; if one does, the command is refused. A keyspace cannot be removed, and its mode never changes.
+/// such key or tombstone; if one does, the command is refused. A keyspace cannot be removed, and its mode never
+/// changes.
 ///
 /// Without --n and --regions, it gets the replicas of the keyspace that now contains the prefix. R and W default to a
 /// majority.
@@ -237,8 +238,8 @@ fn overlap_warning(keyspace: &Keyspace) -> Option<String> {
     let Keyspace { prefix, n, r, w, level, .. } = keyspace;
     (keyspace.rules().levels == keyspace::Levels::PerRequest && level.is_none() && r + w <= *n).then(|| {
         format!(
-            "{} will have r + w <= n ({r} + {w} <= {n}), so a read may miss an acknowledged write; see: quorate cluster \
-             keyspace levels",
+            "{} will have r + w <= n ({r} + {w} <= {n}), so a read may miss an acknowledged write; see: quorate \
+             cluster keyspace levels",
             quoted(prefix)
         )
     })
