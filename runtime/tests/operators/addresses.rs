@@ -83,7 +83,9 @@ fn initial_member_moves_twice_and_back_while_another_is_down() {
     start_moved(&mut machines, 2, &third, &first);
     wait_until_known(&machines, &[0, 1, 2], "n3", &first);
     assert!(machines.http_get(0, "/v1/epochs").contains(&format!("n3 changed its address (peer {}", first[0])));
-    machines.wait_for_status("the note is gone", |_, output| output.starts_with("OK") && !output.contains("\nn3  the"));
+    machines.wait_for_status("the note is gone", |_, output| {
+        output.starts_with("OK") && !output.contains("\nn3  this node")
+    });
     assert_data_was_kept(&machines, 2);
 }
 

@@ -132,7 +132,5 @@ fn member_with_a_new_address_asks_for_the_upgrade() {
     let _seeds = ["n1", "n2", "n3"].map(|name| fixture.start(name));
     let mut node =
         fixture.spawn("n4", fixture.command("serve --config n4.toml --set listen.advertise_client=127.0.0.1:9"));
-    node.wait_for_log(
-        "configured with 127.0.0.1:9. A member can announce a new address only after quorate cluster upgrade",
-    );
+    node.wait_for_log("to 127.0.0.1:9. A member can announce a new address only after quorate cluster upgrade");
 }

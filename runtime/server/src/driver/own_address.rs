@@ -49,7 +49,7 @@ impl Driver {
         }
         let difference = difference?;
         if state.version() == ClusterVersion::INITIAL {
-            let in_files = if stored.is_none() { " (or write the new one into every member's file)" } else { "" };
+            let in_files = if stored.is_none() { ", unless every member's file has the new one," } else { "" };
             return Some(format!(
                 "{difference}. A member can announce a new address only after quorate cluster upgrade: restore the old \
                  address{in_files} and run that first"
@@ -92,9 +92,5 @@ fn describe_difference(known: &MemberView, wanted: &MemberView) -> Option<String
     let (kind, (known, wanted)) = ["peer", "client", "admin"].into_iter().zip(pairs).find(|(_, (a, b))| a != b)?;
     let shown =
         |address: String| if address.is_empty() { "(none)".to_owned() } else { address.escape_debug().to_string() };
-    Some(format!(
-        "the cluster knows this node at the {kind} address {}, but it is configured with {}",
-        shown(known),
-        shown(wanted)
-    ))
+    Some(format!("this node's {kind} address has changed from {} to {}", shown(known), shown(wanted)))
 }

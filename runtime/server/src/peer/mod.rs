@@ -5,19 +5,19 @@
 //! changed its address may dial a lower id. Each side first sends a [`quorate_core::io::wire::Hello`]. A peer that
 //! fails this handshake is logged by name, counted and disconnected.
 //!
-//! | file         | contents                                                               |
-//! |--------------|------------------------------------------------------------------------|
-//! | `outbox`     | the bounded send queue of one peer; urgent frames go before large ones |
-//! | `link`       | per-peer state: socket, outbox, and which connection is current        |
-//! | `socket`     | name resolution, connecting, and socket options                        |
-//! | `handshake`  | the hellos, and the proof of the cluster secret                        |
-//! | `announcement` | the versions and the changed address in a hello                      |
-//! | `trust`      | whether a peer's certificate and proof allow it to connect             |
-//! | `dial`       | outgoing connections: backoff with jitter, and renewal                 |
-//! | `accept`     | incoming connections: listener, and the limit on unknown peers         |
-//! | `discovery`  | the member list, for a joining node that knows only a seed address     |
-//! | `liveness`   | peer liveness: heartbeats, silence detection, round-trip time          |
-//! | `counters`   | traffic statistics                                                     |
+//! | file           | contents                                                               |
+//! |----------------|------------------------------------------------------------------------|
+//! | `outbox`       | the bounded send queue of one peer; urgent frames go before large ones |
+//! | `link`         | per-peer state: socket, outbox, and which connection is current        |
+//! | `socket`       | name resolution, connecting, and socket options                        |
+//! | `handshake`    | the hellos, and the proof of the cluster secret                        |
+//! | `announcement` | the versions and the changed address in a hello                        |
+//! | `trust`        | whether a peer's certificate and proof allow it to connect             |
+//! | `dial`         | outgoing connections: backoff with jitter, and renewal                 |
+//! | `accept`       | incoming connections: listener, and the limit on unknown peers         |
+//! | `discovery`    | the member list, for a joining node that knows only a seed address     |
+//! | `liveness`     | peer liveness: heartbeats, silence detection, round-trip time          |
+//! | `counters`     | traffic statistics                                                     |
 //!
 //! Both sides send a heartbeat every second, so that an idle connection can be told apart from a dead one. A peer is
 //! *silent* once nothing has arrived from it for [`SILENT_AFTER`] heartbeats. The kernel closes half-open connections
