@@ -339,6 +339,14 @@ impl Node {
         }
     }
 
+    /// Returns the voters of a change that this node has logged but not applied, or none. Elections already use them.
+    pub fn pending_voters(&self) -> Vec<NodeId> {
+        match &self.role {
+            Role::Initialized(node) => node.protocols.config_log.pending_voters(&node.shared),
+            Role::Fenced { .. } => Vec::new(),
+        }
+    }
+
     /// Returns whether this node is the Raft leader and another voter could take over. See [`Input::HandOver`].
     pub fn can_transfer_leadership(&self) -> bool {
         match &self.role {

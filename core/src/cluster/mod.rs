@@ -275,6 +275,8 @@ impl ClusterRows {
                 if self.last_applied.epoch < applied.epoch {
                     self.last_applied = applied;
                 }
+                // The log has not confirmed these, so they come from entries that a forced recovery gave up.
+                self.learned.retain(|_, config| config.epoch > applied.epoch);
             }
             ClusterRow::Voters(voters) => {
                 if self.voters.as_ref().is_none_or(|known| known.epoch < voters.epoch) {
@@ -300,7 +302,7 @@ impl ClusterRows {
             ClusterRow::Learned(config) => {
                 let key = (config.group, config.partition);
                 let known = self.learned.get(&key).or_else(|| self.partitions.get(&key));
-                if known.is_none_or(|known| known.epoch < config.epoch) {
+                if config.epoch > self.last_applied.epoch && known.is_none_or(|known| known.epoch < config.epoch) {
                     self.learned.insert(key, config);
                 }
             }
@@ -379,6 +381,11 @@ impl ClusterState {
     /// Returns the id of the last applied change.
     pub fn last_applied(&self) -> EntryId {
         EntryId { epoch: self.epoch(), ..self.rows.last_applied }
+    }
+
+    /// Returns the partition configurations from peers that are ahead of the applied changes.
+    pub(crate) fn learned(&self) -> impl Iterator<Item = &PartitionConfig> {
+        self.rows.learned.values()
     }
 
     /// Returns a copy without the rows learned from peers. It is equal on all nodes at the same epoch.

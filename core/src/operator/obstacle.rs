@@ -81,7 +81,8 @@ impl Obstacle {
             return None;
         }
         let are_voters_up = survey.is_majority(MemberReport::is_up);
-        let missing = members().filter(|member| !member.is_up() && (member.is_voter || are_voters_up));
+        let votes = |it: &MemberReport| it.is_voter || survey.pending_voter_sets().any(|set| set.contains(&it.id));
+        let missing = members().filter(|member| !member.is_up() && (votes(member) || are_voters_up));
         let unavailable: Vec<String> = missing.map(|member| member.name.clone()).collect();
         (!unavailable.is_empty()).then_some(Self::NoMajority { unavailable, survivor })
     }

@@ -78,6 +78,8 @@ pub struct NodeReport {
     pub epoch: Epoch,
     /// The name of the Raft leader, if it knows one.
     pub leader: Option<String>,
+    /// See [`crate::Node::pending_voters`].
+    pub pending_voters: Vec<NodeId>,
     /// The number of its replicas that are not in sync.
     pub rebuilding: u64,
     /// The time since its start.
@@ -210,7 +212,20 @@ impl Survey {
         let voters = || self.members.iter().filter(|member| member.is_voter);
         // A replaced incarnation may still be a voter, which only the metadata shows.
         let all = self.state.as_ref().map_or_else(|| voters().count(), |state| state.voters().len());
-        2 * voters().filter(|voter| counts(voter)).count() > all
+        let can_elect = |pending: &Vec<NodeId>| {
+            let was_voter = |id| self.state.iter().flat_map(ClusterState::voters).any(|voter| voter.node == id);
+            let votes =
+                |it: &&MemberReport| pending.contains(&it.id) && (it.is_voter || !was_voter(it.id)) && counts(it);
+            2 * self.members.iter().filter(votes).count() > pending.len()
+        };
+        2 * voters().filter(|voter| counts(voter)).count() > all && self.pending_voter_sets().all(can_elect)
+    }
+
+    /// Returns the uncommitted voter sets that the next election depends on, if there is no leader.
+    pub(super) fn pending_voter_sets(&self) -> impl Iterator<Item = &Vec<NodeId>> {
+        let has_leader = self.members.iter().any(MemberReport::is_leader);
+        let voters = self.members.iter().filter(move |member| !has_leader && member.is_voter && member.has_data());
+        voters.flat_map(|voter| &voter.node).map(|node| &node.pending_voters).filter(|set| !set.is_empty())
     }
 
     /// Returns the member through which to recover: one that stays and has the newest metadata.
@@ -306,7 +321,16 @@ impl NodeReport {
     /// Creates the report of a node that knows no leader and supports only the initial cluster version.
     pub fn new(condition: Condition, epoch: Epoch) -> Self {
         let (supported_version, disk_version) = (ClusterVersion::INITIAL, ClusterVersion::INITIAL);
-        Self { condition, epoch, leader: None, rebuilding: 0, uptime: Duration::ZERO, supported_version, disk_version }
+        Self {
+            condition,
+            epoch,
+            leader: None,
+            pending_voters: Vec::new(),
+            rebuilding: 0,
+            uptime: Duration::ZERO,
+            supported_version,
+            disk_version,
+        }
     }
 }
 

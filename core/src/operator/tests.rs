@@ -166,6 +166,22 @@ fn recovery_forces_nothing_that_can_finish_by_itself() {
 }
 
 #[test]
+fn uncommitted_voter_change_can_cost_the_majority() {
+    for (pending, is_lost) in [(&[][..], false), (&[1, 2, 3, 4], true), (&[1, 3], true), (&[1, 2], false)] {
+        let mut survey = survey(&cluster(4), &[3, 4]);
+        node(&mut survey, 1).pending_voters = pending.iter().copied().map(NodeId).collect();
+        let command = Command::Recover("n1".into());
+        assert_eq!(
+            advice(&survey).iter().any(|step| step.command().as_ref() == Some(&command)),
+            is_lost,
+            "{pending:?}"
+        );
+        let mut run = Run::new(command);
+        assert_eq!((0..2).any(|_| run.instructions(&survey) == [Instruction::VoteAlone]), is_lost, "{pending:?}");
+    }
+}
+
+#[test]
 fn recovery_needs_the_survivor_with_the_newest_metadata() {
     let mut survey = survey(&cluster(5), &[3, 4, 5]);
     node(&mut survey, 1).epoch = Epoch(1);

@@ -211,6 +211,13 @@ impl Configuration {
             return Reconfigured::default();
         }
         let mut changed = Reconfigured::default();
+        let up_to = if let Entry::Committed { id, .. } | Entry::Snapshot { up_to: id, .. } = &entry {
+            id.epoch
+        } else {
+            Epoch(0)
+        };
+        let learned: Vec<PartitionConfig> =
+            cx.shared.cluster.learned().filter(|config| config.epoch <= up_to).cloned().collect();
         for row in rows {
             match &row {
                 ClusterRow::Partition(config) | ClusterRow::Learned(config) => {
@@ -229,6 +236,10 @@ impl Configuration {
             }
             cx.shared.cluster.learn(row);
         }
+        // After a forced recovery, the log may contradict a learned configuration without giving it a newer epoch.
+        let is_replaced =
+            |config: &&PartitionConfig| cx.shared.cluster.partition_config(config.group, config.partition) != **config;
+        changed.partitions.extend(learned.iter().filter(is_replaced).map(|config| (config.group, config.partition)));
         self.announce(cx, &entry, &changed);
         self.persist_next(cx);
         changed

@@ -196,6 +196,30 @@ fn second_restarted_survivor_returns_once_the_others_are_declared_lost() {
 }
 
 #[test]
+fn configuration_learned_from_the_lost_majority_is_dropped() {
+    for (name, ahead) in [("cas/x", 1), ("cas/x", 40), ("reg/x", 40)] {
+        let mut cluster = cluster_with_data();
+        let place = state(&cluster).locate(&key(name)).unwrap();
+        let mut config = state(&cluster).partition_config(place.group, place.partition);
+        config.epoch.0 = state(&cluster).epoch().0 + ahead;
+        config.old.iter_mut().for_each(|slot| slot.counted = slot.node != NodeId(1));
+        cluster.send_partition_config(1, 2, config);
+        assert_ne!(*state(&cluster), state(&cluster).without_learned());
+        wipe_the_others(&mut cluster);
+        for _ in 0..2 {
+            cluster.crash(1);
+            cluster.restart(1);
+            cluster.run_for(SECOND);
+
+            cluster.propose(1, &forced_recovery(&cluster));
+            cluster.run_for(SECOND + SECOND);
+            assert_eq!(*state(&cluster), state(&cluster).without_learned(), "{name}");
+        }
+        assert_recovers(cluster);
+    }
+}
+
+#[test]
 fn removed_bootstrap_member_is_admitted_again() {
     let mut cluster = TestCluster::with_raft(4);
     for seed in [780, 781] {

@@ -295,6 +295,9 @@ mod tests {
             writeln!(text, "| {name} | {} | {id} |", property.meaning()).unwrap();
         }
         let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/properties.md");
+        // The sections after the table are not generated.
+        let current = std::fs::read_to_string(&page).expect("the page exists");
+        text.push_str(current.find("\n## ").map_or("", |at| &current[at..]));
         if std::env::var_os("QUORATE_WRITE_DOCS").is_some() {
             std::fs::write(&page, &text).expect("the page is writable");
         }

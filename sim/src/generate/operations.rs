@@ -91,9 +91,11 @@ impl Script<'_> {
         NodeId(self.rng.between(1, self.plan.shape.cluster.nodes.into()) as u32)
     }
 
+    /// Returns the keyspace of a random operation.
     fn keyspace(&mut self) -> KeyspacePlan {
-        let keyspaces = &self.plan.shape.cluster.keyspaces;
-        keyspaces[self.rng.below(keyspaces.len() as u64) as usize].clone()
+        let (keyspaces, ops) = (&self.plan.shape.cluster.keyspaces, &self.plan.ops);
+        let op = ops.get(self.rng.below(ops.len().max(1) as u64) as usize);
+        op.and_then(|op| keyspace_of(keyspaces, &op.key)).unwrap_or(&keyspaces[0]).clone()
     }
 
     fn act(&mut self, at: u64, action: Action) {
@@ -260,19 +262,19 @@ impl Script<'_> {
         let slowness = if is_slow { self.election } else { 0 };
         if is_slow {
             self.keep_calm_until(at + self.election);
-            let fault = Fault::SlowDisk { n: self.founder(), by: slowness, until: at + 12 * slowness };
+            let fault = Fault::SlowDisk { n: self.founder(), by: slowness, until: at + 24 * slowness };
+            self.plan.shape.phases.heal_at = self.plan.shape.phases.heal_at.max(at + 24 * slowness);
             self.plan.faults.push(FaultRecord { at, fault });
         }
-        if self.rng.one_in(5) {
+        if !is_slow && self.rng.one_in(3) {
             (added.mode, added.sloppy) = (self.rng.pick(Mode::ALL), false);
         } else {
             let (from, keyspaces) = (
-                at + 3 * slowness + self.rng.below(3 * (self.election + slowness)),
+                at + 7 * slowness + self.rng.below(3 * self.election + 5 * slowness),
                 &self.plan.shape.cluster.keyspaces,
             );
             for op in &mut self.plan.ops {
-                let matching = keyspaces.iter().filter(|keyspace| op.key.0.starts_with(keyspace.prefix.as_bytes()));
-                if matching.max_by_key(|keyspace| keyspace.prefix.len()) == Some(&enclosing) && self.rng.one_in(2) {
+                if keyspace_of(keyspaces, &op.key) == Some(&enclosing) && self.rng.one_in(2) {
                     op.key = Blob::text(&format!("{}{}", added.prefix, self.rng.pick(&["", "a", "b"])));
                     op.at = from + self.rng.log_uniform(self.election / 20, 10 * self.election);
                 }
@@ -281,6 +283,7 @@ impl Script<'_> {
         }
         let (later, node) = (at + self.rng.below(2 * self.election), self.founder());
         match self.rng.below(8) {
+            _ if is_slow => {}
             0 => self.command(later, Action::CancelKeyspace(added.prefix.clone())),
             1..=3 => self.crash(later, node),
             4 => self.act(later, Action::Destroy(node)),
@@ -328,4 +331,9 @@ impl Script<'_> {
         }
         self.command(later, Action::Replace(nodes[1]));
     }
+}
+
+fn keyspace_of<'a>(keyspaces: &'a [KeyspacePlan], key: &Blob) -> Option<&'a KeyspacePlan> {
+    let matching = keyspaces.iter().filter(|keyspace| key.0.starts_with(keyspace.prefix.as_bytes()));
+    matching.max_by_key(|keyspace| keyspace.prefix.len())
 }

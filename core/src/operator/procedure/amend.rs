@@ -21,7 +21,7 @@ pub(super) struct Amendments {
     begun_at: Option<Epoch>,
     /// Whether the next amendment has been seen to reserve its prefix.
     was_reserved: bool,
-    /// The first surveyed epoch at which all were in effect and no data had to move.
+    /// The surveyed epoch since which all are in effect and no data has to move.
     finished_at: Option<Epoch>,
 }
 
@@ -52,12 +52,14 @@ impl Amendments {
             }
             (self.committed, self.was_reserved) = (self.committed + 1, false);
         }
-        if self.finished_at.is_none() && self.all.iter().any(Amendment::moves_data) && !state.is_balanced() {
+        // A minority cannot know whether the others have changed the setting since.
+        if Obstacle::no_majority(survey).is_some() || self.all.iter().any(Amendment::moves_data) && !state.is_balanced()
+        {
+            self.finished_at = None;
             return poll.wait(Some(0), Obstacle::to_moves(survey));
         }
         let behind = poll.behind(*self.finished_at.get_or_insert(survey.epoch), self.all.iter().any(needs_all_members));
-        // A minority cannot know whether the others have changed the setting since.
-        match Obstacle::no_majority(survey).or_else(|| behind.first().map(|member| Obstacle::waiting_for(member))) {
+        match behind.first().map(|member| Obstacle::waiting_for(member)) {
             None => Ok(Outcome::Done),
             obstacle => poll.wait(Some(behind.len() as u64), obstacle),
         }

@@ -347,6 +347,11 @@ impl Raft {
         if !self.is_voter(cx.shared, me) {
             return self.step_down(cx);
         }
+        // A configuration ahead of the leader's log is from entries that a forced recovery gave up. It stays in effect
+        // until the log has passed its epoch.
+        if cx.shared.cluster.learned().next().is_some() {
+            return self.append(cx, cx.shared.cluster.epoch(), Change::Nothing);
+        }
         // After forced recovery, another restarted survivor is reachable but cannot vote until a majority of the members is
         // back. As the second voter it would block the admissions that bring them back.
         let has_majority = cx.shared.cluster.is_member_majority(cx.shared.accepted_peers.keys().copied().chain([me]));

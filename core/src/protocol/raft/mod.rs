@@ -313,6 +313,11 @@ impl Raft {
         (self.term(), self.known_leader().or(is_leader.then_some(shared.me)))
     }
 
+    pub(crate) fn pending_voters(&self, shared: &NodeState) -> Vec<NodeId> {
+        let voters = self.voters(shared);
+        voters.iter().filter(|_| *voters != *shared.cluster.voters()).map(|voter| voter.node).collect()
+    }
+
     pub(crate) fn last_entry(&self) -> EntryId {
         self.log.last()
     }

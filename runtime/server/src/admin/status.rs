@@ -169,6 +169,7 @@ fn node(status: &Status, health: &Health) -> Value {
         "commit": option_env!("QUORATE_COMMIT"),
         "supported_version": ClusterVersion::LATEST.0,
         "disk_version": metrics.disk_version().0,
+        "pending_voters": metrics.pending_voters(),
         "uptime_us": micros(status.started.elapsed()),
         "troubles": problems,
         // Unlike troubles, these do not affect the verdict.

@@ -116,6 +116,7 @@ impl Driver {
             self.node.in_sync_peers().into_iter().map(|(member, at)| (view.name_of(member), to_std_instant(at)));
         let (term, leader) = self.node.leader();
         metrics.config_term.set(term.0 as i64);
+        metrics.set_pending_voters(self.node.pending_voters().iter().map(|voter| voter.0).collect());
         let last_log_epoch = self.node.last_entry().map_or(0, |entry| entry.epoch.0);
         metrics.commit_lag.set(last_log_epoch.saturating_sub(view.epoch()) as i64);
         metrics.set_copies(ReplicationStatus {

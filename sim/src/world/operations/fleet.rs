@@ -72,6 +72,7 @@ impl Fleet {
     fn report(&self, hosts: &Hosts, at: usize, node: &Node) -> Survey {
         let (me, versions, state) = (node_id_at(at), hosts.all[at].versions, metadata(hosts, node));
         let mut own = NodeReport::new(node.standing().into(), state.epoch());
+        own.pending_voters = node.pending_voters();
         own.leader = node.leader().1.map(|leader| self.name(leader));
         (own.supported_version, own.disk_version) = (versions.build, versions.disk);
         let mut survey = Survey::default();
@@ -250,7 +251,12 @@ fn link(hosts: &Hosts, state: &ClusterState, from: usize, to: NodeId) -> Link {
         return if from == index(to) { Link::Up } else { Link::Down };
     };
     let is_admitted = node.sender().is_some_and(|sender| state.was_admitted(to, sender.incarnation));
-    if node.standing() == IdentityStatus::Joining && !is_admitted { Link::Rejoining } else { Link::Up }
+    match node.standing() {
+        IdentityStatus::Joining if !is_admitted => Link::Rejoining,
+        // The first sends nothing yet. The second, after bootstrap, is about to be fenced.
+        IdentityStatus::Starting | IdentityStatus::Founding => Link::Down,
+        _ => Link::Up,
+    }
 }
 
 fn applicants<'a>(hosts: &'a Hosts, state: &'a ClusterState, at: usize) -> impl Iterator<Item = NodeId> + 'a {

@@ -89,6 +89,7 @@ macro_rules! metrics {
             pub(crate) admission_notes: OnceLock<Vec<String>>,
             /// Describes a change of this node's address that is not in effect.
             address_note: Mutex<Option<String>>,
+            pending_voters: Mutex<Vec<u32>>,
             pub(crate) security: SecurityMetrics,
             /// The problems with the authentication and the versions of the members, and the notes about them.
             peer_auth: Mutex<(Vec<String>, Vec<String>)>,
@@ -123,6 +124,7 @@ macro_rules! metrics {
                     shared_settings: OnceLock::new(),
                     admission_notes: OnceLock::new(),
                     address_note: Mutex::new(None),
+                    pending_voters: Mutex::default(),
                     troubles: Alarms::default(),
                     load: Load::default(),
                     bad_ends: FailureCounts::default(),
@@ -382,6 +384,14 @@ impl Metrics {
     pub(crate) fn admission_notes(&self) -> Vec<String> {
         let address = self.address_note.lock().unwrap_or_else(PoisonError::into_inner).clone();
         address.into_iter().chain(self.admission_notes.get().into_iter().flatten().cloned()).collect()
+    }
+
+    pub(crate) fn set_pending_voters(&self, ids: Vec<u32>) {
+        *self.pending_voters.lock().unwrap_or_else(PoisonError::into_inner) = ids;
+    }
+
+    pub(crate) fn pending_voters(&self) -> Vec<u32> {
+        self.pending_voters.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn set_peer_auth(&self, problems: Vec<String>, notes: Vec<String>) {
