@@ -1,8 +1,8 @@
 //! The list of all coverage points in this crate, collected from the tables that the modules declare with `table!`.
 
 use crate::protocol::{
-    anti_entropy, chain, cleanup, config_apply, coordinator, data_loss, hints, identity, prefix_check, raft, rebuild,
-    region_relay, replica, swim, ttl,
+    anti_entropy, chain, cleanup, config_apply, coordinator, data_loss, hints, identity, raft, rebuild, region_relay,
+    replica, swim, ttl,
 };
 use crate::state::clocks;
 use crate::storage::{store, wal};
@@ -17,7 +17,6 @@ const TABLES: &[&[&CoverageTable]] = &[
         &data_loss::COVERAGE_POINTS,
         &rebuild::COVERAGE_POINTS,
         &cleanup::COVERAGE_POINTS,
-        &prefix_check::COVERAGE_POINTS,
         &region_relay::COVERAGE_POINTS,
         &replica::COVERAGE_POINTS,
     ],

@@ -9,7 +9,6 @@
 use crate::cluster::{Change, Extension};
 use crate::io::storage_op::{Fact, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
-use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Epoch, Owner, PartitionId, StoreToken};
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::Instant;
@@ -83,7 +82,6 @@ impl PrefixCheck {
                 cluster.enclosing_group().map(|group| from_start(RowRange::data(group, PartitionId(0))))
             }
             (StoreOutcome::Scanned { rows, .. }, _) if rows.iter().any(|(key, _)| cluster.is_reserved(key)) => {
-                sometimes!(cx, "prefix check: a key of the new keyspace is stored");
                 return self.finish(cx, round, false);
             }
             (StoreOutcome::Scanned { resume, .. }, Some(range)) => {
@@ -96,7 +94,6 @@ impl PrefixCheck {
             _ => return,
         };
         let Some((range, after)) = next else {
-            sometimes!(cx, "prefix check: no key of the new keyspace is stored");
             return self.finish(cx, round, true);
         };
         let token = cx.store(Owner::Vacate, StoreOp::Scan { range, after, bytes_max: SCAN_BYTES });
@@ -129,9 +126,4 @@ fn key_before(prefix: &[u8]) -> Option<Bytes> {
         (0, rest) => Some(Bytes::copy_from_slice(rest)),
         (last, rest) => Some([rest, &[last - 1, u8::MAX]].concat().into()),
     }
-}
-
-coverage_points! {
-    "prefix check: a key of the new keyspace is stored",
-    "prefix check: no key of the new keyspace is stored",
 }

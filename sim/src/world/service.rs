@@ -284,7 +284,10 @@ impl ConfigService {
             NodeOutput::JoinRequest { node, incarnation } => self.admit(cx, node, incarnation),
             NodeOutput::Configured { node, epoch, cluster } => {
                 self.applied_epochs[node as usize] = epoch;
-                if self.is_committed_by_cluster() && epoch > self.cluster.epoch() {
+                // A forced recovery may continue from an earlier epoch, in a later term.
+                let is_recovered =
+                    self.operations.is_some() && cluster.last_applied().term > self.cluster.last_applied().term;
+                if self.is_committed_by_cluster() && (epoch > self.cluster.epoch() || is_recovered) {
                     if let Some(operations) = &mut self.operations {
                         operations.on_committed(cx, hosts, &self.cluster, &cluster);
                     }

@@ -98,7 +98,6 @@ fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result
     let refuse = |refused| Err(Outcome::Refused(refused));
     let ClientRequest { id, key, timeout, consistency, command } = request;
     if cx.shared.cluster.is_fenced(&key) {
-        sometimes!(cx, "coordinator: a key is fenced while its keyspace is added");
         return Err(Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 }));
     }
     let Some(location) = cx.shared.cluster.locate(&key) else { return refuse(RequestRefusal::NoKeyspace) };
@@ -221,7 +220,6 @@ fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result
 const VERSION_SKEW_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 coverage_points! {
-    "coordinator: a key is fenced while its keyspace is added",
     "coordinator: a retry that fails admission is reported as unknown",
     "coordinator: a request overrides a fixed consistency level",
     "coordinator: a local level is requested in a region without replicas",

@@ -121,7 +121,9 @@ impl Operations {
         before: &ClusterState,
         after: &ClusterState,
     ) {
-        checks::check_change(cx, hosts, &self.fleet, before, after);
+        if after.epoch() > before.epoch() {
+            checks::check_change(cx, hosts, &self.fleet, before, after);
+        }
         self.record_outcomes(hosts, after);
     }
 
