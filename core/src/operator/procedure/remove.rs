@@ -45,7 +45,12 @@ impl Removal {
             let instruction = if self.is_lost { Instruction::RemoveLost(name) } else { Instruction::Remove(name) };
             poll.submit(instruction, poll.timeouts.detection)?;
         }
-        let obstacle = if member.is_leaving { Obstacle::to_moves(survey) } else { Obstacle::no_majority(survey) };
+        // A member that is down will block its removal, even if an election still delays the first step.
+        let obstacle = if member.is_leaving || !self.is_lost && member.is_down() {
+            Obstacle::to_moves(survey)
+        } else {
+            Obstacle::no_majority(survey)
+        };
         poll.wait(Some(member.partitions), obstacle)
     }
 }
