@@ -21,18 +21,19 @@ fn expired(ca: &Ca, role: Role, name: &str) -> Issued {
     issued
 }
 
-/// Sends `hello` to the peer port. Returns the node's hello, and whether the node then sent a message instead of
-/// closing the connection.
+/// Sends `hello` to the peer port. Returns the node's hello, and whether the node then accepted the connection.
 fn greet(client: &Client, node: &Node, hello: Hello) -> (Hello, bool) {
     let names = Names { cluster: CLUSTER.to_owned(), node: "n1".to_owned(), applicant: String::new() };
     let exchange = async {
         let (mut socket, mut buffer) = (client.connect(&node.addresses.peer).await?, BytesMut::new());
-        socket.write_all(&hello.encode_with(&names)).await?;
+        // Field 5 of the offer announces cluster version 2. An empty handshake step has no proof and no refusal.
+        socket.write_all(&[&hello.encode_with_extension(&names, vec![5 << 3, 2])[..], &[0, 0]].concat()).await?;
         socket.flush().await?;
         loop {
             assert_ne!(socket.read_buf(&mut buffer).await?, 0, "the node sent no hello");
             if let Some(answer) = Hello::take(&mut buffer).unwrap() {
-                return Ok((answer, !buffer.is_empty() || socket.read_u8().await.is_ok()));
+                while buffer.len() < 2 && socket.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {}
+                return Ok((answer, buffer.starts_with(&[0, 0])));
             }
         }
     };

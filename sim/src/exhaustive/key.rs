@@ -220,7 +220,9 @@ impl State {
                 let cluster = self.nodes[node].as_ref().and_then(Node::cluster).expect("the node is running");
                 let partition_ref = cluster.locate(&key("k")).expect("the only keyspace covers every key");
                 let (group, partition) = (partition_ref.group, partition_ref.partition);
+                // Every node must get the same change, even if a peer has already sent it the result.
                 let head = cluster
+                    .without_learned()
                     .replicas(group, partition)
                     .chain()
                     .head()
