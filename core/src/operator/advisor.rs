@@ -67,7 +67,7 @@ pub fn advice(survey: &Survey) -> Vec<Advice> {
         let is_ambiguous = survey.newcomers.iter().filter(|other| other.name == newcomer.name).count() > 1;
         match check_identity(&newcomer.name, &newcomer.address, members) {
             Ok(()) if is_ambiguous => {
-                Advice::Stop { name: newcomer.name.clone(), reason: Refusal::SeveralApplicants(newcomer.name.clone()) }
+                Advice::Stop { name: newcomer.name.clone(), reason: Refusal::SeveralJoiners(newcomer.name.clone()) }
             }
             Ok(()) => Advice::Add(newcomer.clone()),
             Err(reason) => Advice::Stop { name: newcomer.name.clone(), reason },

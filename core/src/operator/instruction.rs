@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Instruction {
-    /// Admit the applicant with this name, as a new member or in the place of the member with that name.
+    /// Admit the joiner with this name, as a new member or in the place of the member with that name.
     Admit(String),
-    /// Admit the applicant with this name only as a new member.
+    /// Admit the joiner with this name only as a new member.
     AdmitNew(String),
     /// Set the data aside and ask to join again. The name must be the fenced node's own.
     Rejoin(String),
@@ -62,7 +62,7 @@ pub struct NodeView {
     /// The members, including the node itself.
     pub members: Vec<Peer>,
     /// The nodes that currently ask it for admission.
-    pub applicants: Vec<Applicant>,
+    pub joiners: Vec<Joiner>,
 }
 
 /// A member, as a node's host knows it.
@@ -75,7 +75,7 @@ pub struct Peer {
     pub name: String,
     /// The member's peer address; empty if the host has no addresses.
     pub address: String,
-    /// Whether its admitted incarnation responds. An applicant with its id does not count.
+    /// Whether its admitted incarnation responds. A joiner with its id does not count.
     pub is_reachable: bool,
     /// The highest cluster version that it supports, if known.
     pub supported_version: Option<ClusterVersion>,
@@ -84,7 +84,7 @@ pub struct Peer {
 /// A node that asks for admission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Applicant {
+pub struct Joiner {
     /// The id and failure domains that it announces. A rejoining member keeps its former failure domains.
     pub member: Member,
     /// The incarnation that asks.
@@ -106,17 +106,17 @@ impl Peer {
     }
 }
 
-impl Applicant {
-    /// Creates an applicant without addresses.
+impl Joiner {
+    /// Creates a joiner without addresses.
     pub fn new(member: Member, incarnation: Incarnation, name: String, supported_version: ClusterVersion) -> Self {
         Self { member, incarnation, name, address: String::new(), row_address: None, supported_version }
     }
 }
 
 impl NodeView {
-    /// Creates a view without a leader, members or applicants.
+    /// Creates a view without a leader, members or joiners.
     pub fn new(me: NodeId, standing: IdentityStatus, state: ClusterState) -> Self {
-        Self { me, standing, state, has_leader: false, members: Vec::new(), applicants: Vec::new() }
+        Self { me, standing, state, has_leader: false, members: Vec::new(), joiners: Vec::new() }
     }
 
     /// Returns the action that carries out an instruction.
@@ -155,25 +155,25 @@ impl NodeView {
 
     fn admit(&self, name: &str) -> Result<Change, Refusal> {
         // A node that was offered the id of a member that joined before it is not that member. It will restart.
-        let is_candidate = |applicant: &&Applicant| {
-            applicant.name == name
-                && self.peer(applicant.member.id).is_none_or(|owner| owner.name == name)
-                && !self.state.was_admitted(applicant.member.id, applicant.incarnation)
+        let is_candidate = |joiner: &&Joiner| {
+            joiner.name == name
+                && self.peer(joiner.member.id).is_none_or(|owner| owner.name == name)
+                && !self.state.was_admitted(joiner.member.id, joiner.incarnation)
         };
-        let mut candidates = self.applicants.iter().filter(is_candidate);
-        let applicant = candidates.next().ok_or_else(|| Refusal::NoApplicant(name.into()))?;
+        let mut candidates = self.joiners.iter().filter(is_candidate);
+        let joiner = candidates.next().ok_or_else(|| Refusal::NoJoiner(name.into()))?;
         if candidates.next().is_some() {
-            return Err(Refusal::SeveralApplicants(name.into()));
+            return Err(Refusal::SeveralJoiners(name.into()));
         }
-        let id = applicant.member.id;
+        let id = joiner.member.id;
         // A serving member counts as another node, because its replicas would all go out of sync.
         let others = self.members.iter().filter(|peer| peer.id != id || peer.is_reachable);
-        check_identity(name, &applicant.address, others.map(|peer| (peer.name.as_str(), peer.address.as_str())))?;
-        check_version(name, applicant.supported_version, self.state.version())?;
-        let member = self.state.members().find(|member| member.id == id).unwrap_or(&applicant.member).clone();
+        check_identity(name, &joiner.address, others.map(|peer| (peer.name.as_str(), peer.address.as_str())))?;
+        check_version(name, joiner.supported_version, self.state.version())?;
+        let member = self.state.members().find(|member| member.id == id).unwrap_or(&joiner.member).clone();
         let current_address = || self.state.member_row(id).map(|row| row.address.clone());
-        let address = applicant.row_address.clone().or_else(current_address).unwrap_or_default();
-        let change = Change::Admit { member, address, incarnation: applicant.incarnation };
+        let address = joiner.row_address.clone().or_else(current_address).unwrap_or_default();
+        let change = Change::Admit { member, address, incarnation: joiner.incarnation };
         error_of(&self.state, &change).map_or(Ok(change), |error| Err(Refusal::Change(error)))
     }
 
@@ -228,7 +228,7 @@ impl NodeView {
     }
 }
 
-/// Checks that an applicant shares neither its name nor its address with any of `others`, given as name and address.
+/// Checks that a joiner shares neither its name nor its address with any of `others`, given as name and address.
 pub(super) fn check_identity<'a>(
     name: &str,
     address: &str,

@@ -26,7 +26,7 @@ mod survey;
 pub use advisor::{Advice, advice};
 pub use command::{Command, Timeouts};
 pub use ids::{first_unused_id, id_to_join_with, id_to_offer};
-pub use instruction::{Action, Applicant, Instruction, NodeView, Peer};
+pub use instruction::{Action, Instruction, Joiner, NodeView, Peer};
 pub use obstacle::Obstacle;
 pub use procedure::{Order, Outcome, Procedure, Progress, Reply};
 pub use refusal::Refusal;

@@ -34,7 +34,7 @@ pub enum Obstacle {
         address: String,
     },
     /// No node with this name asks to join.
-    NoApplicant(String),
+    NoJoiner(String),
     /// This member is up, but does not answer the tool.
     NoReport(String),
     /// This member has not applied or confirmed the change.
@@ -137,7 +137,7 @@ impl fmt::Display for Obstacle {
                 write!(f, "{name} has lost its data; to readmit it: quorate cluster replace {name}")
             }
             Self::Unreachable { name, address } => write!(f, "the members cannot reach {name} at {address}"),
-            Self::NoApplicant(name) => {
+            Self::NoJoiner(name) => {
                 write!(f, "no node named {name} asks to join; check that it runs, and read its log")
             }
             Self::NoReport(name) => write!(

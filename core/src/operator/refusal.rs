@@ -21,9 +21,9 @@ pub enum Refusal {
     /// The instructed node knows no member with this name.
     UnknownName(String),
     /// No node with this name asks to join.
-    NoApplicant(String),
+    NoJoiner(String),
     /// Several nodes with this name ask to join.
-    SeveralApplicants(String),
+    SeveralJoiners(String),
     /// A new node has the name of a member that is not serving.
     NameTaken(String),
     /// A node asks to join under the name of a member whose place it cannot take.
@@ -100,13 +100,13 @@ impl fmt::Display for Refusal {
                 write!(f, "no member is named {name:?}; the members are {}", members.join(", "))
             }
             Self::UnknownName(name) => write!(f, "no member is named '{}'", name.escape_debug()),
-            Self::NoApplicant(name) => write!(
+            Self::NoJoiner(name) => write!(
                 f,
                 "no node named '{}' is waiting for admission; start it without cluster.bootstrap. If it is running \
                  and reports that it is fenced, add its admin address to --admin",
                 name.escape_debug()
             ),
-            Self::SeveralApplicants(name) => {
+            Self::SeveralJoiners(name) => {
                 write!(f, "several nodes named {name} ask to join; nothing was changed. Stop all but one")
             }
             Self::NameTaken(name) => write!(

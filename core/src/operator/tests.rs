@@ -137,7 +137,7 @@ fn serving_member_is_not_replaced_by_a_namesake() {
 }
 
 #[test]
-fn applicant_is_refused_for_a_taken_name_or_address_or_an_old_version() {
+fn joiner_is_refused_for_a_taken_name_or_address_or_an_old_version() {
     let mut view = NodeView::new(NodeId(1), IdentityStatus::Member, cluster(3));
     view.members = (1..=3).map(|id| Peer::new(NodeId(id), format!("n{id}"), format!("n{id}:1"), id != 3)).collect();
     for (id, name, address, version, expected) in [
@@ -149,8 +149,8 @@ fn applicant_is_refused_for_a_taken_name_or_address_or_an_old_version() {
         (4, "n4", "n3:1", 2, "n4 has the peer address n3:1, which belongs to the member n3"),
         (4, "n4", "n4:1", 1, "n4 supports only cluster version 1"),
     ] {
-        let applicant = Applicant::new(member(id), Incarnation(7), name.into(), ClusterVersion(version));
-        view.applicants = vec![Applicant { address: address.into(), ..applicant }];
+        let joiner = Joiner::new(member(id), Incarnation(7), name.into(), ClusterVersion(version));
+        view.joiners = vec![Joiner { address: address.into(), ..joiner }];
         let answer =
             view.decide(&Instruction::Admit(name.into())).map_or_else(|it| it.to_string(), |_| "accepted".into());
         assert!(answer.starts_with(expected), "{answer}");

@@ -87,7 +87,7 @@ impl Script<'_> {
         at + self.rng.log_uniform(self.election / 4, 12 * self.election)
     }
 
-    fn founder(&mut self) -> NodeId {
+    fn bootstrap_member(&mut self) -> NodeId {
         NodeId(self.rng.between(1, self.plan.shape.cluster.nodes.into()) as u32)
     }
 
@@ -140,7 +140,7 @@ impl Script<'_> {
     /// In some runs, one node or all start with the old build. They are upgraded one by one, some with a rollback.
     fn choose_builds(&mut self) {
         let old = match self.rng.below(8) {
-            0 => vec![self.founder()],
+            0 => vec![self.bootstrap_member()],
             1 => (1..=self.plan.shape.cluster.machines()).map(NodeId).collect(),
             _ => return,
         };
@@ -159,7 +159,7 @@ impl Script<'_> {
     }
 
     fn change_members(&mut self) {
-        let (leaver, cluster) = (self.founder(), self.plan.shape.cluster.clone());
+        let (leaver, cluster) = (self.bootstrap_member(), self.plan.shape.cluster.clone());
         for (id, starts_at) in (cluster.nodes + 1..).zip(cluster.joins) {
             match self.rng.below(6) {
                 0 => self.act(0, Action::ReuseName(NodeId(id), leaver)),
@@ -169,7 +169,7 @@ impl Script<'_> {
             let at = self.soon_after(starts_at);
             self.command(at, Action::Add(NodeId(id)));
         }
-        let other = self.founder();
+        let other = self.bootstrap_member();
         for (odds, action) in [
             (3, Action::Remove(leaver)),
             (6, Action::Remove(other)),
@@ -211,7 +211,7 @@ impl Script<'_> {
         self.keep_calm_until(starts[0]);
         for (at, count) in starts.into_iter().zip([other, n]) {
             let crash = Fault::Crash {
-                n: self.founder(),
+                n: self.bootstrap_member(),
                 point: CrashPoint::Now,
                 disk: DiskFate::AnySubset,
                 down: 3 * election,
@@ -228,7 +228,8 @@ impl Script<'_> {
 
     fn rebalance(&mut self) {
         for _ in 0..self.rng.between(1, 3) {
-            let (at, action) = (self.time(), Action::Weight(self.founder(), self.rng.pick(&[0, 0, 30, 100, 250])));
+            let (at, action) =
+                (self.time(), Action::Weight(self.bootstrap_member(), self.rng.pick(&[0, 0, 30, 100, 250])));
             self.command(at, action);
             self.maybe_stop_moves(at);
         }
@@ -262,7 +263,7 @@ impl Script<'_> {
         let slowness = if is_slow { self.election } else { 0 };
         if is_slow {
             self.keep_calm_until(at + self.election);
-            let fault = Fault::SlowDisk { n: self.founder(), by: slowness, until: at + 24 * slowness };
+            let fault = Fault::SlowDisk { n: self.bootstrap_member(), by: slowness, until: at + 24 * slowness };
             self.plan.shape.phases.heal_at = self.plan.shape.phases.heal_at.max(at + 24 * slowness);
             self.plan.faults.push(FaultRecord { at, fault });
         }
@@ -281,7 +282,7 @@ impl Script<'_> {
             }
             sort_and_renumber_ops(self.plan);
         }
-        let (later, node) = (at + self.rng.below(2 * self.election), self.founder());
+        let (later, node) = (at + self.rng.below(2 * self.election), self.bootstrap_member());
         match self.rng.below(8) {
             _ if is_slow => {}
             0 => self.command(later, Action::CancelKeyspace(added.prefix.clone())),
@@ -293,7 +294,7 @@ impl Script<'_> {
     }
 
     fn lose_member(&mut self) {
-        let (at, n) = (self.time(), self.founder());
+        let (at, n) = (self.time(), self.bootstrap_member());
         match self.rng.below(5) {
             0 | 1 => self.act(at, Action::Destroy(n)),
             2 | 3 => self.plan.faults.push(FaultRecord { at, fault: Fault::Wipe { n, down: self.election } }),

@@ -71,7 +71,7 @@ impl Admission {
         let has_asked = self.asking.has_lasted(newcomer.is_some(), poll.now, timeouts.detection);
         let grace = if has_asked { timeouts.detection } else { timeouts.new_node };
         poll.submit(Instruction::AdmitNew(self.name.clone()), grace)?;
-        let missing = newcomer.is_none().then(|| Obstacle::NoApplicant(self.name.clone()));
+        let missing = newcomer.is_none().then(|| Obstacle::NoJoiner(self.name.clone()));
         poll.wait(None, Obstacle::no_majority(survey).or(missing))
     }
 

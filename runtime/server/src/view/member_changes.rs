@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::IdentityStatus;
 use quorate_core::cluster::{Change, ClusterVersion};
-use quorate_core::operator::{Action, Applicant, Instruction, NodeView, Peer, Refusal};
+use quorate_core::operator::{Action, Instruction, Joiner, NodeView, Peer, Refusal};
 use quorate_core::types::id::{Incarnation, NodeId};
 
 use super::Cluster;
@@ -112,11 +112,11 @@ impl Cluster {
             peer.supported_version = self.supported_version_of(member.id);
             node.members.push(peer);
         }
-        node.applicants = self.pending_joins.borrow().keys().filter_map(|&id| self.applicant(id)).collect();
+        node.joiners = self.pending_joins.borrow().keys().filter_map(|&id| self.joiner(id)).collect();
         node
     }
 
-    fn applicant(&self, id: NodeId) -> Option<Applicant> {
+    fn joiner(&self, id: NodeId) -> Option<Joiner> {
         let PendingJoin { incarnation, request, .. } = self.pending_join(id)?;
         let view = self.view();
         let known = view.member(id);
@@ -127,15 +127,15 @@ impl Cluster {
         // The id of an initial member comes from the configuration files, so it cannot be another node's by accident.
         let name = known.filter(|_| view.bootstrap().has_member(id)).map_or(name, |known| &known.name);
         let version = self.supported_version_of(id).unwrap_or(ClusterVersion::INITIAL);
-        let mut applicant = Applicant::new(member, incarnation, name.clone(), version);
-        applicant.address.clone_from(address);
+        let mut joiner = Joiner::new(member, incarnation, name.clone(), version);
+        joiner.address.clone_from(address);
         // A rejoining member may have moved to another machine.
         let has_moved = |request: &JoinRequest| {
             known.is_none_or(|known| {
                 request.peer != known.peer || request.client != format!("{}:{}", known.host, known.port)
             })
         };
-        applicant.row_address = request.filter(has_moved).map(|request| request.address());
-        Some(applicant)
+        joiner.row_address = request.filter(has_moved).map(|request| request.address());
+        Some(joiner)
     }
 }

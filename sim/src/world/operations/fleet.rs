@@ -8,7 +8,7 @@ use crate::world::faults::{mark_disk_damaged, wipe};
 use crate::world::machine::hosts::Hosts;
 use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::operator::{
-    Action, Applicant, Condition, Instruction, Link, MemberReport, Newcomer, NodeReport, NodeView, Order, Peer, Reply,
+    Action, Condition, Instruction, Joiner, Link, MemberReport, Newcomer, NodeReport, NodeView, Order, Peer, Reply,
     Survey,
 };
 use quorate_core::types::id::NodeId;
@@ -82,7 +82,7 @@ impl Fleet {
             entry.node = (id == me).then(|| own.clone());
             survey.members.push(entry);
         }
-        let newcomers = applicants(hosts, &state, at).filter(|id| !state.is_member(*id));
+        let newcomers = joiners(hosts, &state, at).filter(|id| !state.is_member(*id));
         survey.newcomers = newcomers.map(|id| Newcomer::new(self.name(id), self.address(id))).collect();
         survey.set_state(state);
         // An old build does not report its metadata.
@@ -99,14 +99,13 @@ impl Fleet {
             peer.supported_version = Some(hosts.all[index(id)].versions.build);
             view.members.push(peer);
         }
-        for id in applicants(hosts, &state, at) {
+        for id in joiners(hosts, &state, at) {
             let host = &hosts.all[index(id)];
-            let sender =
-                host.running().and_then(|running| running.node.sender()).expect("an applicant has an identity");
+            let sender = host.running().and_then(|running| running.node.sender()).expect("a joiner has an identity");
             let member = member(&cx.plan.shape.cluster, id.0 - 1);
-            let mut applicant = Applicant::new(member, sender.incarnation, self.name(id), host.versions.build);
-            applicant.address = self.address(id);
-            view.applicants.push(applicant);
+            let mut joiner = Joiner::new(member, sender.incarnation, self.name(id), host.versions.build);
+            joiner.address = self.address(id);
+            view.joiners.push(joiner);
         }
         view
     }
@@ -209,10 +208,10 @@ impl Fleet {
         }
     }
 
-    pub(super) fn stop_applicant(&mut self, cx: &mut Context, hosts: &mut Hosts, cluster: &ClusterState, name: &str) {
-        let is_applicant = |node: &usize| reach(hosts, *node, *node).is_some_and(Node::is_awaiting_admission);
+    pub(super) fn stop_joiner(&mut self, cx: &mut Context, hosts: &mut Hosts, cluster: &ClusterState, name: &str) {
+        let is_joiner = |node: &usize| reach(hosts, *node, *node).is_some_and(Node::is_awaiting_admission);
         let is_meant = |node: &usize| self.name(node_id_at(*node)) == name && !cluster.is_member(node_id_at(*node));
-        if let Some(node) = (0..hosts.len()).filter(is_applicant).find(is_meant) {
+        if let Some(node) = (0..hosts.len()).filter(is_joiner).find(is_meant) {
             self.destroy(cx, hosts, node);
         }
     }
@@ -259,7 +258,7 @@ fn link(hosts: &Hosts, state: &ClusterState, from: usize, to: NodeId) -> Link {
     }
 }
 
-fn applicants<'a>(hosts: &'a Hosts, state: &'a ClusterState, at: usize) -> impl Iterator<Item = NodeId> + 'a {
+fn joiners<'a>(hosts: &'a Hosts, state: &'a ClusterState, at: usize) -> impl Iterator<Item = NodeId> + 'a {
     (0..hosts.len()).map(node_id_at).filter(move |id| link(hosts, state, at, *id) == Link::Rejoining)
 }
 

@@ -175,7 +175,7 @@ impl Operations {
         let uses_spares = self.has_spares || cluster.version() == ClusterVersion::INITIAL;
         match (step, step.command()) {
             (Advice::Restart(name), _) if uses_spares => self.fleet.provide_spare(cx, hosts, cluster, name),
-            (Advice::Stop { name, .. }, _) => self.fleet.stop_applicant(cx, hosts, cluster, name),
+            (Advice::Stop { name, .. }, _) => self.fleet.stop_joiner(cx, hosts, cluster, name),
             // Advice about a member that is down applies only if it is gone.
             (_, Some(_)) if self.fleet.is_restarting(hosts) => {}
             (_, Some(command)) => {
