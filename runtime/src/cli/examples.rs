@@ -59,7 +59,6 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("quorate check history.edn --html history.html", "then open history.html in a browser"),
         ],
     ),
-    #[cfg(feature = "store")]
     (
         "config new",
         &[
@@ -68,7 +67,6 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("quorate config new --members 10.0.0.1,10.0.0.2,10.0.0.3 --tls", "with mutual TLS"),
         ],
     ),
-    #[cfg(feature = "store")]
     (
         "config join",
         &[
@@ -76,9 +74,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("quorate config join n5=10.0.1.5 --config n1.toml --set node.region=us", ""),
         ],
     ),
-    #[cfg(feature = "store")]
     ("cert ca", &[("quorate cert ca --cluster shop", "write tls/ca.crt and tls/ca.key")]),
-    #[cfg(feature = "store")]
     (
         "cert node",
         &[
@@ -86,14 +82,11 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("quorate cert node n1 --host 10.0.0.1 --force", "renew a certificate"),
         ],
     ),
-    #[cfg(feature = "store")]
     ("cert client", &[("quorate cert client app --days 90", "")]),
-    #[cfg(feature = "store")]
     (
         "user hash",
         &[("quorate user hash", "prompt for the password"), ("quorate user hash --password-file app.password", "")],
     ),
-    #[cfg(feature = "store")]
     (
         "serve",
         &[
@@ -102,7 +95,6 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("quorate serve --config n1.toml", ""),
         ],
     ),
-    #[cfg(feature = "store")]
     (
         "cluster keyspace",
         &[
@@ -121,7 +113,6 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("quorate cluster status --tls-ca tls/ca.crt", "query a node over TLS"),
         ],
     ),
-    #[cfg(feature = "store")]
     (
         "demo",
         &[
@@ -131,7 +122,6 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("quorate demo --chaos --faults leader,kill --yes", "see the impact of losing the Raft leader"),
         ],
     ),
-    #[cfg(feature = "store")]
     (
         "get",
         &[
@@ -140,15 +130,10 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("quorate get cart --tls-ca tls/ca.crt --user app --password-file app.password", ""),
         ],
     ),
-    #[cfg(feature = "store")]
     ("siblings", &[("quorate siblings sib:cart", "list concurrently written values")]),
-    #[cfg(feature = "store")]
     ("key", &[("quorate key explain cart", "show its replicas and which are stale")]),
-    #[cfg(feature = "store")]
     ("keys", &[("quorate keys", ""), ("quorate keys user:*:cart", "")]),
-    #[cfg(feature = "store")]
     ("put", &[("quorate put cart apple --addr 127.0.0.1:7001,127.0.0.1:7002", "")]),
-    #[cfg(feature = "store")]
     (
         "cas",
         &[
@@ -156,9 +141,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("quorate cas cas:leader n2 --from n1", "succeeds only if the value is still n1"),
         ],
     ),
-    #[cfg(feature = "store")]
     ("del", &[("quorate del cart", "")]),
-    #[cfg(feature = "store")]
     (
         "bench",
         &[
@@ -184,6 +167,8 @@ pub(crate) fn with_examples(root: Command) -> Command {
 fn set_after_help(command: Command, path: &[&str], text: String) -> Command {
     match path.split_first() {
         None => command.after_help(text),
+        // A build without the `store` feature lacks most commands.
+        Some((name, _)) if command.find_subcommand(name).is_none() => command,
         Some((name, rest)) => command.mut_subcommand(name, |command| set_after_help(command, rest, text)),
     }
 }
@@ -191,10 +176,19 @@ fn set_after_help(command: Command, path: &[&str], text: String) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
+    fn examples_of_absent_commands_are_skipped() {
+        let root = with_examples(Command::new("quorate").subcommand(Command::new("sim")));
+        let help = root.find_subcommand("sim").and_then(Command::get_after_help).unwrap();
+        assert!(help.to_string().contains("quorate sim --seeds"));
+    }
+
+    #[test]
+    #[cfg(feature = "store")]
     fn every_example_parses() {
+        use clap::CommandFactory;
+
         for (path, lines) in EXAMPLES {
             for (line, _) in *lines {
                 assert!(
