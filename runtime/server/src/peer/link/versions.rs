@@ -32,6 +32,7 @@ impl Default for Versions {
 
 impl Versions {
     fn refusal(&self, PeerCredentials { name, announcement, .. }: &PeerCredentials) -> Option<String> {
+        let name = if name.is_empty() { "the peer" } else { name };
         (announcement.supported_version < self.cluster).then(|| {
             format!(
                 "{} runs a release that supports only cluster version {}, but this cluster has version {}; start it \
