@@ -41,6 +41,9 @@ pub struct MemberReport {
     pub address: String,
     /// Whether the reporting node reaches it. A node always reaches itself.
     pub link: Link,
+    /// Whether a serving member that the reporting node reaches does not reach this one. Set by [`Survey::merge`].
+    #[serde(default)]
+    pub is_partitioned: bool,
     /// Whether its current incarnation is a Raft voter.
     pub is_voter: bool,
     /// Whether it is being removed.
@@ -127,7 +130,13 @@ impl Survey {
     pub fn merge(reports: &[Self]) -> Option<Self> {
         let mut merged = reports[Self::best(reports)?].clone();
         let authors: Vec<_> = reports.iter().filter_map(|report| Some((report.author()?, report.rank()))).collect();
+        let is_witness = |author: &MemberReport| {
+            author.is_serving() && merged.member_with_id(author.id).is_some_and(|it| it.link == Link::Up)
+        };
+        let views = reports.iter().filter(|report| report.author().is_some_and(is_witness)).flat_map(|it| &it.members);
+        let partitioned: BTreeSet<NodeId> = views.filter(|it| it.link == Link::Down).map(|it| it.id).collect();
         for member in &mut merged.members {
+            member.is_partitioned = partitioned.contains(&member.id);
             // A former member may have the same name, and a clone also has the same id.
             let own = authors.iter().filter(|(author, _)| author.id == member.id && author.name == member.name);
             member.node = own.max_by_key(|(_, rank)| rank).and_then(|(author, _)| author.node.clone());

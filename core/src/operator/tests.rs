@@ -260,3 +260,23 @@ fn advice_makes_a_lost_member_removable() {
         assert_eq!(advice(&survey(&state, &[3])).pop(), Some(Advice::RemoveLost("n3".into())));
     }
 }
+
+#[test]
+fn node_without_a_report_is_not_presumed_to_serve_while_a_member_cannot_reach_it() {
+    let merged = |link_from_n2: Link| {
+        let reports = [("n2", link_from_n2), ("n1", Link::Up)].map(|(author, link)| {
+            let mut report = Survey { seen_by: author.into(), ..survey(&cluster(4), &[4]) };
+            report.members[3].link = link;
+            report
+        });
+        Survey::merge(&reports).unwrap()
+    };
+    for command in [Command::Add("n4".into()), Command::Replace("n4".into())] {
+        let mut run = Run::new(command);
+        for _ in 0..3 {
+            assert!(matches!(run.progress(&merged(Link::Down)).obstacle, Some(Obstacle::Unreachable { .. })));
+        }
+        run.progress(&merged(Link::Up));
+        assert_eq!(run.poll(&merged(Link::Up)), Outcome::Done);
+    }
+}

@@ -56,7 +56,8 @@ impl Admission {
             None => {}
         }
         let unreachable = || Obstacle::Unreachable { name: self.name.clone(), address: member.address.clone() };
-        poll.wait(None, Obstacle::no_majority(survey).or_else(|| (member.link == Link::Down).then(unreachable)))
+        let is_unreachable = member.link == Link::Down || member.link == Link::Up && member.is_partitioned;
+        poll.wait(None, Obstacle::no_majority(survey).or_else(|| is_unreachable.then(unreachable)))
     }
 
     fn admit_newcomer(&mut self, poll: &mut Poll<'_>) -> Result<Outcome, Refusal> {
@@ -114,8 +115,10 @@ impl Admission {
     /// Returns whether the member's admitted incarnation serves.
     fn is_admitted(&mut self, poll: &Poll<'_>, member: &MemberReport) -> bool {
         let is_up = member.link == Link::Up;
+        // A node that reaches only some of the members may be waiting for a majority.
+        let is_presumed_serving = is_up && member.node.is_none() && !member.is_partitioned;
         // A node that has just failed or lost its data also looks up, but only until the members notice.
-        if self.up_without_report.has_lasted(is_up && member.node.is_none(), poll.now, poll.timeouts.detection) {
+        if self.up_without_report.has_lasted(is_presumed_serving, poll.now, poll.timeouts.detection) {
             return member.rebuilding.is_some();
         }
         // A replaced incarnation serves until it learns of its successor.
