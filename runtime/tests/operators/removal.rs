@@ -32,6 +32,25 @@ fn removed_node_learns_of_its_removal_and_disconnects() {
 }
 
 #[test]
+fn leaving_node_refuses_clients_before_it_is_removed() {
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3", "n4"]);
+    // A leaving node proposes its removal only once per request timeout.
+    machines.kill(3);
+    machines.serve_with(3, "n4", &["--set", "timeouts.request=60s"]);
+    wait_until("it serves again", || {
+        TcpStream::connect(&machines.clients[3]).is_ok() && machines.send_command(3, "SET k v") == "+OK"
+    });
+    wait_until("it has handed over", || {
+        machines.run_cluster_command(0, "remove n4 --within 1s");
+        machines.request(3, "GET", "/readyz").1.contains("not-draining failed")
+    });
+    for command in ["GET k", "SET k w", "SET lin:k w", "SET sib:k w", "SET cas:k w"] {
+        assert!(machines.send_command(3, command).starts_with("-CLUSTERDOWN"), "{command}");
+    }
+    assert!(machines.request(3, "GET", "/v1/kv/k").0.contains(" 503 "));
+}
+
+#[test]
 fn removal_of_a_dead_member_names_the_obstacle_and_the_member_learns_on_its_return() {
     let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3", "n4"]);
     machines.kill(3);

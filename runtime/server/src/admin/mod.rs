@@ -178,7 +178,7 @@ impl Status {
             ("wal-replayed", self.log_replayed.load(Ordering::Relaxed)),
             ("ring-epoch-known", self.metrics.epoch.get() > 0),
             ("joined", matches!(state, NodeState::Ready | NodeState::Draining)),
-            ("not-draining", !self.draining.load(Ordering::Relaxed)),
+            ("not-draining", !self.draining.load(Ordering::Relaxed) && !self.cluster().has_handed_over()),
         ]
     }
 }

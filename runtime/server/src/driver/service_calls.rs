@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use quorate_core::io::effect::{ClientResponse, Outcome};
-use quorate_core::io::input::Input;
 use quorate_core::types::time::Duration;
 use quorate_core::types::version::Version;
 use tokio::sync::{mpsc, oneshot};
@@ -57,7 +56,7 @@ impl Driver {
             self.service_calls.last_sequence += 1;
             let sequence = self.service_calls.last_sequence;
             self.service_calls.in_flight.insert(sequence, reply);
-            self.feed(Input::Client { call: CallOrigin::Service.call_id(sequence), request });
+            self.submit_request(CallOrigin::Service.call_id(sequence), request);
         }
     }
 }

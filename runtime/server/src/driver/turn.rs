@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
-use quorate_core::io::effect::{ClientResponse, Effect, Notice};
-use quorate_core::io::input::Input;
+use quorate_core::io::effect::{ClientResponse, Effect, Notice, Outcome, Unavailable};
+use quorate_core::io::input::{ClientRequest, Command, Input};
 use quorate_core::io::storage_op::StoreOutcome;
 use quorate_core::types::id::{CallId, Owner, StoreToken};
 use quorate_core::types::time::{Duration, Instant};
+use quorate_core::types::version::Version;
 use quorate_storage::Failure;
 use tokio::sync::Notify;
 
@@ -136,13 +137,29 @@ impl Driver {
 
     pub(super) fn submit_call(&mut self, call: CallId, request: CallRequest) {
         match request {
-            CallRequest::Node(request) => self.feed(Input::Client { call, request }),
+            CallRequest::Node(request) => self.submit_request(call, request),
             CallRequest::Keys(wanted) => {
                 let listing = self.listings.begin(call, wanted);
                 self.continue_listing(listing);
             }
             CallRequest::Missed(key) => self.search_hints(call, key),
         }
+    }
+
+    /// Passes a request to the node, unless its removal is imminent. The members drop a removed node's connections before
+    /// it learns of that, so requests in flight would fail with errors that clients do not retry elsewhere.
+    pub(super) fn submit_request(&mut self, call: CallId, request: ClientRequest) {
+        // Only the node can tell whether an earlier attempt may have taken effect.
+        let may_be_retry = request.id.is_some()
+            || matches!(
+                request.command,
+                Command::Put { presented: Some(_), .. } | Command::Delete { presented: Some(_), .. }
+            );
+        if self.cluster.view().has_handed_over() && !may_be_retry {
+            return self
+                .deliver_response(call, ClientResponse::of(Outcome::Unavailable(Unavailable::Blank), Version::ABSENT));
+        }
+        self.feed(Input::Client { call, request });
     }
 
     fn on_storage_completion(&mut self, token: StoreToken, outcome: StoreOutcome) {

@@ -111,6 +111,8 @@ pub struct ClusterView {
     hex_ids: Vec<String>,
     /// The number of each of the state's keyspaces. See [`Self::keyspace`].
     keyspace_numbers: Vec<usize>,
+    /// Cached, because every request checks it.
+    has_handed_over: bool,
 }
 
 impl ClusterView {
@@ -122,7 +124,15 @@ impl ClusterView {
     pub fn new(name: String, me: NodeId, bootstrap: BootstrapConfig, members: Vec<MemberView>) -> Self {
         let keyspace_numbers = (0..bootstrap.keyspaces().len()).collect();
         let state = ClusterState::bootstrapped(bootstrap);
-        let mut view = Self { me: 0, name, state, members: Vec::new(), hex_ids: Vec::new(), keyspace_numbers };
+        let mut view = Self {
+            me: 0,
+            name,
+            state,
+            members: Vec::new(),
+            hex_ids: Vec::new(),
+            keyspace_numbers,
+            has_handed_over: false,
+        };
         view.set_members(me, members);
         view
     }
@@ -137,6 +147,7 @@ impl ClusterView {
 
     /// Replaces the cluster state. Returns whether keyspaces were added.
     pub(super) fn set_state(&mut self, state: ClusterState) -> bool {
+        self.has_handed_over = state.has_handed_over(self.members[self.me].id);
         let before = std::mem::replace(&mut self.state, state);
         if before.keyspaces().len() == self.state.keyspaces().len() {
             return false;
@@ -250,6 +261,11 @@ impl ClusterView {
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.state.is_leaving(node)
     }
+    /// Returns whether this node is leaving and has nothing left to hand over, so that it may be removed at any moment.
+    pub(crate) fn has_handed_over(&self) -> bool {
+        self.has_handed_over
+    }
+
     /// Returns whether a member is being removed as permanently lost.
     pub(crate) fn is_lost(&self, node: NodeId) -> bool {
         self.state.is_lost(node)
