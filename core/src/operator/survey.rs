@@ -130,10 +130,10 @@ impl Survey {
     pub fn merge(reports: &[Self]) -> Option<Self> {
         let mut merged = reports[Self::best(reports)?].clone();
         let authors: Vec<_> = reports.iter().filter_map(|report| Some((report.author()?, report.rank()))).collect();
-        let is_witness = |author: &MemberReport| {
+        let is_reliable = |author: &MemberReport| {
             author.is_serving() && merged.member_with_id(author.id).is_some_and(|it| it.link == Link::Up)
         };
-        let views = reports.iter().filter(|report| report.author().is_some_and(is_witness)).flat_map(|it| &it.members);
+        let views = reports.iter().filter(|report| report.author().is_some_and(is_reliable)).flat_map(|it| &it.members);
         let partitioned: BTreeSet<NodeId> = views.filter(|it| it.link == Link::Down).map(|it| it.id).collect();
         for member in &mut merged.members {
             member.is_partitioned = partitioned.contains(&member.id);
