@@ -5,6 +5,7 @@ pub(crate) mod codec;
 pub mod config;
 pub mod coverage;
 pub mod dedup;
+pub(crate) mod envelope;
 pub mod id;
 pub mod keyspace;
 pub mod member_state;

@@ -26,6 +26,8 @@ impl Hlc {
     pub const ZERO: Self = Self(0);
     /// The largest timestamp accepted from outside: half the range, so that successors cannot overflow.
     pub const MAX: Self = Self(u64::MAX / 2);
+    /// The timestamp of envelope markers. No clock or parser produces it.
+    pub(crate) const MARKER: Self = Self(u64::MAX);
 
     /// Creates a timestamp from ticks. Returns `None` above [`Self::MAX`].
     pub const fn from_ticks(ticks: u64) -> Option<Self> {
