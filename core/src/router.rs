@@ -3,7 +3,7 @@
 //! This is the only wiring between protocols: a protocol returns whatever another one needs to know, and the router
 //! passes it on.
 
-use crate::cluster::{Change, ClusterState, Extension};
+use crate::cluster::{Change, ClusterState, ClusterVersion, Extension};
 use crate::io::input::Input;
 use crate::io::message::{Body, ForwardMessage, Sender};
 use crate::io::storage_op::StoreOutcome;
@@ -22,11 +22,14 @@ use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
 use crate::protocol::replica::Replica;
 use crate::protocol::swim::Membership;
-use crate::protocol::ttl::Expiry;
+use crate::protocol::ttl::{ChainSweep, Expiry};
 use crate::protocol::version_gate::VersionGate;
 use crate::state::context::{Context, ToSelf};
+use crate::state::merkle::PartitionRef;
 use crate::types::codec;
-use crate::types::id::{EntryId, Epoch, NodeId, Owner, StoreToken, Term};
+use crate::types::id::{EntryId, Epoch, Key, NodeId, Owner, StoreToken, Term};
+use crate::types::version::Hlc;
+use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// All protocols of a node. A new protocol needs a field here and an arm in each match that can address it.
@@ -51,6 +54,16 @@ pub(crate) struct Protocols {
     pub(crate) prefix_check: PrefixCheck,
     #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) join_contacts: JoinContacts,
+}
+
+impl ChainSweep for Chain {
+    fn begin(&mut self, cx: &mut Context<'_>, partition: PartitionRef) -> bool {
+        self.begin_sweep(cx, partition)
+    }
+
+    fn on_entries(&mut self, cx: &mut Context<'_>, partition: PartitionRef, entries: Vec<(Hlc, Key)>) {
+        self.sweep(cx, partition, entries);
+    }
 }
 
 impl Protocols {
@@ -191,6 +204,7 @@ impl Protocols {
             Body::Forward(message) => self.coordinator.on_forward(cx, from, message),
             Body::Repair(message) => self.repair.on_message(cx, from, message),
             Body::Membership(message) => self.membership.on_message(cx, from, message),
+            Body::Chain(message) if !self.version_gate.admits_chain(&message) => {}
             Body::Chain(message) => self.chain.on_message(cx, from, message),
             Body::ConfigLog(message) if !self.version_gate.admits(&message) => {}
             Body::ConfigLog(message) => {
@@ -247,6 +261,9 @@ impl Protocols {
                 self.cleanup.on_reconfigured(cx, &partitions);
                 self.coordinator.on_reconfigured(cx, &partitions);
                 self.chain.on_reconfigured(cx, &partitions);
+                if self.version_gate.disk_version() > ClusterVersion::INITIAL {
+                    self.chain.sweep_as_head(cx, partitions.iter().copied());
+                }
                 self.prefix_check.on_reconfigured(cx);
                 self.config_log.on_applied(cx);
                 self.apply_committed(cx);
@@ -259,7 +276,7 @@ impl Protocols {
             Owner::Coordinator => self.coordinator.on_dot_assigned(cx, token, outcome),
             Owner::Hints => self.hints.on_stored(cx, token, outcome),
             Owner::Repair => self.repair.on_stored(cx, token, outcome),
-            Owner::Expiry => self.expiry.on_stored(cx, token, outcome),
+            Owner::Expiry => self.expiry.on_stored(cx, token, outcome, &mut self.chain),
             // `Owner` is a released enum, so two protocols share this one.
             Owner::Vacate if self.prefix_check.owns(token) => self.prefix_check.on_stored(cx, outcome),
             Owner::Vacate => self.cleanup.on_stored(cx, token, outcome),
@@ -293,7 +310,7 @@ impl Protocols {
                 self.repair.compare_with(cx, &self.hints.take_replicas_to_compare());
             }
             Timer::Repair(timer) => self.repair.on_timeout(cx, timer, is_serving),
-            Timer::Expiry(timer) => self.expiry.on_timeout(cx, timer),
+            Timer::Expiry(timer) => self.expiry.on_timeout(cx, timer, &mut self.chain),
             Timer::Refill(timer) => {
                 if let Some(change) = self.rebuild.on_timeout(cx, timer, is_serving) {
                     self.config_log.propose(cx, change);

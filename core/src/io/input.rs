@@ -139,19 +139,18 @@ pub enum Command {
         /// As for a put.
         presented: Option<Version>,
     },
-    /// Changes the TTL of the current value. The value keeps its version, so a concurrent write is not lost. The
-    /// outcome is `Outcome::Missing` if there is no value, or no TTL to remove.
+    /// Changes the TTL of the current value. A concurrent write is not lost: the value keeps its version, except in a
+    /// chain, which orders the change like any write. The outcome is `Outcome::Missing` if there is no value, or no TTL to remove.
     Expire {
         /// The new TTL, counted from now. `None` removes the TTL.
         after: Option<Duration>,
     },
     /// An atomic conditional write, supported only by chain keyspaces. The outcome is `Outcome::Changed` or
-    /// `Outcome::Unmet`.
+    /// `Outcome::Unmet`. A [`crate::types::transaction::Transaction`] is sent in this form too.
     Attempt(Attempt),
 }
 
-/// The time to live (TTL) of a value. The latest expiry time is just under 292 years after 1970; a value that would
-/// expire later never expires.
+/// The time to live (TTL) of a value. Expiry times saturate at the end of [`WallTime`], 584,000 years after 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lifetime {
     /// The value does not expire.

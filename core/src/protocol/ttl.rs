@@ -4,6 +4,9 @@
 //! other nodes' clocks may be behind: a value is removed only when this node's wall clock agrees with a majority and
 //! has passed the expiry time by `clock_drift_max`. The key's version remains, as a tombstone.
 //!
+//! A chain's values are never removed locally. The sweeper passes their index entries to the chain's head, which orders
+//! their deletion (see `chain::expiry`).
+//!
 //! The store maintains an index of values ordered by expiry time. In memory, `NextExpiry` keeps only the earliest time
 //! per partition, and is reloaded from that index after a restart.
 //!
@@ -14,9 +17,9 @@ use crate::io::timers::ExpiryTimer;
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
 use crate::state::merkle::PartitionRef;
-use crate::storage::store::decode_expiry_time;
+use crate::storage::store::{decode_expiry_entry, decode_expiry_time};
 use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Owner, StoreToken};
+use crate::types::id::{Key, Owner, StoreToken};
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::Instant;
 use crate::types::version::Hlc;
@@ -25,6 +28,19 @@ use serde::{Deserialize, Serialize};
 
 /// Bytes of index rows processed per storage step: a few hundred values. Other operations wait behind each step.
 const CHUNK_BYTES: u32 = 4 << 10;
+
+/// Bytes of index rows read per sweep of a chain partition, which happens at most once per resend interval.
+const CHAIN_CHUNK_BYTES: u32 = 16 << 10;
+/// Maximum number of partitions examined per input.
+const PARTITIONS_MAX: usize = 64;
+
+/// The part of a sweep that is up to chain replication.
+pub(crate) trait ChainSweep {
+    /// Starts a sweep of a partition. Returns whether its index should be read.
+    fn begin(&mut self, cx: &mut Context<'_>, partition: PartitionRef) -> bool;
+    /// Handles the earliest entries of a partition's index.
+    fn on_entries(&mut self, cx: &mut Context<'_>, partition: PartitionRef, entries: Vec<(Hlc, Key)>);
+}
 
 /// The storage operation in flight, and the partitions whose expiry index has not been read yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -39,35 +55,53 @@ impl Expiry {
         Self { in_flight: None, unscanned: partitions.collect() }
     }
 
-    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, ExpiryTimer::Look: ExpiryTimer) {
-        self.advance(cx);
+    pub(crate) fn on_timeout(
+        &mut self,
+        cx: &mut Context<'_>,
+        ExpiryTimer::Look: ExpiryTimer,
+        chain: &mut impl ChainSweep,
+    ) {
+        self.advance(cx, chain);
     }
 
-    fn advance(&mut self, cx: &mut Context<'_>) {
+    fn advance(&mut self, cx: &mut Context<'_>, chain: &mut impl ChainSweep) {
         if self.in_flight.is_some() {
             return;
         }
         if let Some(partition) = self.unscanned.pop() {
-            let range = RowRange { kind: RowKind::Expiry, ..RowRange::data(partition.0, partition.1) };
             // The index is ordered by expiry time, so the first row is enough.
-            let token = cx.store(Owner::Expiry, StoreOp::Scan { range, after: None, bytes_max: 1 });
-            self.in_flight = Some((token, partition));
-            return;
+            return self.read_index(cx, partition, 1);
         }
-        let Some((partition, expires_at)) = cx.shared.next_expiry.earliest() else { return };
-        if cx.wall_clock_trust() != Trust::Trusted {
-            sometimes!(cx, "expiry: removal is postponed while the wall clock is untrusted");
-            return Self::retry_later(cx);
+        for _ in 0..PARTITIONS_MAX {
+            let Some((partition, expires_at)) = cx.shared.next_expiry.earliest() else { return };
+            if cx.wall_clock_trust() != Trust::Trusted {
+                sometimes!(cx, "expiry: removal is postponed while the wall clock is untrusted");
+                return Self::retry_later(cx);
+            }
+            let cutoff = Hlc::of_wall_clock(cx.now.wall).earlier_by(cx.shared.config.clock_drift_max);
+            let is_chain = cx.shared.cluster.is_chain(partition.0);
+            // A sweep of a chain schedules the next one, which equals the cutoff if the clock is at an end of its range.
+            if expires_at > cutoff || is_chain && expires_at == cutoff {
+                break;
+            }
+            // Writes issued from now on record their expiry times again; the outcome reports the earliest remaining one.
+            cx.shared.next_expiry.forget(partition);
+            if !is_chain {
+                let range = RowRange::data(partition.0, partition.1);
+                let step = Step::Expire { range, by: cutoff, bytes_max: CHUNK_BYTES };
+                self.in_flight = Some((cx.store(Owner::Expiry, StoreOp::step(step)), partition));
+                return;
+            }
+            if chain.begin(cx, partition) {
+                return self.read_index(cx, partition, CHAIN_CHUNK_BYTES);
+            }
         }
-        let cutoff = Hlc::of_wall_clock(cx.now.wall).earlier_by(cx.shared.config.clock_drift_max);
-        if expires_at > cutoff {
-            return cx.shared.next_expiry.arm_timer(cx.now, &cx.shared.config, &mut cx.shared.timers);
-        }
-        // Writes issued from now on record their expiry times again; the outcome reports the earliest remaining one.
-        cx.shared.next_expiry.forget(partition);
-        let step = Step::Expire { range: RowRange::data(partition.0, partition.1), by: cutoff, bytes_max: CHUNK_BYTES };
-        let token = cx.store(Owner::Expiry, StoreOp::step(step));
-        self.in_flight = Some((token, partition));
+        cx.arm_expiry_timer();
+    }
+
+    fn read_index(&mut self, cx: &mut Context<'_>, partition: PartitionRef, bytes_max: u32) {
+        let range = RowRange { kind: RowKind::Expiry, ..RowRange::data(partition.0, partition.1) };
+        self.in_flight = Some((cx.store(Owner::Expiry, StoreOp::Scan { range, after: None, bytes_max }), partition));
     }
 
     fn retry_later(cx: &mut Context<'_>) {
@@ -75,7 +109,13 @@ impl Expiry {
         cx.shared.timers.set(ExpiryTimer::Look, at);
     }
 
-    pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
+    pub(crate) fn on_stored(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: StoreToken,
+        outcome: StoreOutcome,
+        chain: &mut impl ChainSweep,
+    ) {
         let (expected, partition) = self.in_flight.take().expect("each storage operation completes exactly once");
         assert!(expected == token, "only one partition is processed at a time");
         match outcome {
@@ -83,12 +123,20 @@ impl Expiry {
                 let StepOutcome::Expired { next, .. } = done.first else {
                     unreachable!("an expire step must return an `Expired` result")
                 };
-                next.into_iter().for_each(|expires_at| cx.shared.next_expiry.record(partition, expires_at));
+                if let Some(expires_at) = next {
+                    cx.shared.next_expiry.record(partition, expires_at);
+                }
+            }
+            StoreOutcome::Scanned { rows, .. } if cx.shared.cluster.is_chain(partition.0) => {
+                let entries = rows.iter().filter_map(|(index_key, _)| decode_expiry_entry(index_key));
+                chain.on_entries(cx, partition, entries.collect());
             }
             StoreOutcome::Scanned { rows, .. } => {
                 let expires_at = rows.first().map(|(name, _)| decode_expiry_time(name).unwrap_or(Hlc::ZERO));
                 sometimes!(cx, expires_at.is_some(), "expiry: a partition holds values with a TTL at startup");
-                expires_at.into_iter().for_each(|expires_at| cx.shared.next_expiry.record(partition, expires_at));
+                if let Some(expires_at) = expires_at {
+                    cx.shared.next_expiry.record(partition, expires_at);
+                }
             }
             StoreOutcome::Failed { error: StoreError::Corrupt } => {
                 // The partition has lost rows. Its expired values keep their space until this node restarts.
@@ -99,7 +147,7 @@ impl Expiry {
             }
             StoreOutcome::Found { .. } => unreachable!("expiry issues no single-row reads"),
         }
-        self.advance(cx);
+        self.advance(cx, chain);
     }
 }
 

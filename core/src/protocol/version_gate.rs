@@ -7,7 +7,8 @@
 //! State: the version of the disk, which the host reports, and the highest version that was dropped.
 
 use crate::cluster::{Change, ClusterState, ClusterVersion};
-use crate::io::message::ConfigLogMessage;
+use crate::io::message::{ChainMessage, ConfigLogMessage};
+use crate::types::envelope::Envelope;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -41,6 +42,23 @@ impl VersionGate {
             self.wanted = self.wanted.max(version);
         }
         version <= self.disk
+    }
+
+    /// Returns whether a chain message may be handled. Handling one of version 2 can store a value with a TTL.
+    pub(crate) fn admits_chain(&mut self, message: &ChainMessage) -> bool {
+        if self.disk > ClusterVersion::INITIAL {
+            return true;
+        }
+        let is_newer = match message {
+            ChainMessage::Order { attempt, .. } => Envelope::Transaction.is(attempt),
+            ChainMessage::Append { update, .. } => update.is_envelope(),
+            ChainMessage::Rows { rows, .. } => rows.iter().any(|(_, record)| record.earliest_expiry().is_some()),
+            _ => false,
+        };
+        if is_newer {
+            self.wanted = self.wanted.max(ClusterVersion(2));
+        }
+        !is_newer
     }
 
     /// Returns whether the host's proposal may be sent. Only a valid finalization may exceed the cluster version.

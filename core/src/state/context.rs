@@ -128,11 +128,16 @@ impl Context<'_> {
             self.shared.merkle.on_issued(token, &op);
         }
         if self.shared.next_expiry.on_issued(&op) {
-            let NodeState { next_expiry, config, timers, .. } = &mut *self.shared;
-            next_expiry.arm_timer(self.now, config, timers);
+            self.arm_expiry_timer();
         }
         self.effects.push(Effect::Store { token, op });
         token
+    }
+
+    /// Sets the timer for the earliest time at which an expired value may be removed.
+    pub(crate) fn arm_expiry_timer(&mut self) {
+        let NodeState { next_expiry, config, cluster, timers, .. } = &mut *self.shared;
+        next_expiry.arm_timer(self.now, config, cluster, timers);
     }
 
     /// Makes a fact durable.

@@ -1,11 +1,12 @@
 //! Tracks the earliest expiry time in each partition by observing the writes issued to storage.
 
+use crate::cluster::ClusterState;
 use crate::io::storage_op::{Step, StoreOp};
 use crate::io::timers::{ExpiryTimer, Timers};
 use crate::state::merkle::PartitionRef;
 use crate::types::config::Config;
 use crate::types::row::RowKind;
-use crate::types::time::Now;
+use crate::types::time::{Duration, Now};
 use crate::types::version::{Content, Hlc};
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
@@ -25,16 +26,16 @@ impl NextExpiry {
         };
         let range = steps.first.range();
         let Some(expires_at) = expires_at.filter(|_| range.kind == RowKind::Data) else { return false };
-        let partition = (range.group, range.partition);
-        let is_earliest = self.0.get(&partition).is_none_or(|first| expires_at < *first);
-        self.record(partition, expires_at);
-        is_earliest
+        self.record((range.group, range.partition), expires_at)
     }
 
-    /// Records that a value in the partition expires at `expires_at`.
-    pub(crate) fn record(&mut self, partition: PartitionRef, expires_at: Hlc) {
-        let first = self.0.entry(partition).or_insert(expires_at);
-        *first = expires_at.min(*first);
+    /// Records that a value in the partition expires at `expires_at`. Returns true if that is its new earliest time.
+    pub(crate) fn record(&mut self, partition: PartitionRef, expires_at: Hlc) -> bool {
+        let is_earliest = self.0.get(&partition).is_none_or(|first| expires_at < *first);
+        if is_earliest {
+            self.0.insert(partition, expires_at);
+        }
+        is_earliest
     }
 
     /// Returns the partition with the earliest expiry time, and that time.
@@ -51,9 +52,13 @@ impl NextExpiry {
     }
 
     /// Sets the timer for the earliest time at which a value may be removed.
-    pub(crate) fn arm_timer(&self, now: Now, config: &Config, timers: &mut Timers) {
-        let Some((_, expires_at)) = self.earliest() else { return };
-        let delay = expires_at.ahead_of(now.wall) + config.clock_drift_max;
+    pub(crate) fn arm_timer(&self, now: Now, config: &Config, cluster: &ClusterState, timers: &mut Timers) {
+        let Some(((group, _), expires_at)) = self.earliest() else { return };
+        let delay = match cluster.is_chain(group) {
+            // Scans list a chain's overdue values, so its sweep starts as soon as it is due.
+            true => expires_at.later_by(config.clock_drift_max).ahead_of(now.wall) + Duration::from_micros(1),
+            false => expires_at.ahead_of(now.wall) + config.clock_drift_max,
+        };
         // Wait at least `resend_interval`, so that values expiring in quick succession are removed together.
         timers.set(ExpiryTimer::Look, now.monotonic + delay.max(config.resend_interval));
     }

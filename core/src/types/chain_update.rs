@@ -8,10 +8,14 @@
 //!
 //! Updates that have not been applied to the data rows are stored in rows of their own ([`RowKind::Chain`]), keyed by
 //! sequence number. An applied update is reduced to a *stub*: its request id and result, kept to recognize retries.
+//!
+//! [`Update`] is a released type without a field for a TTL. An update that writes one is an envelope of cluster version
+//! 2: `is_met` is false although there is content, which version 1 never produces, and the content is the encoded
+//! record. Use [`Update::record`] and [`Update::is_applied`] to read either form.
 
 use crate::types::id::{Boot, Epoch, Incarnation, Key, NamedRequest, RequestId};
 use crate::types::row::{Row, RowKind, RowRange};
-use crate::types::version::{Content, Hlc, Record, Version};
+use crate::types::version::{Content, Expiry, Hlc, Record, Version, VersionedValue};
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -54,7 +58,42 @@ impl Update {
 
     /// Returns the record that the update writes to the data rows, if any.
     pub fn record(&self) -> Option<Record> {
-        self.content.clone().map(|content| Record::versioned(self.version, content))
+        match self.content.clone()? {
+            Content::Value(encoded) if self.is_envelope() => Record::decode(encoded),
+            content => Some(Record::versioned(self.version, content)),
+        }
+    }
+
+    /// Returns whether the update writes, or did before it became a stub.
+    pub const fn is_applied(&self) -> bool {
+        self.is_met || self.content.is_some()
+    }
+
+    /// Returns whether the update writes a value with a TTL.
+    pub(crate) const fn is_envelope(&self) -> bool {
+        !self.is_met && self.content.is_some()
+    }
+
+    /// Returns the key's state after the update, if it writes.
+    pub(crate) fn written(&self) -> Option<VersionedValue> {
+        match self.record()? {
+            Record::Stamped(written) => Some(written),
+            Record::Siblings(_) => None,
+        }
+    }
+
+    /// Returns the expiry time of the value that the update writes, if it has one.
+    pub(crate) fn expires_at(&self) -> Option<Hlc> {
+        self.is_envelope().then(|| self.record()?.earliest_expiry())?
+    }
+
+    /// Makes the update write a value with a TTL, or without one, or a tombstone.
+    pub(crate) fn writing(self, content: Content, expiry: Option<Expiry>) -> Self {
+        if expiry.is_none() {
+            return Self { content: Some(content), is_met: true, ..self };
+        }
+        let encoded = Record::versioned(self.version, content).with_expiry(expiry).encode();
+        Self { content: Some(Content::Value(encoded)), is_met: false, ..self }
     }
 
     /// Returns the size of the key and value in bytes.
@@ -65,7 +104,7 @@ impl Update {
     /// Converts the update into its stub.
     #[must_use]
     pub fn into_stub(self) -> Self {
-        Self { content: None, ..self }
+        Self { content: None, is_met: self.is_applied(), ..self }
     }
 
     /// Encodes it as a row value.
@@ -165,6 +204,34 @@ pub enum Edit {
     Append(Bytes),
 }
 
+impl Condition {
+    /// Returns whether the condition holds for a key with this version and value.
+    pub(crate) fn holds(&self, version: Version, value: Option<&Bytes>) -> bool {
+        match self {
+            Self::Always => true,
+            Self::Absent => value.is_none(),
+            Self::Present => value.is_some(),
+            Self::Version(expected) => version == *expected,
+            Self::Value(expected) => value == Some(expected),
+        }
+    }
+
+    /// Returns the length of the value to compare with.
+    pub(crate) fn bytes(&self) -> usize {
+        if let Self::Value(value) = self { value.len() } else { 0 }
+    }
+}
+
+impl Edit {
+    /// Returns the length of the value to write.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Put(value) | Self::Append(value) => value.len(),
+            Self::Delete | Self::Add(_) => 0,
+        }
+    }
+}
+
 impl Attempt {
     /// Creates an unconditional write that does not return the previous value.
     pub const fn unconditional(then: Edit) -> Self {
@@ -178,12 +245,7 @@ impl Attempt {
 
     /// Returns the lengths of the value to compare with and of the value to write.
     pub fn lengths(&self) -> [usize; 2] {
-        let compared = if let Condition::Value(value) = &self.when { value.len() } else { 0 };
-        let written = match &self.then {
-            Edit::Put(value) | Edit::Append(value) => value.len(),
-            Edit::Delete | Edit::Add(_) => 0,
-        };
-        [compared, written]
+        [self.when.bytes(), self.then.bytes()]
     }
 
     /// Returns the total length of both values.
@@ -198,13 +260,7 @@ impl Attempt {
             Content::Value(value) => Some(value),
             Content::Tombstone => None,
         });
-        let is_met = match &self.when {
-            Condition::Always => true,
-            Condition::Absent => value.is_none(),
-            Condition::Present => value.is_some(),
-            Condition::Version(version) => current.map_or(Version::ABSENT, |(current, _)| *current) == *version,
-            Condition::Value(expected) => value == Some(expected),
-        };
+        let is_met = self.when.holds(current.map_or(Version::ABSENT, |(version, _)| *version), value);
         let content = match &self.then {
             _ if !is_met => return None,
             Edit::Put(value) => Content::Value(value.clone()),

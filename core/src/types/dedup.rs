@@ -35,7 +35,7 @@ pub struct Verdict {
 impl Verdict {
     /// Returns the result of the request that produced an update.
     pub const fn of(update: &Update) -> Self {
-        Self { version: update.version, is_met: update.is_met }
+        Self { version: update.version, is_met: update.is_applied() }
     }
 }
 

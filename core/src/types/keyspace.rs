@@ -47,7 +47,8 @@ pub struct Rules {
     pub levels: Levels,
     /// The condition under which a read blocks on read repair.
     pub repair: Repair,
-    /// Whether values may have a TTL. Linearizable modes allow none, because their results must not depend on a clock.
+    /// Whether each reader checks TTLs against its own clock. Linearizable results must not depend on a clock, so
+    /// registers have no TTLs, and in a chain the head deletes expired values.
     pub expires: bool,
 }
 

@@ -18,7 +18,7 @@ fn amend(cluster: &mut TestCluster, amendment: Amendment) {
     cluster.run_for(Duration::from_secs(8));
 }
 
-fn finalized(size: u32) -> TestCluster {
+pub(crate) fn finalized(size: u32) -> TestCluster {
     let mut cluster = TestCluster::with_raft(size);
     cluster.run_for(SECOND);
     (1..=size).for_each(|id| cluster.handle(id, Input::disk_version_raised(ClusterVersion(2))));

@@ -189,7 +189,8 @@ pub enum RequestRefusal {
         /// The current number of siblings.
         values: usize,
     },
-    /// The keyspace does not support TTLs.
+    /// The keyspace does not support TTLs, or it is a chain and the cluster is still at version 1, which also has no
+    /// transactions.
     NoExpiry,
     /// The level counts only replicas in the coordinator's region, and the key has none there.
     NoLocalCopies,

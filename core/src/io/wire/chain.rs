@@ -6,7 +6,7 @@ use super::frame::Encoded;
 use crate::io::message::{Body, ChainKind, ChainMessage, Message};
 use crate::types::chain_update::Update;
 use crate::types::config::Config;
-use crate::types::version::{Content, Hlc};
+use crate::types::version::{Hlc, VersionedValue};
 
 pub(super) fn encode(outgoing: &Outgoing, message: &ChainMessage) -> Encoded {
     outgoing.to_frames(&meta::Chain { head: outgoing.head }, encode_tail(message))
@@ -29,7 +29,10 @@ fn validate_update(update: &Update) -> Result<(), FrameError> {
     if Hlc::from_ticks(update.sequence()).is_none() || update.sequence() == 0 {
         return Err(malformed("update.version", Fault::OutOfRange));
     }
-    if update.content.as_ref().map_or(0, Content::len) > Config::VALUE_BYTES_LIMIT {
+    let is_valid = |written: VersionedValue| {
+        written.version == update.version && written.content.len() <= Config::VALUE_BYTES_LIMIT
+    };
+    if update.content.is_some() && !update.written().is_some_and(is_valid) {
         return Err(malformed("update.content", Fault::OutOfRange));
     }
     Ok(())

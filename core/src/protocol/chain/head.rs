@@ -7,20 +7,24 @@
 //! A retry is matched to its earlier update, on this head or any later one, because updates propagate down the chain. A
 //! request that is older than the retained stubs may have been applied, and is not applied again.
 
+use super::expiry::{observe, own_expiry};
 use super::link::{Link, LinkState, PendingUpdate, RequestStatus, WriteRequest};
 use super::read::stored_state;
 use super::{Chain, ReplicaInstance, StorePurpose, chain_id};
 use crate::io::effect::ChainNotice;
 use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
+use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
 use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::Update;
 use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::dedup::Verdict;
+use crate::types::envelope::Envelope;
 use crate::types::id::{Key, NodeId, Owner};
 use crate::types::row::Row;
-use crate::types::version::{Content, Version};
+use crate::types::transaction::{Transaction, Written};
+use crate::types::version::{Content, VersionedValue};
 
 impl Chain {
     /// Handles a write request from a coordinator.
@@ -50,6 +54,12 @@ impl Chain {
             // The coordinator retries, and by then there may be space.
             return Self::send_keepalive(cx, partition, order.from);
         }
+        self.enqueue(cx, partition, key, order);
+    }
+
+    /// Queues a request behind the earlier ones for its key.
+    pub(super) fn enqueue(&mut self, cx: &mut Context<'_>, partition: PartitionRef, key: Key, order: WriteRequest) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let queue = link.awaiting_read.entry(key.clone()).or_default();
         queue.push_back(order);
         if queue.len() == 1 {
@@ -104,7 +114,7 @@ impl Chain {
         cx: &mut Context<'_>,
         partition: PartitionRef,
         key: Key,
-        mut found: Option<Option<(Version, Content)>>,
+        mut found: Option<Option<VersionedValue>>,
     ) {
         loop {
             let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
@@ -113,9 +123,9 @@ impl Chain {
                 link.awaiting_read.remove(&key);
                 return;
             };
-            let (born, needs_read) = (link.instance, order.attempt.needs_read());
-            let current = link.newest(&key).map(Link::written_state).or(found.take());
-            if needs_read && current.is_none() {
+            let (born, transaction) = (link.instance, Transaction::of_attempt(&order.attempt));
+            let current = link.newest(&key).map(Update::written).or(found.take());
+            if transaction.needs_read() && current.is_none() {
                 let row = Row::data(partition.0, partition.1, key.clone());
                 let token = cx.store(Owner::Chain, StoreOp::Read { row });
                 self.in_flight
@@ -124,33 +134,53 @@ impl Chain {
             }
             let queue = link.awaiting_read.get_mut(&key).expect("checked above");
             let order = queue.pop_front().expect("checked above");
-            self.assign_sequence(cx, partition, &key, order, current.clone());
-            found = current;
+            found = current.map(|current| self.expire_if_overdue(cx, partition, &key, current));
+            if order.is_expiry_check() {
+                continue;
+            }
+            if transaction.needs_clock() && cx.wall_clock_trust() != Trust::Trusted {
+                // A refusal would not be final, since a duplicate may arrive later. The coordinator retries.
+                sometimes!(cx, "chain: a TTL waits for a trusted wall clock");
+                Self::send_keepalive(cx, partition, order.from);
+                continue;
+            }
+            self.assign_sequence(cx, partition, &key, (order, transaction), found.as_ref().and_then(Option::as_ref));
         }
     }
 
+    /// Evaluates a request. `current` is `None` if the key was never written, or if the request does not depend on it.
     fn assign_sequence(
         &mut self,
         cx: &mut Context<'_>,
         partition: PartitionRef,
         key: &Key,
-        order: WriteRequest,
-        current: Option<Option<(Version, Content)>>,
+        (order, transaction): (WriteRequest, Transaction),
+        current: Option<&VersionedValue>,
     ) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let version = Update::version_at(link.last_sequence() + 1, cx.actor(), link.chain.epoch);
         let WriteRequest { from, request_id, named, attempt } = order;
-        let stored = current.as_ref().and_then(Option::as_ref);
-        let content = attempt.evaluate(stored, cx.shared.config.value_bytes_max);
-        let is_met = content.is_some();
-        sometimes!(cx, !is_met, "chain: a condition fails");
-        let previous = current.filter(|_| attempt.tells).map(|current| match current {
-            Some((version, Content::Value(value))) => ObservedValue { version, value: Some(value) },
-            Some((version, Content::Tombstone)) => ObservedValue { version, value: None },
-            None => ObservedValue { version: Version::ABSENT, value: None },
+        let observation = observe(cx, current);
+        let previous = attempt.tells.then(|| ObservedValue {
+            version: observation.env.version,
+            value: match Envelope::Transaction.is(&attempt) {
+                true => Some(observation.encode()),
+                false => observation.state.value.clone(),
+            },
         });
+        let written = transaction.written(observation);
+        let is_met = written.is_some();
+        sometimes!(cx, !is_met, "chain: a condition fails");
         cx.trace_request(|| ChainNotice::Ordered { once: request_id, key: key.clone(), version, is_met });
-        let update = Update { version, once: request_id, named, key: key.clone(), content, is_met };
+        let mut update = Update { version, once: request_id, named, key: key.clone(), content: None, is_met: false };
+        if let Some(Written { state, is_expiry_new }) = written {
+            let expiry = match state.expires_at {
+                Some(expires_at) if is_expiry_new => Some(own_expiry(cx, expires_at)),
+                Some(_) => current.and_then(|current| current.expiry.as_deref().copied()),
+                None => None,
+            };
+            update = update.writing(state.value.map_or(Content::Tombstone, Content::Value), expiry);
+        }
         self.accept_update(cx, partition, update, Some((from, previous)));
     }
 
@@ -176,6 +206,7 @@ fn to_answer(Verdict { version, is_met }: Verdict, previous: Option<ObservedValu
 coverage_points! {
     "chain: a client retries a request id that has committed",
     "chain: a condition fails",
+    "chain: a TTL waits for a trusted wall clock",
     "chain: a request is retried after it committed",
     "chain: a retried request was sequenced by an earlier head",
 }

@@ -213,6 +213,10 @@ impl Chain {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         if link.members.serving.contains(&me) {
             link.stage = LinkState::Open;
+            // These are not in the expiry index yet.
+            if let Some(expires_at) = link.newest_updates().filter_map(Update::expires_at).min() {
+                super::expiry::schedule_sweep(cx, partition, expires_at);
+            }
             // A partition that was never written has no updates in flight.
             if link.last_sequence() > 0 {
                 self.send_ready(cx, partition);

@@ -7,7 +7,7 @@ use crate::types::chain_update::{Attempt, ChainCheckpoint, STUBS, Update, forget
 use crate::types::dedup::{ClientChanges, Clients, Remembered, Verdict};
 use crate::types::id::{Epoch, Key, NamedRequest, NodeId, RequestId};
 use crate::types::time::{Duration, Instant};
-use crate::types::version::{Content, Version};
+use crate::types::version::Content;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -290,6 +290,11 @@ impl Link {
         self.newest.get(key).map(|sequence| &self.updates[sequence].update)
     }
 
+    /// Returns the latest unapplied update of each key that has one.
+    pub(super) fn newest_updates(&self) -> impl Iterator<Item = &Update> {
+        self.newest.values().map(|sequence| &self.updates[sequence].update)
+    }
+
     /// Returns the latest committed but unapplied update that changes a key.
     pub(super) fn newest_committed(&self, key: &Key) -> Option<&Update> {
         let last = *self.newest.get(key)?;
@@ -311,11 +316,6 @@ impl Link {
         // In order, so that the last change of a key wins.
         keys.extend(changes);
         keys
-    }
-
-    /// Returns the version and content that an update writes, if any.
-    pub(super) fn written_state(update: &Update) -> Option<(Version, Content)> {
-        update.content.clone().map(|content| (update.version, content))
     }
 
     /// Returns whether enough updates have accumulated for the next write to apply them. Batching lets one checkpoint

@@ -13,6 +13,7 @@
 //! |---|---|
 //! | link | one member's replica: unapplied updates and the results of recent requests |
 //! | head | sequencing and evaluation of requests |
+//! | expiry | TTLs: deletion of overdue values by the head |
 //! | read | reads at any serving member |
 //! | read_queue | reads that wait for a commit or a confirmation |
 //! | requests | requests from this node's clients |
@@ -31,6 +32,7 @@
 //! Terrace and Freedman, *Object Storage on CRAQ* (USENIX ATC 2009), for reads at every member.
 
 mod eviction;
+mod expiry;
 mod head;
 mod join;
 mod link;
@@ -318,6 +320,9 @@ impl Chain {
     ) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         self.unapplied_bytes += update.bytes();
+        if let Some(expires_at) = update.expires_at().filter(|_| link.members.head() == Some(cx.shared.me)) {
+            expiry::schedule_sweep(cx, partition, expires_at);
+        }
         let at = update.sequence();
         if link.committed == link.last_sequence() {
             (link.successor_seen_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
@@ -606,6 +611,7 @@ coverage_points! {
 /// The coverage tables of this module.
 pub(crate) const TABLES: &[&CoverageTable] = &[
     &COVERAGE_POINTS,
+    &expiry::COVERAGE_POINTS,
     &head::COVERAGE_POINTS,
     &join::COVERAGE_POINTS,
     &eviction::COVERAGE_POINTS,

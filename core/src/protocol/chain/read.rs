@@ -13,6 +13,7 @@
 //! Source: Terrace and Freedman, *Object Storage on CRAQ* (USENIX ATC 2009), section 2.3. In CRAQ a member asks the
 //! tail which version is committed; here it waits for the tail's commit notification, which is sent anyway.
 
+use super::expiry::observe;
 use super::link::{Link, LinkState};
 use super::read_queue::{PendingReads, ReadRequest};
 use super::{Chain, ReplicaInstance, StorePurpose};
@@ -21,10 +22,12 @@ use crate::io::message::{Body, ChainAnswer, ChainMessage};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::context::Context;
 use crate::state::merkle::PartitionRef;
+use crate::types::chain_update::Update;
 use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::envelope::Envelope;
 use crate::types::id::NodeId;
 use crate::types::row::{Row, RowValue};
-use crate::types::version::{Content, Record, Version, VersionedValue};
+use crate::types::version::{Record, VersionedValue};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -47,7 +50,7 @@ impl Chain {
     /// Looks up the value in the committed updates, or else on disk.
     fn look_up(&mut self, cx: &mut Context<'_>, partition: PartitionRef, reader: ReadRequest) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        match link.newest_committed(&reader.key).and_then(Link::written_state) {
+        match link.newest_committed(&reader.key).and_then(Update::written) {
             Some(current) => self.reply_when_confirmed(cx, partition, reader, Some(current)),
             None => {
                 let row = Row::data(partition.0, partition.1, reader.key.clone());
@@ -80,14 +83,16 @@ impl Chain {
         cx: &mut Context<'_>,
         partition: PartitionRef,
         reader: ReadRequest,
-        current: Option<(Version, Content)>,
+        current: Option<VersionedValue>,
     ) {
-        let (version, value) = match current {
-            Some((version, Content::Value(value))) => (version, Some(value)),
-            Some((version, Content::Tombstone)) => (version, None),
-            None => (Version::ABSENT, None),
+        let observation = observe(cx, current.as_ref());
+        let answer = match observation.state.expires_at {
+            None => ChainAnswer::Found { version: observation.env.version, value: observation.state.value },
+            // The released answer has no field for an expiry time. The coordinator decides whether to ask the head.
+            Some(_) => {
+                ChainAnswer::Found { version: Envelope::Transaction.marker(), value: Some(observation.encode()) }
+            }
         };
-        let answer = ChainAnswer::Found { version, value };
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         self.last_read_at = Some(cx.instant());
         let has_lease = cx.shared.lease.is_valid(cx.instant(), cx.shared.cluster.epoch());
@@ -146,16 +151,14 @@ impl Chain {
     }
 }
 
-/// Extracts the version and content from the read of a data row.
+/// Extracts the key's state from the read of a data row.
 ///
 /// # Errors
 /// The row is unreadable or is not a chain record.
-pub(super) fn stored_state(outcome: StoreOutcome) -> Result<Option<(Version, Content)>, ()> {
+pub(super) fn stored_state(outcome: StoreOutcome) -> Result<Option<VersionedValue>, ()> {
     match outcome {
         StoreOutcome::Found { value: None } => Ok(None),
-        StoreOutcome::Found {
-            value: Some(RowValue::Record(Record::Stamped(VersionedValue { version, content, .. }))),
-        } => Ok(Some((version, content))),
+        StoreOutcome::Found { value: Some(RowValue::Record(Record::Stamped(current))) } => Ok(Some(current)),
         StoreOutcome::Found { .. } | StoreOutcome::Failed { .. } => Err(()),
         StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => {
             unreachable!("a single-row read cannot return a scan or write outcome")

@@ -5,26 +5,36 @@
 //! times out first.
 //!
 //! A write that may have reached a head may have been applied, so if it times out, its outcome is `Unknown`.
+//!
+//! A read that finds a value past its expiry time continues as an empty transaction, so that the head decides.
 
 use super::eviction::PROBE_ROUND;
 use super::{Chain, chain_id};
+use crate::cluster::ClusterVersion;
 use crate::io::effect::{ChainNotice, ClientResponse, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{ClientRequest, Command, Lifetime};
 use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue, Sender};
+use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
 use crate::state::merkle::PartitionRef;
-use crate::types::chain_update::{Attempt, Edit};
+use crate::types::chain_update::{Attempt, Condition, Edit};
 use crate::types::config::Config;
 use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::envelope::Envelope;
 use crate::types::id::{CallId, ClientId, Key, NamedRequest, NodeId, OperationId, RequestId};
 use crate::types::non_empty::NonEmpty;
+use crate::types::operation::{Operation, Ttl, TtlCondition};
 use crate::types::time::{Duration, Instant};
+use crate::types::transaction::{Observation, Transaction};
 use crate::types::version::Version;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// The retry delay that an overloaded node suggests to its clients.
 const OVERLOAD_RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// Maximum size of an encoded transaction: a compare-and-set of the largest value, with room for its framing.
+const TRANSACTION_BYTES_MAX: usize = 2 * Config::VALUE_BYTES_LIMIT + (1 << 10);
 
 /// A validated request.
 struct Admitted {
@@ -85,7 +95,6 @@ impl Chain {
     /// Validates a request and applies admission control.
     fn validate(&self, cx: &mut Context<'_>, request: ClientRequest) -> Result<Admitted, Outcome> {
         let refuse = |refused| Err(Outcome::Refused(refused));
-        let config = &cx.shared.config;
         let ClientRequest { id, key, timeout, consistency, command } = request;
         let location =
             cx.shared.cluster.locate(&key).expect("the router has checked that the key is in a chain keyspace");
@@ -96,11 +105,18 @@ impl Chain {
             Command::Put { presented: Some(_), .. } | Command::Delete { presented: Some(_), .. } => {
                 return refuse(RequestRefusal::NotRegistered);
             }
-            Command::Put { lasts: lifetime, .. } if lifetime != Lifetime::Forever => {
-                return refuse(RequestRefusal::NoExpiry);
+            Command::Put { value, lasts: lifetime, .. } => {
+                let ttl = match lifetime {
+                    Lifetime::Forever => Ttl::Clear,
+                    Lifetime::For(ttl) => Ttl::After(ttl),
+                    Lifetime::AsBefore => Ttl::Keep,
+                };
+                Some(single(Operation::Write { when: Condition::Always, then: Edit::Put(value), ttl }))
             }
-            Command::Expire { .. } => return refuse(RequestRefusal::NoExpiry),
-            Command::Put { value, .. } => Some(Attempt::unconditional(Edit::Put(value))),
+            Command::Expire { after } => {
+                let ttl = after.map_or(Ttl::Clear, Ttl::After);
+                Some(single(Operation::Expire { when: TtlCondition::default(), ttl }))
+            }
             Command::Delete { .. } => Some(Attempt::unconditional(Edit::Delete)),
             Command::Attempt(attempt) => Some(attempt),
         };
@@ -111,18 +127,43 @@ impl Chain {
                 None => return refuse(RequestRefusal::NotRegistered),
             },
         };
-        let bytes_max = config.value_bytes_max;
-        let lengths = attempt.as_ref().map(Attempt::lengths).unwrap_or_default();
-        if let Some(bytes) = lengths.into_iter().find(|bytes| *bytes > bytes_max) {
-            return refuse(RequestRefusal::ValueTooLarge { bytes, bytes_max });
+        if let Some(attempt) = &attempt {
+            Self::validate_write(cx, &key, attempt)?;
         }
-        let bytes: usize = lengths.iter().sum();
+        let (config, bytes) = (&cx.shared.config, attempt.as_ref().map_or(0, Attempt::bytes));
         let is_full = self.requests.len() >= config.in_flight_max;
         if is_full || bytes > 0 && self.request_bytes + bytes > config.waiting_bytes_max / 2 {
             return Err(Outcome::Overloaded { retry_after: OVERLOAD_RETRY_AFTER });
         }
         let timeout = timeout.unwrap_or(config.request_timeout).min(Config::REQUEST_TIMEOUT_LIMIT);
         Ok(Admitted { key, timeout, attempt, named })
+    }
+
+    fn validate_write(cx: &mut Context<'_>, key: &Key, attempt: &Attempt) -> Result<(), Outcome> {
+        if Envelope::Transaction.is(attempt) && cx.shared.cluster.version() == ClusterVersion::INITIAL {
+            return Err(Outcome::Refused(RequestRefusal::NoExpiry));
+        }
+        let transaction = Transaction::of_attempt(attempt);
+        let longest = transaction.operations().iter().map(Operation::operand_bytes).max().unwrap_or(0);
+        for (bytes, bytes_max) in
+            [(longest, cx.shared.config.value_bytes_max), (attempt.bytes(), TRANSACTION_BYTES_MAX)]
+        {
+            if bytes > bytes_max {
+                return Err(Outcome::Refused(RequestRefusal::ValueTooLarge { bytes, bytes_max }));
+            }
+        }
+        // The head would only let the request time out. Nothing has been sent, so this node can name the cause.
+        let is_head = |cx: &Context<'_>| {
+            let location = cx.shared.cluster.locate(key).expect("the key is in a chain keyspace");
+            cx.shared.cluster.replicas(location.group, location.partition).chain().head() == Some(cx.shared.me)
+        };
+        if transaction.needs_clock()
+            && let Trust::Untrusted(ahead_micros) = cx.wall_clock_trust()
+            && is_head(cx)
+        {
+            return Err(Outcome::Unavailable(Unavailable::ClockDoubted { ahead_micros }));
+        }
+        Ok(())
     }
 
     /// Sends a request to the head or, for a read, to a serving member, if that node is reachable.
@@ -203,7 +244,7 @@ impl Chain {
                 }
                 continue;
             }
-            let outcome = match request.attempt.is_some() && request.tries > 0 {
+            let outcome = match !request.is_read() && request.tries > 0 {
                 true => {
                     sometimes!(cx, "chain: a write times out with an unknown outcome");
                     Outcome::Unknown
@@ -221,6 +262,18 @@ impl Chain {
         let Some(request) = self.requests.get_mut(&request_id.counter) else { return };
         let returns_previous = request.attempt.as_ref().is_some_and(|attempt| attempt.tells);
         let (outcome, version) = match answer {
+            ChainAnswer::Found { version, value: Some(encoded) } if version == Envelope::Transaction.marker() => {
+                return self.on_expiring_value(cx, request_id.counter, &encoded, false);
+            }
+            ChainAnswer::Unmet { held: Some(ObservedValue { value: Some(encoded), .. }) } if request.is_read() => {
+                return self.on_expiring_value(cx, request_id.counter, &encoded, true);
+            }
+            // The head's answer was lost. The value is probably deleted by now, so read again.
+            ChainAnswer::Unmet { .. } | ChainAnswer::Unknown if request.is_read() => {
+                request.attempt = None;
+                return;
+            }
+            ChainAnswer::Unmet { .. } if request.is_expire() => (Outcome::Missing, Version::ABSENT),
             ChainAnswer::Found { version, value: Some(value) } => (Outcome::Values(NonEmpty::one(value)), version),
             ChainAnswer::Found { version, value: None } => (Outcome::Missing, version),
             ChainAnswer::Done { version, .. } if !returns_previous => (Outcome::Stored, version),
@@ -249,6 +302,25 @@ impl Chain {
         self.finish(cx, request_id.counter, ClientResponse::of(outcome, version));
     }
 
+    /// Handles a read's answer for a key that has, or just had, a value with a TTL.
+    fn on_expiring_value(&mut self, cx: &mut Context<'_>, counter: u64, encoded: &[u8], is_from_head: bool) {
+        // No correct peer sends a malformed answer. The request is resent as if it had been lost.
+        let Some(Observation { state, env }) = Observation::decode(encoded) else { return };
+        let now = cx.ttl_now();
+        if !is_from_head && state.expires_at.is_some_and(|expires_at| expires_at <= now) {
+            let request = self.requests.get_mut(&counter).expect("the caller has checked that the request exists");
+            if request.attempt.is_none() {
+                sometimes!(cx, "chain: a read of an overdue value goes to the head");
+                (request.attempt, request.tries) = (Some(head_read()), 0);
+                self.send_request(cx, counter);
+            }
+            return;
+        }
+        let outcome = state.value.map_or(Outcome::Missing, |value| Outcome::Values(NonEmpty::one(value)));
+        let lasts = state.expires_at.map(|expires_at| expires_at.ttl_at(now));
+        self.finish(cx, counter, ClientResponse { lasts, ..ClientResponse::of(outcome, env.version) });
+    }
+
     fn finish(&mut self, cx: &mut Context<'_>, counter: u64, response: ClientResponse) {
         let request = self.requests.remove(&counter).expect("the caller has checked that the request exists");
         self.request_bytes -= request.bytes();
@@ -260,12 +332,33 @@ impl Chain {
 
 impl ChainRequest {
     fn bytes(&self) -> usize {
-        self.attempt.as_ref().map_or(0, |attempt| attempt.bytes() + self.key.bytes().len())
+        self.attempt.as_ref().filter(|_| !self.is_read()).map_or(0, |attempt| attempt.bytes() + self.key.bytes().len())
     }
+
+    fn is_read(&self) -> bool {
+        self.attempt.as_ref().is_none_or(|attempt| Envelope::Transaction.is(attempt) && *attempt == head_read())
+    }
+
+    /// Returns whether this is the transaction of a `Command::Expire`.
+    fn is_expire(&self) -> bool {
+        let Some(attempt) = self.attempt.as_ref().filter(|attempt| !attempt.tells) else { return false };
+        let transaction = Transaction::of_attempt(attempt);
+        matches!(transaction.operations(), [Operation::Expire { when, .. }] if *when == TtlCondition::default())
+    }
+}
+
+fn single(operation: Operation) -> Attempt {
+    Transaction::new(Vec::from([operation])).to_attempt()
+}
+
+/// Returns the transaction that reads a key at the head.
+fn head_read() -> Attempt {
+    Transaction::default().with_results().to_attempt()
 }
 
 coverage_points! {
     "chain: a write times out with an unknown outcome",
     "chain: a write is resent",
+    "chain: a read of an overdue value goes to the head",
     "chain: a write was applied but its previous value is unknown",
 }

@@ -37,7 +37,7 @@ impl Coordinator {
             self.answer(cx, request, response);
             return self.finish(cx, request);
         };
-        let expires_at = after.map(|after| now.later_by(after));
+        let expires_at = after.map(|after| now.expiry_after(after));
         if let Record::Stamped(versioned) = &record {
             let previous_change = versioned.expiry.as_ref().map_or(versioned.version.hlc, |expiry| expiry.said);
             let record =
@@ -80,14 +80,14 @@ impl Coordinator {
         };
         let expires_at = query.record.as_ref().and_then(|record| record.newest_value_expiry(now));
         sometimes!(cx, expires_at.is_some(), "expire: a write inherits the previous value's TTL");
-        write.lifetime = expires_at.map_or(Lifetime::Forever, |expires_at| Lifetime::For(expires_at.since(now)));
+        write.lifetime = expires_at.map_or(Lifetime::Forever, |expires_at| Lifetime::For(expires_at.ttl_at(now)));
     }
 
     /// Returns the expiry time of a value that gets its version now.
     pub(super) fn expiry_time(cx: &mut Context<'_>, lifetime: Lifetime) -> Option<crate::types::version::Hlc> {
         match lifetime {
             Lifetime::Forever => None,
-            Lifetime::For(ttl) => Some(cx.ttl_now().later_by(ttl)),
+            Lifetime::For(ttl) => Some(cx.ttl_now().expiry_after(ttl)),
             Lifetime::AsBefore => unreachable!("an inherited TTL is resolved before the version is chosen"),
         }
     }

@@ -370,7 +370,7 @@ pub(super) fn read_response(
     let version = seen.newest();
     let newest_context = record.filter(|_| newest_only).and_then(|record| record.context_of_newest_value(now));
     let context = CausalContext::of(newest_context.unwrap_or(seen));
-    let ttl = record.and_then(|record| record.newest_value_expiry(now)).map(|expires_at| expires_at.since(now));
+    let ttl = record.and_then(|record| record.newest_value_expiry(now)).map(|expires_at| expires_at.ttl_at(now));
     let outcome = values.map_or(Outcome::Missing, Outcome::Values);
     let via = tally.acked().collect();
     ClientResponse { outcome, version, context, acks: tally.acks(), via, hints, superseded: None, lasts: ttl }

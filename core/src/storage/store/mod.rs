@@ -25,7 +25,7 @@ mod step;
 mod tree;
 
 pub use map::MapTree;
-pub(crate) use step::decode_expiry_time;
+pub(crate) use step::{decode_expiry_entry, decode_expiry_time};
 pub use tree::{Piece, Tree, TreeBatch};
 
 use crate::io::storage_op::{DurableState, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};

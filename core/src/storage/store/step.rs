@@ -11,7 +11,7 @@ use super::tree::{Piece, Tree, TreeBatch};
 use crate::io::storage_op::{Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOutcome};
 use crate::types::chain_update::{STUB_BYTES_MAX, STUBS, Update, row_at};
 use crate::types::coverage::{Reached, sometimes};
-use crate::types::id::LogPosition;
+use crate::types::id::{Key, LogPosition};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::version::{Hlc, Put, Record, Siblings, Summary};
@@ -246,6 +246,11 @@ const EXPIRY_PREFIX_BYTES: usize = 8;
 /// Returns the expiry time encoded in an expiry index key.
 pub(crate) fn decode_expiry_time(index_key: &[u8]) -> Option<Hlc> {
     index_key.first_chunk().and_then(|ticks: &[u8; EXPIRY_PREFIX_BYTES]| Hlc::from_ticks(u64::from_be_bytes(*ticks)))
+}
+
+/// Returns the expiry time and the record's key in an expiry index key.
+pub(crate) fn decode_expiry_entry(index_key: &Bytes) -> Option<(Hlc, Key)> {
+    Some((decode_expiry_time(index_key)?, Key::new(index_key.slice(EXPIRY_PREFIX_BYTES..)).ok()?))
 }
 
 /// Returns the expiry index row for a data row with a value that expires at `expires_at`.
