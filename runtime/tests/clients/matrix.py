@@ -68,7 +68,7 @@ def check_ttl(client):
     assert client.setex("py:t", 1, "3") and client.set("py:u", "1", px=50)
     time.sleep(0.06)
     assert client.get("py:u") is None and client.ttl("py:u") == -2 and not client.expire("py:u", 5)
-    assert_error(lambda: client.set("lin:t", "1", ex=5), "linearizable keyspaces do not support a TTL")
+    assert_error(lambda: client.set("lin:t", "1", ex=5), "register keyspaces do not support a TTL")
 
 
 def check_siblings(one, other):

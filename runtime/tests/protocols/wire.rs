@@ -89,7 +89,7 @@ impl RespClient {
             ("+", text) => Reply::String(text.into()),
             ("-", text) => Reply::Error(text.to_owned()),
             (":", number) => Reply::Integer(number.parse().unwrap()),
-            ("$", "-1") => Reply::Null,
+            ("$" | "*", "-1") => Reply::Null,
             ("$", length) => {
                 let mut bytes = vec![0; length.parse::<usize>().unwrap() + 2];
                 self.0.read_exact(&mut bytes).unwrap();

@@ -49,6 +49,11 @@ const COMMANDS: &[(Need, &[&str])] = &[
     (Write, &["SET K 2", "MSET K 2", "DEL K", "UNLINK K", "SETEX K 900 2", "PSETEX K 900000 2", "Q.PUT K 2"]),
     (Write, &["Q.DEL K", "EXPIRE K 900", "PEXPIRE K 900000", "EXPIREAT K 1", "PEXPIREAT K 1", "PERSIST K"]),
     (ReadWrite, &["SETNX K 2", "GETSET K 2", "GETDEL K", "DELEX K IFEQ 1", "APPEND K 2", "Q.CAS K 1 2"]),
+    (Read, &["GETRANGE K 0 1", "SUBSTR K 0 1", "GETBIT K 0", "BITCOUNT K", "BITPOS K 1", "TOUCH K"]),
+    (Read, &["EXPIRETIME K", "PEXPIRETIME K", "WATCH cas:app:k"]),
+    (Login, &["MULTI", "EXEC", "DISCARD", "UNWATCH"]),
+    (ReadWrite, &["GETEX K EX 900", "EXPIRE K 900 NX", "INCRBYFLOAT K 0.5", "SETRANGE K 0 2", "SETBIT K 6 1"]),
+    (ReadWrite, &["MSETNX K 2"]),
     (ReadWrite, &["INCR K", "DECR K", "INCRBY K 2", "DECRBY K 2"]),
     (ReadWrite, &["SET K 2 GET", "SET K 2 NX", "SET K 2 XX", "SET K 2 IFEQ 1"]),
     (
@@ -128,6 +133,7 @@ impl Fixture {
                 (Ok(()), None) => {}
                 // The arguments of the admin commands are chosen so that the cluster does not change.
                 (Err(error), None) if need == Admin && error.starts_with("ERR") => {}
+                (Err(error), None) if error.ends_with("without MULTI") => {}
                 // A response to HEAD has no body.
                 (Err(error), Some((code, cause)))
                     if error.starts_with(code) && (error.contains(cause) || label == "HEAD") =>

@@ -321,6 +321,7 @@ impl Settings {
     /// Builds the state shared by all client sessions of this node.
     pub fn endpoint(&self, cluster: Rc<Cluster>) -> Endpoint {
         let announce_cluster = self.sections.redis.announce == "cluster";
+        cluster.allows_non_atomic_multi.set(self.sections.redis.non_atomic_multi);
         Endpoint {
             cluster,
             limits: Cell::new(self.session),

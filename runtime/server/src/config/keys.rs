@@ -297,6 +297,9 @@ sections! {
         /// `lww`: the newest value, and the reading client's write then replaces all siblings, including those it did
         /// not see; for clients that expect a single value.
         siblings: String = "newest".to_owned(), ["newest", "error", "lww"];
+        /// Whether `MULTI` may span several keys, or keys outside chain keyspaces. Its commands then run in order, but
+        /// not atomically: other clients see intermediate states, and a failure can leave some of them unapplied.
+        non_atomic_multi: bool = false;
     }
     /// `[admin]`: the HTTP endpoint.
     admin: AdminSection {

@@ -1,6 +1,7 @@
 //! Per-connection client state: name, protocol version and reply mode.
 
 use super::reply::Protocol;
+use super::transaction::TransactionState;
 use quorate_core::types::keyspace::Consistency;
 use quorate_core::types::time::{Instant, Now};
 
@@ -24,8 +25,7 @@ pub(super) struct Client {
     pub(super) levels: ConnectionLevels,
     /// Whether to suppress the reply to the next request.
     pub(super) skips_next: bool,
-    /// Whether a `MULTI` was rejected and its `EXEC` has not arrived yet.
-    pub(super) is_in_refused_transaction: bool,
+    pub(super) transaction: TransactionState,
     peer: String,
     connected_at: Instant,
     skips_this: bool,
@@ -42,7 +42,7 @@ impl Client {
             wants_replies: true,
             levels: ConnectionLevels::default(),
             skips_next: false,
-            is_in_refused_transaction: false,
+            transaction: TransactionState::default(),
             peer,
             connected_at,
             skips_this: false,
@@ -51,6 +51,11 @@ impl Client {
 
     /// Marks the start of the next request.
     pub(super) fn begin_request(&mut self) {
+        // The commands of a transaction share the reply of their `EXEC`.
+        if let Some(left) = self.transaction.replays_left.checked_sub(1) {
+            self.transaction.replays_left = left;
+            return;
+        }
         self.skips_this = std::mem::take(&mut self.skips_next);
     }
 

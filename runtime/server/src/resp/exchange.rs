@@ -25,7 +25,7 @@ use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use quorate_core::io::input::{ClientRequest, Command};
 use quorate_core::types::config::Config;
 use quorate_core::types::id::{Key, NodeId};
-use quorate_core::types::keyspace::{Consistency, Keyspace, Levels, Versions};
+use quorate_core::types::keyspace::{Consistency, Keyspace, Levels, Mode, Versions};
 use quorate_core::types::time::Now;
 use quorate_core::types::version::CausalContext;
 use std::collections::VecDeque;
@@ -278,6 +278,16 @@ impl Exchange {
                 && bytes.saturating_add(self.charge(answers, request)) <= limits.in_flight_bytes_max)
     }
 
+    /// Prepares the marks of a key that the request being accepted reads and writes without naming it.
+    pub(super) fn mark_key(&mut self, key: &[u8]) {
+        self.new_marks.extend([KeyMarks::mark(key, true), KeyMarks::mark(key, false)]);
+    }
+
+    /// Returns whether a key is in a chain keyspace.
+    pub(super) fn is_chain(&self, key: &[u8]) -> bool {
+        self.endpoint.cluster.view().keyspace(key).is_some_and(|(_, keyspace)| keyspace.mode == Mode::Chain)
+    }
+
     fn reset_new_marks(&mut self) {
         self.new_marks.clear();
         self.new_keys = 0;
@@ -294,7 +304,8 @@ impl Exchange {
 
     /// Updates this connection's contribution to the node-wide buffer usage.
     pub(super) fn update_buffer_usage(&mut self) {
-        let (now, all) = (self.in_flight_bytes + self.held_bytes + self.output.len(), &self.endpoint.occupied);
+        let now = self.in_flight_bytes + self.held_bytes + self.output.len() + self.client.transaction.bytes();
+        let all = &self.endpoint.occupied;
         all.set(all.get() - self.occupied + now);
         self.occupied = now;
     }
@@ -331,10 +342,16 @@ impl Exchange {
         reply: PendingReply,
         requests: Vec<(Key, Command)>,
     ) {
-        let join = Join::new(kind, requests.iter().map(|(key, _)| Part::InFlight(key.clone())).collect());
+        let is_second_step = |command: &Command| matches!(command, Command::Attempt(_));
+        let part = |(key, command): &(Key, Command)| match is_second_step(command) {
+            true => Part::SecondStep(key.clone(), Box::new(Part::Done)),
+            false => Part::InFlight(key.clone()),
+        };
+        let join = Join::new(kind, requests.iter().map(part).collect());
         let consistency = reply.request_context.consistency;
         let number = self.open_slot(turn.now, State::Joining(Box::new(join)), reply);
         for (part, (key, command)) in requests.into_iter().enumerate() {
+            let part = if is_second_step(&command) { part + pipeline::SECOND_STEP } else { part };
             let request = ClientRequest { id: None, key, timeout: None, consistency, command };
             self.call(number, part, request, turn.calls);
         }
@@ -468,6 +485,9 @@ impl Exchange {
             let refusal = RequestRefusal::TooManySiblings { values: values.count() };
             response = ClientResponse::of(Outcome::Refused(refusal), response.version);
         }
+        if slot.shape == ReplyShape::Watch && !outcome::is_failure(&response.outcome) {
+            self.client.transaction.on_watched(response.version);
+        }
         let held_before = slot.held_bytes();
         let is_session = self.contexts.is_session;
         let seen = slot.remembered_key(part, &self.endpoint.cluster, is_session);
@@ -477,10 +497,11 @@ impl Exchange {
         if slot.is_finished() {
             self.in_flight_bytes -= mem::take(&mut slot.charge);
         }
-        if let Some(key) = next {
-            // Delete exactly the versions that the read found.
-            let context = seen.as_ref().map(|(_, context)| context.clone());
-            let command = Command::Delete { context, presented: None };
+        if let Some((key, mut command)) = next {
+            if let Command::Delete { context: context @ None, .. } = &mut command {
+                // Delete exactly the versions that the read found.
+                *context = seen.as_ref().map(|(_, context)| context.clone());
+            }
             let consistency = slot.request_context.consistency;
             let request = ClientRequest { id: None, key, timeout: None, consistency, command };
             self.call(number, part + pipeline::SECOND_STEP, request, turn.calls);

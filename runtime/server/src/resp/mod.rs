@@ -18,8 +18,8 @@
 //! | bytes       | `decode`, `reply`, `output`: request parsing and reply encoding                          |
 //! | one request | `pipeline`, `render`, `options`: the state of a request, and its reply                   |
 //! | connection  | `exchange`, using `client`, `endpoint` and `login`: in-flight requests, reply ordering   |
-//! | helpers     | `conditional`: replies to conditional writes; `contexts`: causal contexts; `glob`        |
-//! | commands    | `commands/`: one file of handlers per kind of command; `transaction`: rejects `MULTI`    |
+//! | helpers     | `step`, `projection`: replies of string commands; `contexts`: causal contexts; `glob`    |
+//! | commands    | `commands/`: one file of handlers per kind of command; `transaction`: `MULTI` state      |
 //! | dispatch    | `commands`: the table of `command` rows; `unsupported`: errors for all other commands    |
 //! | session     | `session`: the interface for the host                                                    |
 //!
@@ -39,7 +39,6 @@
 mod client;
 mod command;
 mod commands;
-mod conditional;
 mod contexts;
 mod decode;
 mod endpoint;
@@ -49,9 +48,11 @@ mod login;
 mod options;
 mod output;
 mod pipeline;
+mod projection;
 mod render;
 mod reply;
 mod session;
+mod step;
 mod transaction;
 mod unsupported;
 

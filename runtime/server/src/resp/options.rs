@@ -2,12 +2,14 @@
 
 use super::client::ConnectionLevels;
 use super::decode::Request;
+use super::step::NOT_AN_INTEGER;
 use crate::service::token::Tokens;
 use crate::service::{ServiceError, level};
-use quorate_core::io::input::Lifetime;
+use quorate_core::types::chain_update::parse_integer;
 use quorate_core::types::id::OperationId;
 use quorate_core::types::keyspace::Consistency;
-use quorate_core::types::time::Duration;
+use quorate_core::types::operation::Ttl;
+use quorate_core::types::time::{Duration, WallTime};
 use quorate_core::types::version::{CausalContext, Version};
 
 /// The options that follow the key and value.
@@ -16,7 +18,7 @@ pub(super) struct Options {
     pub(super) consistency: Consistency,
     pub(super) context: Option<CausalContext>,
     pub(super) retried_version: Option<Version>,
-    pub(super) lifetime: Lifetime,
+    pub(super) ttl: Option<Ttl>,
     pub(super) id: Option<OperationId>,
     pub(super) timeout: Option<Duration>,
     pub(super) meta: bool,
@@ -69,15 +71,23 @@ pub(super) fn parse(request: &Request<'_>, from: usize, is_read: bool, tokens: &
             b"version" | b"id" => {
                 return Err(format!("ERR {} applies only to writes", shown.to_string().to_uppercase()));
             }
-            b"ttl" if request.arg(0).eq_ignore_ascii_case(b"q.put") => {
+            b"ttl" | b"pxat" => {
+                let shown = shown.to_string().to_uppercase();
+                if !request.arg(0).eq_ignore_ascii_case(b"q.put") {
+                    return Err(format!("ERR {shown} applies only to Q.PUT"));
+                }
                 let millis = number(arg_at(1)?).filter(|millis| *millis > 0);
-                let span = Duration::from_millis(millis.ok_or("ERR TTL must be a positive number of milliseconds")?);
-                options.lifetime = Lifetime::For(span);
+                let millis = millis.ok_or_else(|| format!("ERR {shown} must be a positive number of milliseconds"))?;
+                let span = Duration::from_millis(millis);
+                options.ttl = Some(if name == b"ttl" {
+                    Ttl::After(span)
+                } else {
+                    Ttl::At(WallTime::from_micros(span.as_micros()))
+                });
             }
-            b"ttl" => return Err("ERR TTL applies only to Q.PUT".to_owned()),
             _ => {
                 let known =
-                    if is_read { "CTX LEVEL R TIMEOUT META" } else { "CTX LEVEL W TTL ID VERSION TIMEOUT META" };
+                    if is_read { "CTX LEVEL R TIMEOUT META" } else { "CTX LEVEL W TTL PXAT ID VERSION TIMEOUT META" };
                 return Err(format!("ERR unknown option '{shown}'; supported: {known}"));
             }
         }
@@ -142,6 +152,11 @@ pub(super) fn timeout(word: &[u8]) -> Result<Duration, String> {
     millis.map(Duration::from_millis).ok_or_else(|| "ERR TIMEOUT must be between 1 and 60000 milliseconds".to_owned())
 }
 
+/// Parses an integer argument of a Redis command as Redis does: no plus sign, no leading zeros and no `-0`.
+pub(super) fn integer(word: &[u8]) -> Result<i64, &'static str> {
+    parse_integer(word).ok_or(NOT_AN_INTEGER)
+}
+
 /// Parses an unsigned decimal number.
 pub(super) fn number(word: &[u8]) -> Option<u64> {
     std::str::from_utf8(word).ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()
@@ -176,7 +191,7 @@ mod tests {
             consistency: Consistency::Homes(2),
             context: Some(context),
             retried_version: Some(version),
-            lifetime: Lifetime::For(Duration::from_millis(1_500)),
+            ttl: Some(Ttl::After(Duration::from_millis(1_500))),
             id: OperationId::checked(bytes::Bytes::from_static(b"me"), 7),
             timeout: Some(Duration::from_millis(250)),
             meta: true,

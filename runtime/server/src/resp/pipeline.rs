@@ -7,15 +7,18 @@
 //! them concurrently. [`KeyMarks`] therefore tracks the keys being read and written, and a request that could overtake
 //! an earlier one waits.
 
-use super::conditional::ConditionalReply;
+use super::projection::Projection;
+use super::step::Plan;
 use crate::observe::metrics::{Api, Op};
 use crate::service::outcome::{self, RequestContext};
 use crate::view::Cluster;
 use bytes::Bytes;
 use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::io::input::Command;
 use quorate_core::types::id::Key;
 use quorate_core::types::keyspace::Consistency;
-use quorate_core::types::time::{Now, WallTime};
+use quorate_core::types::operation::TtlCondition;
+use quorate_core::types::time::{Duration, Now, WallTime};
 use quorate_core::types::version::Values;
 use std::collections::VecDeque;
 
@@ -39,7 +42,7 @@ pub(super) fn slot_and_part(sequence: u64) -> (u64, usize) {
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) state: State,
-    /// The operation of its calls. A second step is always a delete.
+    /// The operation of its calls, except for second steps.
     pub(super) op: Op,
     /// The form of its reply.
     pub(super) shape: ReplyShape,
@@ -72,20 +75,14 @@ pub(super) enum State {
 }
 
 /// The form of a reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ReplyShape {
-    /// The value, or null.
-    Value,
+    /// A projection of the newest value.
+    Read(Projection),
     /// `OK`.
     Ok,
-    /// The length of the value.
-    Length,
-    /// `string` or `none`.
-    Type,
-    /// The remaining TTL in seconds.
-    Seconds,
-    /// The remaining TTL in milliseconds.
-    Millis,
+    /// `OK`, after the connection has recorded the version that was read.
+    Watch,
     /// 1 if there was a value to change, otherwise 0.
     Found,
     /// All sibling values.
@@ -98,8 +95,8 @@ pub(super) enum ReplyShape {
     Context,
     /// The metadata of a write.
     WriteMeta,
-    /// The result of a conditional write.
-    Attempt(ConditionalReply),
+    /// The results of a chain transaction.
+    Transaction(Box<Plan>),
     /// A summary of this node's own replica, without the values.
     Held,
     /// Determined by the `JoinKind` of a multi-key request.
@@ -108,13 +105,11 @@ pub(super) enum ReplyShape {
 
 impl ReplyShape {
     /// Returns whether the client has seen the value after this reply, by reading or writing it.
-    fn reveals_value(self) -> bool {
+    fn reveals_value(&self) -> bool {
         match self {
-            Self::Value | Self::Values | Self::ReadMeta | Self::Ok | Self::Context | Self::WriteMeta | Self::Joined => {
-                true
-            }
-            Self::Length | Self::Type | Self::Seconds | Self::Millis => false,
-            Self::Found | Self::Version | Self::Held | Self::Attempt(_) => false,
+            Self::Read(projection) => *projection == Projection::Value,
+            Self::Values | Self::ReadMeta | Self::Ok | Self::Context | Self::WriteMeta | Self::Joined => true,
+            Self::Found | Self::Version | Self::Held | Self::Watch | Self::Transaction(_) => false,
         }
     }
 }
@@ -139,15 +134,19 @@ impl Slot {
         }
     }
 
-    /// Records the response to one call. Returns the key if its second step must be sent now.
+    /// Records the response to one call. Returns its second step if that must be sent now.
     pub(super) fn on_response(
         &mut self,
         now: Now,
         part: usize,
         response: ClientResponse,
         cluster: &Cluster,
-    ) -> Option<Key> {
-        let op = if part >= SECOND_STEP { Op::Del } else { self.op };
+    ) -> Option<(Key, Command)> {
+        let op = match &self.state {
+            _ if part < SECOND_STEP => self.op,
+            State::Joining(join) if matches!(join.kind, JoinKind::Expire(_)) => Op::Put,
+            _ => Op::Del,
+        };
         let micros = now.monotonic.as_micros().saturating_sub(self.started_micros);
         self.request_context.record(&cluster.metrics, (Api::Resp, op), &response, micros);
         match &mut self.state {
@@ -165,7 +164,7 @@ impl Slot {
                 let is_failure = outcome::is_failure(&response.outcome);
                 let message = || outcome::error(&response, &request_context(), || cluster.metrics.health());
                 let failure = is_failure.then(message).flatten().map(String::from);
-                join.on_response(part, response.outcome, failure)
+                join.on_response(part, response, failure)
             }
             State::Answered(..) | State::Encoded(_) => panic!("a call completes only once"),
         }
@@ -190,7 +189,11 @@ impl Slot {
                 key.cloned()
             }
             State::Joining(join) => {
-                let reveals_value = join.kind != JoinKind::Count;
+                let reveals_value = match join.kind {
+                    JoinKind::Count => false,
+                    JoinKind::Expire(change) => change.returns_value,
+                    JoinKind::Values | JoinKind::Delete | JoinKind::Store => true,
+                };
                 join.key(part % SECOND_STEP)
                     .filter(|key| if cluster.has_siblings(key) { reveals_value } else { is_session })
                     .cloned()
@@ -202,8 +205,10 @@ impl Slot {
     /// Returns whether the reply shows only one value per key, even if there are siblings.
     pub(super) fn shows_single_value(&self) -> bool {
         match &self.state {
-            State::Joining(join) => join.kind == JoinKind::Values,
-            _ => self.shape == ReplyShape::Value,
+            State::Joining(join) => {
+                matches!(join.kind, JoinKind::Values | JoinKind::Expire(TtlChange { returns_value: true, .. }))
+            }
+            _ => matches!(self.shape, ReplyShape::Read(Projection::Value | Projection::Substring(_))),
         }
     }
 
@@ -234,10 +239,23 @@ pub(super) enum JoinKind {
     Values,
     /// `EXISTS`: counts the keys that exist.
     Count,
-    /// `DEL`: reads each key, deletes it regardless of the result, and counts those that existed.
+    /// `DEL`: reads each key, deletes it regardless of the result, and counts those that existed. A chain key needs
+    /// only the second step.
     Delete,
     /// `MSET`: stores all values.
     Store,
+    /// `GETEX` or a conditional `EXPIRE` outside a chain: reads the one key, then changes its TTL.
+    Expire(TtlChange),
+}
+
+/// A change of TTL that depends on a read. It is not atomic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TtlChange {
+    pub(super) when: TtlCondition,
+    /// The new TTL: `None` removes the TTL, and zero deletes the value.
+    pub(super) after: Option<Duration>,
+    /// Whether the reply is the value, instead of 1 or 0.
+    pub(super) returns_value: bool,
 }
 
 /// The state of one key of a multi-key request.
@@ -245,8 +263,8 @@ pub(super) enum JoinKind {
 pub(super) enum Part {
     /// The call is in flight.
     InFlight(Key),
-    /// The second step is in flight. The flag says whether the first step found a value.
-    SecondStep(Key, bool),
+    /// The second step is in flight. The part gets this state if the step succeeds.
+    SecondStep(Key, Box<Part>),
     /// The key does not exist.
     Missing,
     /// The key existed, or its value was stored.
@@ -277,9 +295,15 @@ impl Join {
         Self { kind, parts, in_flight, failure: None, value_bytes: 0 }
     }
 
-    /// Records the outcome of one part; `failure` is its error message if it failed. Returns the key if its second step
+    /// Records the response for one part; `failure` is its error message if it failed. Returns its second step if that
     /// must be sent now.
-    pub(super) fn on_response(&mut self, part: usize, outcome: Outcome, failure: Option<String>) -> Option<Key> {
+    fn on_response(
+        &mut self,
+        part: usize,
+        response: ClientResponse,
+        failure: Option<String>,
+    ) -> Option<(Key, Command)> {
+        let ClientResponse { outcome, context, lasts: ttl, .. } = response;
         let state = &mut self.parts[part];
         let before = std::mem::replace(state, Part::Failed);
         if let Some(message) = failure {
@@ -288,14 +312,26 @@ impl Join {
             return None;
         }
         let found = matches!(outcome, Outcome::Values(_) | Outcome::Stored);
-        match before {
-            Part::InFlight(key) if self.kind == JoinKind::Delete => {
-                *state = Part::SecondStep(key.clone(), found);
-                return Some(key);
+        match (before, self.kind) {
+            (Part::InFlight(key), JoinKind::Delete) => {
+                *state = Part::SecondStep(key.clone(), Box::new(if found { Part::Done } else { Part::Missing }));
+                return Some((key, Command::Delete { context: None, presented: None }));
             }
-            Part::SecondStep(_, true) => *state = Part::Done,
-            Part::SecondStep(_, false) => *state = Part::Missing,
-            Part::InFlight(_) => {
+            (Part::InFlight(key), JoinKind::Expire(TtlChange { when, after, returns_value })) => match outcome {
+                Outcome::Values(Values { first: value, .. }) if when.holds(ttl, after) => {
+                    self.value_bytes += value.len();
+                    let result = if returns_value { Part::Value(value) } else { Part::Done };
+                    *state = Part::SecondStep(key.clone(), Box::new(result));
+                    let delete = Command::Delete { context: Some(context), presented: None };
+                    return Some((key, if after == Some(Duration::ZERO) { delete } else { Command::Expire { after } }));
+                }
+                _ => *state = Part::Missing,
+            },
+            // A value that was read is returned even if it had no TTL to remove.
+            (Part::SecondStep(_, result), _) => {
+                *state = if found || matches!(*result, Part::Value(_)) { *result } else { Part::Missing }
+            }
+            (Part::InFlight(_), _) => {
                 *state = match outcome {
                     Outcome::Values(Values { first: value, .. }) if self.kind == JoinKind::Values => {
                         self.value_bytes += value.len();
@@ -305,7 +341,7 @@ impl Join {
                     _ => Part::Missing,
                 }
             }
-            Part::Missing | Part::Done | Part::Value(_) | Part::Failed => panic!("a call completes only once"),
+            (Part::Missing | Part::Done | Part::Value(_) | Part::Failed, _) => panic!("a call completes only once"),
         }
         self.in_flight -= 1;
         None
@@ -334,7 +370,7 @@ impl Join {
                 let deleted = self.parts.iter().filter(|part| matches!(part, Part::Done | Part::Missing)).count();
                 format!("{message} (key {} of {keys}; {deleted} deleted)", part + 1)
             }
-            JoinKind::Values | JoinKind::Count => message.clone(),
+            JoinKind::Values | JoinKind::Count | JoinKind::Expire(_) => message.clone(),
         })
     }
 }

@@ -1,15 +1,15 @@
 //! Encodes the node's responses as RESP replies, one for each finished pipeline slot.
 
-use super::conditional;
 use super::endpoint::{Endpoint, SessionLimits};
 use super::output::Output;
 use super::pipeline::{Join, JoinKind, Part, ReplyShape, Slot, State};
+use super::projection::{Reading, ttl_millis, write_value_or_null};
 use super::reply::{Protocol, Writer};
 use crate::observe::metrics::Op;
 use crate::service::{checks, outcome};
 use bytes::Bytes;
 use quorate_core::io::effect::{ClientResponse, Outcome};
-use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::types::time::WallTime;
 use quorate_core::types::version::{ClockAhead, Hlc, Values, Version};
 
 /// Writes the reply of a finished slot.
@@ -26,12 +26,12 @@ pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output:
             }
             Writer::new(output.tail(), protocol).error(error);
         }
-        State::Answered(response, at) => {
+        State::Answered(response, now) => {
             let token = || {
                 let key = key.as_ref().expect("a reply with a context token belongs to a single key");
                 endpoint.tokens.encode(key.bytes(), &response.context)
             };
-            let at = request_context.has_timestamps().then_some(at);
+            let at = request_context.has_timestamps().then_some(now);
             match shape {
                 ReplyShape::ReadMeta | ReplyShape::WriteMeta => {
                     let (context, is_read) = (token(), shape == ReplyShape::ReadMeta);
@@ -42,33 +42,33 @@ pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output:
                 }
                 ReplyShape::Held => write_local_summary(&response, at, &mut Writer::new(output.tail(), protocol)),
                 ReplyShape::Context => Writer::new(output.tail(), protocol).bulk(token().as_bytes()),
-                _ => write_outcome(response, shape, protocol, output),
+                ReplyShape::Transaction(plan) => {
+                    plan.write(response.outcome, protocol, output, endpoint.limits.get().output_bytes_max)
+                }
+                _ => write_outcome(response, shape, now, protocol, output),
             }
         }
         State::Joining(join) => write_joined(*join, protocol, &endpoint.limits.get(), output),
     }
 }
 
-fn write_outcome(response: ClientResponse, shape: ReplyShape, protocol: Protocol, output: &mut Output) {
+fn write_outcome(response: ClientResponse, shape: ReplyShape, now: WallTime, protocol: Protocol, output: &mut Output) {
     let ClientResponse { outcome, version, lasts: ttl, .. } = response;
     let mut writer = Writer::new(output.tail(), protocol);
     match shape {
-        ReplyShape::Value => write_value_or_null(newest_value(outcome), protocol, output),
-        ReplyShape::Ok => writer.ok(),
-        ReplyShape::Length => writer.integer(newest_value(outcome).map_or(0, |value| value.len() as i64)),
-        ReplyShape::Type => writer.simple(if newest_value(outcome).is_some() { "string" } else { "none" }),
-        ReplyShape::Seconds => writer.integer(newest_value(outcome).map_or(-2, |_| ttl_seconds(ttl))),
-        ReplyShape::Millis => writer.integer(newest_value(outcome).map_or(-2, |_| ttl_millis(ttl))),
+        ReplyShape::Read(projection) => {
+            projection.write(Reading { value: newest_value(outcome), ttl, now }, protocol, output)
+        }
+        ReplyShape::Ok | ReplyShape::Watch => writer.ok(),
         ReplyShape::Values => values(values_of(outcome).as_ref(), protocol, output),
         ReplyShape::Version if version.is_absent() => writer.null(),
         ReplyShape::Version => writer.bulk(version.to_string().as_bytes()),
         ReplyShape::Found => writer.integer(i64::from(outcome == Outcome::Stored)),
-        ReplyShape::Attempt(reply_kind) => {
-            if let Some(value) = conditional::write_reply(reply_kind, outcome, &mut writer) {
-                write_value_or_null(value, protocol, output);
-            }
-        }
-        ReplyShape::Context | ReplyShape::WriteMeta | ReplyShape::ReadMeta | ReplyShape::Held => {
+        ReplyShape::Context
+        | ReplyShape::WriteMeta
+        | ReplyShape::ReadMeta
+        | ReplyShape::Held
+        | ReplyShape::Transaction(_) => {
             panic!("these reply shapes need more than the outcome and are written by the caller")
         }
         ReplyShape::Joined => panic!("a multi-key reply is written from its parts"),
@@ -112,7 +112,7 @@ impl MetaReply {
         let ahead = superseded.map(|ClockAhead { by_micros }| by_micros.div_ceil(1_000) as i64);
         let numbers = [
             ("age_ms", age),
-            ("ttl", ttl.map(|_| ttl_millis(ttl))),
+            ("ttl", ttl.map(ttl_millis)),
             ("hints", (hints > 0).then_some(i64::from(hints))),
             ("superseded", ahead),
         ];
@@ -166,14 +166,6 @@ fn values(values: Option<&Values>, protocol: Protocol, output: &mut Output) {
     }
 }
 
-fn write_value_or_null(value: Option<Bytes>, protocol: Protocol, output: &mut Output) {
-    let mut writer = Writer::new(output.tail(), protocol);
-    let Some(value) = value else { return writer.null() };
-    writer.bulk_header(value.len());
-    output.append(value);
-    Writer::new(output.tail(), protocol).end();
-}
-
 fn write_joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: &mut Output) {
     let mut writer = Writer::new(output.tail(), protocol);
     if let Some(text) = join.failure_text() {
@@ -182,6 +174,11 @@ fn write_joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: 
     match join.kind {
         JoinKind::Store => writer.ok(),
         JoinKind::Count | JoinKind::Delete => writer.integer(join.success_count() as i64),
+        JoinKind::Expire(change) => match join.parts.into_iter().next() {
+            Some(Part::Value(value)) => write_value_or_null(Some(value), protocol, output),
+            _ if change.returns_value => writer.null(),
+            part => writer.integer(i64::from(matches!(part, Some(Part::Done)))),
+        },
         JoinKind::Values => {
             // A single reply must stay well below the output limit, so that the client has time to read it.
             if let Err(error) = checks::batch_reply_size(join.value_bytes, limits.output_bytes_max / 4 * 3) {
@@ -196,19 +193,5 @@ fn write_joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: 
                 write_value_or_null(value, protocol, output);
             }
         }
-    }
-}
-
-/// Returns the `PTTL` reply for an existing value: the remaining milliseconds, at least 1, or -1 if it has no TTL.
-fn ttl_millis(ttl: Option<Duration>) -> i64 {
-    ttl.map_or(-1, |ttl| i64::try_from(ttl.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX).max(1))
-}
-
-/// Returns the `TTL` reply for an existing value: seconds, rounded as in Redis, so that a TTL that was just set reads
-/// back unchanged.
-fn ttl_seconds(ttl: Option<Duration>) -> i64 {
-    match ttl_millis(ttl) {
-        -1 => -1,
-        millis => millis.saturating_add(500) / 1_000,
     }
 }

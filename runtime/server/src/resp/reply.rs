@@ -110,6 +110,14 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Writes a null in place of an array.
+    pub(super) fn null_array(&mut self) {
+        match self.protocol {
+            Protocol::Resp2 => self.out.put_slice(b"*-1\r\n"),
+            Protocol::Resp3 => self.null(),
+        }
+    }
+
     /// Starts an array of `length` elements.
     pub fn array(&mut self, length: usize) {
         self.header(b'*', length);

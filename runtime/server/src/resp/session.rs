@@ -19,7 +19,6 @@ use super::endpoint::{Endpoint, SessionLimits};
 use super::exchange::{CallContext, Close, CloseReason, Exchange, ListingResult, SessionCall};
 use super::login::Authentication;
 use super::output::Output;
-use super::transaction;
 use super::unsupported;
 use crate::security::{Remote, Right, Security};
 use crate::service::ServiceError;
@@ -207,6 +206,10 @@ impl Session {
                 execute(&mut self.exchange, &mut turn, command, &request);
             }
             decoder.take();
+            if let Some(mut requests) = self.exchange.client.transaction.replay.take() {
+                requests.extend_from_slice(&input[consumed..]);
+                (self.input_allocated, input, consumed) = (requests.capacity(), requests, 0);
+            }
         }
         input.advance(consumed);
         if self.exchange.close != Close::No {
@@ -330,6 +333,7 @@ impl Session {
     /// Replies to an oversized request that was skipped.
     fn reject_oversized(&mut self) {
         self.exchange.client.begin_request();
+        self.exchange.client.transaction.on_refusal();
         let bytes_max = self.exchange.limits().frame_bytes_max;
         self.exchange
             .error(format_args!("ERR the request exceeds the limit of {bytes_max} bytes; nothing was executed"));
@@ -342,6 +346,10 @@ impl Session {
 
     /// Returns whether a request can be accepted now.
     fn can_accept(&mut self, command: Option<&Command>, request: &Request<'_>) -> bool {
+        // The commands of a non-atomic transaction run one at a time.
+        if self.exchange.client.transaction.replays_left > 0 && !self.exchange.can_accept(true) {
+            return false;
+        }
         let Some(command) = command else { return self.exchange.can_accept(false) };
         match command.action {
             // A command that changes the connection must wait for all earlier requests.
@@ -373,16 +381,15 @@ fn execute(
     if exchange.auth.user().is_none() && !is_handshake {
         return exchange.error(exchange.auth.missing_login());
     }
-    let concerns_transaction = exchange.client.is_in_refused_transaction || command.is_none();
-    if concerns_transaction && transaction::refuse(exchange, request.arg(0)) {
+    let command = match check(exchange, command, request) {
+        Ok(command) => command,
+        Err(error) => {
+            exchange.client.transaction.on_refusal();
+            return exchange.error(error);
+        }
+    };
+    if commands::queue(exchange, turn, command, request) {
         return;
-    }
-    let Some(command) = command else { return unknown_command(exchange, request.arg(0)) };
-    if !command.accepts_arg_count(request.len()) {
-        return exchange.error(format_args!("ERR wrong number of arguments for '{}' command", command.name));
-    }
-    if let Err(error) = authorize(exchange, command, request) {
-        return exchange.error(error);
     }
     match command.action {
         Action::Read(handle) | Action::Write(handle) | Action::ReadThenWrite(handle) => {
@@ -394,6 +401,20 @@ fn execute(
             handle(exchange, turn, request);
         }
     }
+}
+
+/// Returns the command if it exists, has a valid number of arguments and is allowed.
+fn check(
+    exchange: &Exchange,
+    command: Option<&'static Command>,
+    request: &Request<'_>,
+) -> Result<&'static Command, String> {
+    let command = command.ok_or_else(|| unknown_command_error(request.arg(0)))?;
+    if !command.accepts_arg_count(request.len()) {
+        return Err(format!("ERR wrong number of arguments for '{}' command", command.name));
+    }
+    authorize(exchange, command, request)?;
+    Ok(command)
 }
 
 /// Checks the rights that the command table demands, for all keys before any is accessed.
@@ -409,11 +430,11 @@ fn authorize(exchange: &Exchange, command: &Command, request: &Request<'_>) -> R
     }
 }
 
-fn unknown_command(exchange: &mut Exchange, name: &[u8]) {
+fn unknown_command_error(name: &[u8]) -> String {
     let shown = name[..name.len().min(64)].escape_ascii();
     match unsupported::alternative_to(name) {
-        Some(hint) => exchange.error(format_args!("ERR '{shown}' is not supported: {hint}")),
-        None => exchange.error(format_args!("ERR unknown command '{shown}'")),
+        Some(hint) => format!("ERR '{shown}' is not supported: {hint}"),
+        None => format!("ERR unknown command '{shown}'"),
     }
 }
 

@@ -1,36 +1,66 @@
-//! Rejection of transactions, which are not supported: everything from `MULTI` to `EXEC` is rejected as a whole.
+//! The transaction state of one connection: the watched key, and the commands queued between `MULTI` and `EXEC`.
 //!
-//! Client libraries pipeline `MULTI`, the commands and `EXEC` without waiting for replies. If only `MULTI` were
-//! rejected, the following commands would execute one by one, while the caller would see an error and assume that none
-//! had.
-//!
-//! State: one flag per connection, set from the rejected `MULTI` until its `EXEC` or `DISCARD`.
+//! A command is queued in two forms: as a step, for an atomic transaction on one chain key, and as its request, for
+//! execution one by one. In that case `EXEC` hands the requests back to the session, which reads them as if the client
+//! had sent them next. The handlers are in `commands/transaction.rs`.
 
-use super::exchange::Exchange;
+use super::step::Step;
+use bytes::{Bytes, BytesMut};
+use quorate_core::types::version::Version;
 
-const EXPLANATION: &str = "there are no transactions, so no command up to EXEC is executed. Send the commands without MULTI; each \
-     executes independently (redis-py: pipeline(transaction=False); ioredis: pipeline())";
+#[derive(Debug, Default)]
+pub(super) struct TransactionState {
+    /// Present from `MULTI` until `EXEC` or `DISCARD`.
+    pub(super) queue: Option<Queue>,
+    pub(super) watch: Watch,
+    /// Requests that the session must insert at the front of its input.
+    pub(super) replay: Option<BytesMut>,
+    /// Number of those requests that have not been executed yet.
+    pub(super) replays_left: usize,
+}
 
-/// Handles a request that starts, ends or is part of a transaction. Returns false for any other request.
-pub(super) fn refuse(exchange: &mut Exchange, name: &[u8]) -> bool {
-    let name = name.to_ascii_lowercase();
-    match (&name[..], exchange.client.is_in_refused_transaction) {
-        (b"multi", _) => {
-            exchange.client.is_in_refused_transaction = true;
-            exchange.error(format_args!("ERR 'multi' is not supported: {EXPLANATION}"));
+/// The commands since `MULTI`.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    /// Each command's step, if it has one.
+    pub(super) steps: Vec<Option<Step>>,
+    /// The encoded requests.
+    pub(super) requests: BytesMut,
+    /// The first key that a command names.
+    pub(super) key: Option<Bytes>,
+    pub(super) has_several_keys: bool,
+    /// Whether a command was refused, so that `EXEC` must fail.
+    pub(super) has_failed: bool,
+}
+
+/// The result of the `WATCH` commands so far.
+#[derive(Debug, Default)]
+pub(super) enum Watch {
+    #[default]
+    None,
+    /// The version is unknown until the read has succeeded.
+    Key(Bytes, Option<Version>),
+    /// A `WATCH` was refused. The client relies on it, so `EXEC` must fail.
+    Refused,
+}
+
+impl TransactionState {
+    /// Records that a command was refused.
+    pub(super) fn on_refusal(&mut self) {
+        if let Some(queue) = &mut self.queue {
+            *queue = Queue { has_failed: true, ..Queue::default() };
         }
-        (_, false) => return false,
-        // These close or reset the connection, so let them through.
-        (b"quit" | b"reset", true) => return false,
-        (b"exec", true) => {
-            exchange.client.is_in_refused_transaction = false;
-            exchange.error(format_args!("EXECABORT Transaction discarded: {EXPLANATION}"));
-        }
-        (b"discard", true) => {
-            exchange.client.is_in_refused_transaction = false;
-            exchange.reply(|writer| writer.ok());
-        }
-        (_, true) => exchange.error("ERR not executed: this command follows a rejected MULTI"),
     }
-    true
+
+    /// Records the version that a `WATCH` read. The first one counts.
+    pub(super) fn on_watched(&mut self, version: Version) {
+        if let Watch::Key(_, watched) = &mut self.watch {
+            watched.get_or_insert(version);
+        }
+    }
+
+    /// Returns the approximate memory that the queue uses.
+    pub(super) fn bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, |queue| 2 * queue.requests.len() + size_of_val(&queue.steps[..]))
+    }
 }

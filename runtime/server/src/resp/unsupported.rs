@@ -4,35 +4,20 @@
 /// Returns the explanation and alternative for a Redis command that is not supported.
 pub(super) fn alternative_to(name: &[u8]) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
-    let groups: [(&[&str], &str); 13] = [
+    let groups: [(&[&str], &str); _] = [
         (
-            &["getex", "incrbyfloat", "setrange", "msetnx", "setbit", "rename", "renamenx", "copy"],
-            "chain keyspaces support INCRBY, APPEND, SETNX, GETSET, GETDEL and Q.CAS; otherwise read with GET and \
-             write the result with Q.CAS",
+            &["rename", "renamenx", "copy", "bitop", "lcs"],
+            "no command is atomic across keys; read with GET and write with SET",
         ),
-        (&["expiretime", "pexpiretime"], "nodes report only the remaining TTL; add the result of PTTL to TIME"),
-        (&["touch"], "keys are never evicted; use EXISTS"),
+        (&["bitfield", "bitfield_ro"], "use GETBIT, SETBIT, GETRANGE and SETRANGE"),
         (&["keys", "randomkey"], "use SCAN to list keys a page at a time"),
         (
             &["dump", "restore", "migrate", "object"],
             "read and write values with GET and SET; data moves between members automatically",
         ),
         (
-            &[
-                "exec",
-                "discard",
-                "watch",
-                "unwatch",
-                "eval",
-                "evalsha",
-                "eval_ro",
-                "evalsha_ro",
-                "script",
-                "fcall",
-                "fcall_ro",
-                "function",
-            ],
-            "there are no transactions or scripts; each command executes independently",
+            &["eval", "evalsha", "eval_ro", "evalsha_ro", "script", "fcall", "fcall_ro", "function"],
+            "there are no scripts; on a chain key, use SET NX or IFEQ, DELEX, or WATCH and MULTI",
         ),
         (
             &[
@@ -84,8 +69,7 @@ mod tests {
 
     #[test]
     fn unsupported_command_suggests_alternative() {
-        assert!(alternative_to(b"SETRANGE").unwrap().contains("Q.CAS"));
-        assert!(alternative_to(b"expiretime").unwrap().contains("PTTL"));
+        assert!(alternative_to(b"EVALSHA").unwrap().contains("WATCH"));
         assert!(alternative_to(b"SYNC").unwrap().contains("no RDB dumps"));
         assert!(alternative_to(b"no-such").is_none());
     }

@@ -171,6 +171,12 @@ pub(crate) fn error(
             let message = format!("overloaded, nothing was done; retry after {millis} ms");
             ServiceError::new(ErrorKind::Overloaded, "TRYAGAIN", message)
         }
+        Outcome::Refused(RequestRefusal::NoExpiry) if context.mode == Some(Mode::Chain) => ServiceError::new(
+            ErrorKind::Unsupported,
+            "ERR",
+            "chain keyspaces need cluster version 2 for a TTL, a transaction or this command; nothing was written: \
+             run quorate cluster upgrade, which a new cluster does by itself within seconds",
+        ),
         Outcome::Refused(refusal) => refused(refusal, write_note),
         Outcome::Unknown => {
             let have = response.acks;
@@ -280,7 +286,8 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
         RequestRefusal::NoExpiry => error(
             Unsupported,
             "ERR",
-            "linearizable keyspaces do not support a TTL; nothing was written: use another keyspace, or DEL",
+            "register keyspaces do not support a TTL; nothing was written: use a keyspace with mode \"chain\", which \
+             is linearizable too, or with mode \"lww\" or \"siblings\"",
         ),
         RequestRefusal::NoLocalCopies => error(
             Unsupported,
@@ -291,7 +298,7 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
             Unsupported,
             "ERR",
             "atomic read-modify-write commands work only in chain keyspaces; nothing was written: use a key in a \
-             keyspace with mode \"chain\" (by default, keys that start with cas:)",
+             keyspace with mode \"chain\" (by default, keys that start with cas:; see also config new --default-mode)",
         ),
         RequestRefusal::NotRegistered => error(
             Unsupported,

@@ -65,6 +65,8 @@ pub struct Cluster {
     stats: Cell<NodeStats>,
     /// Publishes the view to other threads.
     published_view: watch::Sender<Arc<ClusterView>>,
+    /// The setting `redis.non_atomic_multi`. `Endpoint` is a released type and cannot gain a field for it.
+    pub(crate) allows_non_atomic_multi: Cell<bool>,
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
 }
@@ -87,6 +89,7 @@ impl Cluster {
             requested_disk_version: Cell::new(ClusterVersion::INITIAL),
             partitions: Cell::default(),
             stats: Cell::default(),
+            allows_non_atomic_multi: Cell::new(false),
             metrics,
         };
         cluster.update_health();

@@ -1,54 +1,28 @@
-//! Handlers for the key commands: translate their arguments into requests to the node.
+//! Handlers for `GET`, the commands on several keys, and the `Q.` commands that read or write a key.
 
-use super::conditional;
 use super::single_key::{SingleKeyCommand, read};
-use super::ttl::{self, SetOptions};
 use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, CallRequest, Exchange};
 use crate::resp::options::{self, Options};
 use crate::resp::pipeline::{JoinKind, ReplyShape};
+use crate::resp::projection::Projection;
 use crate::service::checks::{self, key};
 use crate::service::outcome::RequestContext;
+use bytes::Bytes;
 use quorate_core::io::input::{Command, Lifetime};
-use quorate_core::types::chain_update::Condition;
+use quorate_core::types::chain_update::{Attempt, Condition, Edit};
+use quorate_core::types::id::Key;
 use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::operation::{Operation, Ttl};
+use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::types::transaction::Transaction;
 use quorate_core::types::version::CausalContext;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Handles `GET`.
 pub(super) fn get(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    read(exchange, turn, ReplyShape::Value, request)
-}
-
-/// Handles `STRLEN`.
-pub(super) fn strlen(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    read(exchange, turn, ReplyShape::Length, request)
-}
-
-/// Handles `TYPE`.
-pub(super) fn key_type(
-    exchange: &mut Exchange,
-    turn: &mut CallContext<'_>,
-    request: &Request<'_>,
-) -> Result<(), String> {
-    read(exchange, turn, ReplyShape::Type, request)
-}
-
-/// Handles `SET`.
-pub(super) fn set(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    let SetOptions { lifetime, when, returns_previous } = ttl::parse_set_options(request, turn.now)?;
-    if returns_previous || when != Condition::Always {
-        return conditional::set(exchange, turn, request, when, returns_previous);
-    }
-    let (key_bytes, value) = request.own_two(1);
-    let command = match lifetime {
-        Some(lifetime) => Command::Put { value, lasts: lifetime, context: None, presented: None },
-        None => Command::Delete { context: None, presented: None },
-    };
-    let single = SingleKeyCommand { op: Op::Put, shape: ReplyShape::Ok, key: key(key_bytes)?, command };
-    single.send(exchange, turn, request, Options::default());
-    Ok(())
+    read(exchange, turn, ReplyShape::Read(Projection::Value), request)
 }
 
 /// Handles `DEL` and `UNLINK`.
@@ -56,7 +30,7 @@ pub(super) fn del(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: 
     send_multi_key(exchange, turn, JoinKind::Delete, request)
 }
 
-/// Handles `EXISTS`.
+/// Handles `EXISTS` and `TOUCH`.
 pub(super) fn exists(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     send_multi_key(exchange, turn, JoinKind::Count, request)
 }
@@ -76,7 +50,7 @@ pub(super) fn mset(exchange: &mut Exchange, turn: &mut CallContext<'_>, request:
 
 /// Handles `Q.GET`.
 pub(super) fn q_get(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    q_read(exchange, turn, request, ReplyShape::Value)
+    q_read(exchange, turn, request, ReplyShape::Read(Projection::Value))
 }
 
 /// Handles `Q.SIBLINGS`.
@@ -105,7 +79,7 @@ fn q_read(
 ) -> Result<(), String> {
     let mut options = options::parse(request, 2, true, &exchange.endpoint.tokens)?;
     let shape = if options.meta { ReplyShape::ReadMeta } else { shape };
-    let newest_only = shape == ReplyShape::Value && !exchange.endpoint.buries_siblings;
+    let newest_only = shape == ReplyShape::Read(Projection::Value) && !exchange.endpoint.buries_siblings;
     let command = Command::Get { context: options.context.take(), newest_only };
     let single = SingleKeyCommand { op: Op::Get, shape, key: key(request.own(1))?, command };
     single.send(exchange, turn, request, options);
@@ -150,9 +124,13 @@ pub(super) fn q_put(exchange: &mut Exchange, turn: &mut CallContext<'_>, request
     let mut options = options::parse(request, 3, false, &exchange.endpoint.tokens)?;
     let shape = if options.meta { ReplyShape::WriteMeta } else { ReplyShape::Context };
     let (key_bytes, value) = request.own_two(1);
-    let (lifetime, context, presented) = (options.lifetime, options.context.take(), options.retried_version);
-    let command = Command::Put { value, lasts: lifetime, context, presented };
-    SingleKeyCommand { op: Op::Put, shape, key: key(key_bytes)?, command }.send(exchange, turn, request, options);
+    let (key, now) = (key(key_bytes)?, turn.now.wall);
+    let ttl = options.ttl.unwrap_or(Ttl::Clear);
+    let command = match (options.context.take(), options.retried_version) {
+        (None, None) => put(exchange, &key, value, ttl, now),
+        (context, presented) => Command::Put { value, lasts: lifetime(ttl, now), context, presented },
+    };
+    SingleKeyCommand { op: Op::Put, shape, key, command }.send(exchange, turn, request, options);
     Ok(())
 }
 
@@ -186,7 +164,7 @@ fn send_multi_key(
             let mut seen = BTreeSet::new();
             positions.retain(|&position| seen.insert(request.arg(position)));
         }
-        JoinKind::Values | JoinKind::Count => {}
+        JoinKind::Values | JoinKind::Count | JoinKind::Expire(_) => {}
     }
     let mut requests = Vec::with_capacity(positions.len());
     for position in positions {
@@ -197,16 +175,59 @@ fn send_multi_key(
                 let context = exchange.contexts.get(&key);
                 (key, Command::Put { value, lasts: Lifetime::Forever, context, presented: None })
             }
-            JoinKind::Values | JoinKind::Count | JoinKind::Delete => {
-                let newest_only = kind != JoinKind::Delete && !exchange.endpoint.buries_siblings;
+            JoinKind::Delete => {
+                let key = key(request.own(position))?;
+                let first_step = first_step_of_delete(exchange, &key);
+                (key, first_step)
+            }
+            JoinKind::Values | JoinKind::Count | JoinKind::Expire(_) => {
+                let newest_only = !exchange.endpoint.buries_siblings;
                 (key(request.own(position))?, Command::Get { context: None, newest_only })
             }
         });
     }
+    send_parts(exchange, turn, kind, request, requests);
+    Ok(())
+}
+
+/// Sends requests whose results form one reply.
+pub(super) fn send_parts(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    kind: JoinKind,
+    request: &Request<'_>,
+    requests: Vec<(Key, Command)>,
+) {
     let op = if kind == JoinKind::Store { Op::Put } else { Op::Get };
     // Each key's error reports its own quorum sizes. This context is used only to count the command in the metrics.
     let request_context = RequestContext::new(None, Consistency::Keyspace, op == Op::Get);
     let reply = exchange.pending(op, ReplyShape::Joined, request_context, request);
     exchange.send_multi_key(turn, kind, reply, requests);
-    Ok(())
+}
+
+/// Returns the request that finds out whether a key existed. On a chain, the delete itself does, so the count is exact.
+pub(super) fn first_step_of_delete(exchange: &Exchange, key: &Key) -> Command {
+    match exchange.is_chain(key.bytes()) {
+        true => Command::Attempt(Attempt { when: Condition::Present, then: Edit::Delete, tells: false }),
+        false => Command::Get { context: None, newest_only: false },
+    }
+}
+
+/// Returns an unconditional write. A chain takes an absolute expiry time as it is; other modes take only durations.
+pub(super) fn put(exchange: &Exchange, key: &Key, value: Bytes, ttl: Ttl, now: WallTime) -> Command {
+    if matches!(ttl, Ttl::At(_)) && exchange.is_chain(key.bytes()) {
+        let operation = Operation::Write { when: Condition::Always, then: Edit::Put(value), ttl };
+        return Command::Attempt(Transaction::new(vec![operation]).to_attempt());
+    }
+    Command::Put { value, lasts: lifetime(ttl, now), context: None, presented: None }
+}
+
+/// Converts a TTL to a duration from `now`, which is zero for a time in the past.
+pub(super) fn lifetime(ttl: Ttl, now: WallTime) -> Lifetime {
+    match ttl {
+        Ttl::Keep => Lifetime::AsBefore,
+        Ttl::Clear => Lifetime::Forever,
+        Ttl::After(after) => Lifetime::For(after),
+        Ttl::At(time) => Lifetime::For(Duration::from_micros(time.as_micros().saturating_sub(now.as_micros()))),
+    }
 }

@@ -4,7 +4,6 @@
 //! after conversion to lower case.
 
 mod cluster;
-mod conditional;
 mod connection;
 mod data;
 mod explain;
@@ -12,9 +11,13 @@ mod operator;
 mod overview;
 mod server;
 mod single_key;
+mod steps;
+mod strings;
+mod transaction;
 mod ttl;
 
 pub(super) use connection::finish_login;
+pub(super) use transaction::queue;
 
 use super::command::Action::{Admin, Connection, Handshake, Immediate, Read, ReadThenWrite, Write};
 use super::command::{Action, Command};
@@ -51,7 +54,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "set",
         -3,
-        Write(data::set),
+        Write(strings::set),
         ONE_KEY,
         "string",
         "Sets a value, at the keyspace's consistency level: [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]; in chain \
@@ -63,7 +66,8 @@ pub(super) static COMMANDS: &[Command] = &[
         ReadThenWrite(data::del),
         ALL_KEYS,
         "generic",
-        "Deletes keys one by one and returns how many existed, according to a read just before each delete.",
+        "Deletes keys one by one and returns how many existed: exactly for chain keys, otherwise by a read before \
+         each delete.",
     ),
     row("unlink", -2, ReadThenWrite(data::del), ALL_KEYS, "generic", "Alias of DEL."),
     row("exists", -2, Read(data::exists), ALL_KEYS, "generic", "Returns how many of the keys exist."),
@@ -83,12 +87,12 @@ pub(super) static COMMANDS: &[Command] = &[
         "string",
         "Sets multiple values. Each is written independently, so the command is not atomic.",
     ),
-    row("strlen", 2, Read(data::strlen), ONE_KEY, "string", "Returns the length of a value."),
-    row("type", 2, Read(data::key_type), ONE_KEY, "generic", "Returns 'string', or 'none' for a missing key."),
+    row("strlen", 2, Read(strings::step), ONE_KEY, "string", "Returns the length of a value."),
+    row("type", 2, Read(strings::step), ONE_KEY, "generic", "Returns 'string', or 'none' for a missing key."),
     row(
         "setnx",
         3,
-        Write(conditional::setnx),
+        Write(strings::step),
         ONE_KEY,
         "string",
         "Sets a value only if the key does not exist. Chain keyspaces only.",
@@ -96,7 +100,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "getset",
         3,
-        Write(conditional::getset),
+        Write(strings::step),
         ONE_KEY,
         "string",
         "Sets a value and returns the previous one. Chain keyspaces only.",
@@ -104,7 +108,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "getdel",
         2,
-        Write(conditional::getdel),
+        Write(strings::step),
         ONE_KEY,
         "string",
         "Deletes a key and returns its value. Chain keyspaces only.",
@@ -112,19 +116,19 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "delex",
         -2,
-        Write(conditional::delex),
+        Write(strings::step),
         ONE_KEY,
         "string",
         "Deletes a key if it has the given value or version: [IFEQ v | VERSION v]. Returns 1 if deleted, otherwise \
          0. Chain keyspaces only.",
     ),
-    row("append", 3, Write(conditional::append), ONE_KEY, "string", "Appends bytes to a value. Chain keyspaces only."),
-    row("incr", 2, Write(conditional::incr), ONE_KEY, "string", "Increments an integer by 1. Chain keyspaces only."),
-    row("decr", 2, Write(conditional::decr), ONE_KEY, "string", "Decrements an integer by 1. Chain keyspaces only."),
+    row("append", 3, Write(strings::step), ONE_KEY, "string", "Appends bytes to a value. Chain keyspaces only."),
+    row("incr", 2, Write(strings::step), ONE_KEY, "string", "Increments an integer by 1. Chain keyspaces only."),
+    row("decr", 2, Write(strings::step), ONE_KEY, "string", "Decrements an integer by 1. Chain keyspaces only."),
     row(
         "incrby",
         3,
-        Write(conditional::incrby),
+        Write(strings::step),
         ONE_KEY,
         "string",
         "Increments an integer by the given amount. Chain keyspaces only.",
@@ -132,27 +136,27 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "decrby",
         3,
-        Write(conditional::decrby),
+        Write(strings::step),
         ONE_KEY,
         "string",
         "Decrements an integer by the given amount. Chain keyspaces only.",
     ),
-    row("setex", 4, Write(ttl::setex), ONE_KEY, "string", "Sets a value with a TTL in seconds."),
-    row("psetex", 4, Write(ttl::setex), ONE_KEY, "string", "Sets a value with a TTL in milliseconds."),
+    row("setex", 4, Write(strings::step), ONE_KEY, "string", "Sets a value with a TTL in seconds."),
+    row("psetex", 4, Write(strings::step), ONE_KEY, "string", "Sets a value with a TTL in milliseconds."),
     row(
         "expire",
         -3,
-        ReadThenWrite(ttl::expire),
+        ReadThenWrite(strings::step),
         ONE_KEY,
         "generic",
-        "Sets a key's TTL in seconds, or deletes the key if the TTL is not positive. Rejected while the key has \
-         siblings.",
+        "Sets a key's TTL in seconds, or deletes the key if the TTL is not positive: [NX | XX | GT | LT]. Rejected \
+         while the key has siblings.",
     ),
-    row("pexpire", -3, ReadThenWrite(ttl::pexpire), ONE_KEY, "generic", "Like EXPIRE, in milliseconds."),
+    row("pexpire", -3, ReadThenWrite(strings::step), ONE_KEY, "generic", "Like EXPIRE, in milliseconds."),
     row(
         "expireat",
         -3,
-        ReadThenWrite(ttl::expireat),
+        ReadThenWrite(strings::step),
         ONE_KEY,
         "generic",
         "Like EXPIRE, with a Unix timestamp in seconds.",
@@ -160,7 +164,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "pexpireat",
         -3,
-        ReadThenWrite(ttl::pexpireat),
+        ReadThenWrite(strings::step),
         ONE_KEY,
         "generic",
         "Like EXPIRE, with a Unix timestamp in milliseconds.",
@@ -168,7 +172,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "persist",
         2,
-        ReadThenWrite(ttl::persist),
+        ReadThenWrite(strings::step),
         ONE_KEY,
         "generic",
         "Removes a key's TTL. Rejected while the key has siblings, unless the newest has no TTL.",
@@ -176,12 +180,86 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "ttl",
         2,
-        Read(ttl::ttl),
+        Read(strings::step),
         ONE_KEY,
         "generic",
         "Returns a key's remaining TTL in seconds: -1 if it has no TTL, -2 if it does not exist.",
     ),
-    row("pttl", 2, Read(ttl::pttl), ONE_KEY, "generic", "Like TTL, in milliseconds."),
+    row("pttl", 2, Read(strings::step), ONE_KEY, "generic", "Like TTL, in milliseconds."),
+    row(
+        "getex",
+        -2,
+        ReadThenWrite(strings::step),
+        ONE_KEY,
+        "string",
+        "Returns a value and changes its TTL: [EX s | PX ms | EXAT s | PXAT ms | PERSIST].",
+    ),
+    row("getrange", 4, Read(strings::step), ONE_KEY, "string", "Returns a substring: start end."),
+    row("substr", 4, Read(strings::step), ONE_KEY, "string", "Alias of GETRANGE."),
+    row(
+        "setrange",
+        4,
+        Write(strings::step),
+        ONE_KEY,
+        "string",
+        "Overwrites part of a value: offset bytes. Chain keyspaces only.",
+    ),
+    row(
+        "incrbyfloat",
+        3,
+        Write(strings::step),
+        ONE_KEY,
+        "string",
+        "Adds a decimal number, exactly to 17 places. Chain keyspaces only.",
+    ),
+    row("msetnx", -3, Write(strings::msetnx), KEY_VALUE_PAIRS, "string", "Like SETNX; accepts only one key."),
+    row("getbit", 3, Read(strings::step), ONE_KEY, "string", "Returns one bit of a value."),
+    row(
+        "setbit",
+        4,
+        Write(strings::step),
+        ONE_KEY,
+        "string",
+        "Sets one bit and returns the previous one. Chain keyspaces only.",
+    ),
+    row("bitcount", -2, Read(strings::step), ONE_KEY, "string", "Counts the set bits: [start end [BYTE | BIT]]."),
+    row(
+        "bitpos",
+        -3,
+        Read(strings::step),
+        ONE_KEY,
+        "string",
+        "Finds the first set or clear bit: bit [start [end [BYTE | BIT]]].",
+    ),
+    row("expiretime", 2, Read(strings::step), ONE_KEY, "generic", "Like TTL, as a Unix timestamp in seconds."),
+    row("pexpiretime", 2, Read(strings::step), ONE_KEY, "generic", "Like TTL, as a Unix timestamp in milliseconds."),
+    row("touch", -2, Read(data::exists), ALL_KEYS, "generic", "Alias of EXISTS: keys are never evicted."),
+    row(
+        "multi",
+        1,
+        Immediate(transaction::multi),
+        NO_KEY,
+        "transactions",
+        "Starts a transaction, which is atomic for string commands on one chain key.",
+    ),
+    row(
+        "exec",
+        1,
+        Connection(transaction::exec),
+        NO_KEY,
+        "transactions",
+        "Executes the transaction. Several keys need redis.non_atomic_multi.",
+    ),
+    row("discard", 1, Connection(transaction::discard), NO_KEY, "transactions", "Abandons the transaction."),
+    row(
+        "watch",
+        -2,
+        Read(transaction::watch),
+        ALL_KEYS,
+        "transactions",
+        "Makes EXEC do nothing if a chain key changes. Accepts only one key.",
+    ),
+    row("unwatch", 1, Connection(transaction::unwatch), NO_KEY, "transactions", "Forgets the watched key."),
     row(
         "q.get",
         -2,
@@ -196,7 +274,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Write(data::q_put),
         ONE_KEY,
         "quorate",
-        "Writes a key: [CTX c] [LEVEL l | W n] [TTL ms] [ID client seq] [VERSION v] [TIMEOUT ms] [META].",
+        "Writes a key: [CTX c] [LEVEL l | W n] [TTL ms | PXAT ms] [ID client seq] [VERSION v] [TIMEOUT ms] [META].",
     ),
     row(
         "q.del",
@@ -209,7 +287,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "q.cas",
         -4,
-        Write(conditional::cas),
+        Write(strings::cas),
         ONE_KEY,
         "quorate",
         "Compare-and-set. Sets a value if the key is missing, or has the given value or version: NIL|value|VALUE \
@@ -568,7 +646,7 @@ mod tests {
              For consistency levels, sessions, regions and siblings, see [Consistency](consistency.md).\n\
              For the rights that they need, see [Security](security.md#users).\n",
         );
-        for group in ["string", "generic", "quorate", "connection", "cluster", "server"] {
+        for group in ["string", "generic", "transactions", "quorate", "connection", "cluster", "server"] {
             page.push_str(&format!("\n## {group}\n\n| command | description |\n|---|---|\n"));
             let rows = COMMANDS.iter().filter(|command| command.group == group);
             rows.for_each(|command| {

@@ -4,12 +4,11 @@ use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::options::Options;
-use crate::resp::pipeline::{JoinKind, ReplyShape};
+use crate::resp::pipeline::ReplyShape;
 use crate::service::checks::key;
 use crate::service::outcome::RequestContext;
 use quorate_core::io::input::{ClientRequest, Command};
 use quorate_core::types::id::Key;
-use quorate_core::types::keyspace::Consistency;
 
 /// A command on one key.
 pub(super) struct SingleKeyCommand {
@@ -36,7 +35,7 @@ impl SingleKeyCommand {
         };
         let has_siblings = request_context.has_siblings();
         if let (Command::Put { context, .. } | Command::Delete { context, .. }, ReplyShape::Ok, true) =
-            (&mut command, shape, has_siblings)
+            (&mut command, &shape, has_siblings)
         {
             *context = exchange.contexts.get(&key);
         }
@@ -67,14 +66,5 @@ pub(super) fn read(
         command: Command::Get { context: None, newest_only },
     };
     single.send(exchange, turn, request, Options::default());
-    Ok(())
-}
-
-/// Deletes one key and replies whether it existed.
-pub(super) fn delete(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    let reads = vec![(key(request.own(1))?, Command::Get { context: None, newest_only: false })];
-    let reply =
-        exchange.pending(Op::Get, ReplyShape::Joined, RequestContext::new(None, Consistency::Keyspace, true), request);
-    exchange.send_multi_key(turn, JoinKind::Delete, reply, reads);
     Ok(())
 }

@@ -1,219 +1,167 @@
-//! TTL commands, and parsing of the options of `SET`.
+//! Parses the commands that set a TTL into steps: `SET`, `SETEX`, `GETEX`, `EXPIRE`, `PERSIST` and their variants.
 //!
-//! Clients give an expiry as a duration or as a Unix timestamp. The node accepts only durations, which it counts on its
-//! own clock from the moment the write is ordered. As in Redis, an expiry in the past deletes the key.
+//! Clients give an expiry as a duration or as a Unix timestamp. As in Redis, an expiry in the past deletes the key.
 
-use super::single_key::{SingleKeyCommand, delete, read};
-use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
-use crate::resp::exchange::{CallContext, Exchange};
-use crate::resp::options::Options;
-use crate::resp::pipeline::ReplyShape;
-use crate::service::checks::key;
-use quorate_core::io::input::{Command, Lifetime};
-use quorate_core::types::chain_update::Condition;
-use quorate_core::types::time::{Duration, Now};
-
-const MICROS_PER_SECOND: i64 = 1_000_000;
-const MICROS_PER_MILLI: i64 = 1_000;
+use crate::resp::options::integer;
+use crate::resp::projection::Projection;
+use crate::resp::step::{Step, StepReply};
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::operation::{Operation, Ttl, TtlCondition};
+use quorate_core::types::time::{Duration, WallTime};
 
 /// The unit and origin of an expiry argument.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ExpiryUnit {
-    micros: i64,
+    in_millis: bool,
     /// Whether the argument is a Unix timestamp rather than a duration.
     is_absolute: bool,
 }
 
-impl ExpiryUnit {
-    const SECONDS: Self = Self { micros: MICROS_PER_SECOND, is_absolute: false };
-    const MILLIS: Self = Self { micros: MICROS_PER_MILLI, is_absolute: false };
-    const AT_SECONDS: Self = Self { is_absolute: true, ..Self::SECONDS };
-    const AT_MILLIS: Self = Self { is_absolute: true, ..Self::MILLIS };
+/// An option of `SET` or `GETEX` that concerns the TTL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TtlOption {
+    Keep,
+    Persist,
+    Expiry(ExpiryUnit),
+}
 
-    /// Parses `number` as the remaining TTL. Returns `None` if the expiry is not in the future.
-    fn parse_ttl(self, number: &[u8], now: Now, command: &str) -> Result<Option<Duration>, String> {
-        let text = std::str::from_utf8(number).ok();
-        let count: i64 = text
-            .and_then(|text| text.parse().ok())
-            .ok_or_else(|| "ERR value is not an integer or out of range".to_owned())?;
-        let origin = if self.is_absolute { i64::try_from(now.wall.as_micros()).unwrap_or(i64::MAX) } else { 0 };
-        let micros = count.checked_mul(self.micros).ok_or_else(|| invalid_expiry_error(command))?;
-        let left = u64::try_from(micros.saturating_sub(origin)).unwrap_or(0);
-        Ok((left > 0).then(|| Duration::from_micros(left)))
+/// The TTL option of a command. It may be repeated, and then the last number counts.
+#[derive(Debug, Default)]
+struct TtlArgument<'a> {
+    option: Option<TtlOption>,
+    number: &'a [u8],
+}
+
+impl ExpiryUnit {
+    /// Converts a number of this unit. Like Redis, refuses an expiry time that overflows 64-bit milliseconds.
+    fn ttl(self, count: i64, now: WallTime, command: &str) -> Result<Ttl, String> {
+        let origin = if self.is_absolute { 0 } else { (now.as_micros() / 1_000) as i64 };
+        let millis = count.checked_mul(if self.in_millis { 1 } else { 1_000 });
+        let millis = millis.filter(|millis| millis.checked_add(origin).is_some());
+        let span = Duration::from_millis(millis.ok_or_else(|| invalid_expiry_error(command))?.max(0) as u64);
+        Ok(if self.is_absolute { Ttl::At(WallTime::from_micros(span.as_micros())) } else { Ttl::After(span) })
     }
+
+    fn positive_ttl(self, number: &[u8], now: WallTime, command: &str) -> Result<Ttl, String> {
+        match integer(number)? {
+            ..=0 => Err(invalid_expiry_error(command)),
+            count => self.ttl(count, now, command),
+        }
+    }
+}
+
+impl<'a> TtlArgument<'a> {
+    /// Accepts the TTL option at argument `at`, whose lower-case name is `name`. Returns the number of its arguments.
+    fn accept(&mut self, name: &[u8], request: &Request<'a>, at: usize) -> Result<usize, String> {
+        let option = match name {
+            b"keepttl" => TtlOption::Keep,
+            b"persist" => TtlOption::Persist,
+            b"ex" | b"px" | b"exat" | b"pxat" if at + 1 < request.len() => {
+                self.number = request.arg(at + 1);
+                TtlOption::Expiry(ExpiryUnit { in_millis: name[0] == b'p', is_absolute: name.ends_with(b"at") })
+            }
+            _ => return Err(syntax_error()),
+        };
+        if self.option.replace(option).is_some_and(|earlier| earlier != option) {
+            return Err(syntax_error());
+        }
+        Ok(if matches!(option, TtlOption::Expiry(_)) { 2 } else { 1 })
+    }
+}
+
+fn syntax_error() -> String {
+    "ERR syntax error".to_owned()
 }
 
 fn invalid_expiry_error(command: &str) -> String {
     format!("ERR invalid expire time in '{command}' command")
 }
 
-/// The options that follow the value in a `SET`.
-pub(super) struct SetOptions {
-    /// The value's lifetime; `None` if its expiry is already in the past.
-    pub(super) lifetime: Option<Lifetime>,
-    /// The condition on the current value.
-    pub(super) when: Condition,
-    /// Whether to return the previous value.
-    pub(super) returns_previous: bool,
-}
-
-/// Parses the options of a `SET`, which may be in any order.
-pub(super) fn parse_set_options(request: &Request<'_>, now: Now) -> Result<SetOptions, String> {
-    let mut lifetime = None;
-    let (mut when, mut returns_previous) = (Condition::Always, false);
+/// Parses `SET`, whose options may be in any order.
+pub(super) fn set(request: &Request<'_>, now: WallTime) -> Result<Step, String> {
+    let (mut when, mut reply, mut argument) = (Condition::Always, StepReply::OkOrNull, TtlArgument::default());
     let mut at = 3;
-    while let Some(option) = request.arg_if(at) {
-        let option = option.to_ascii_lowercase();
-        let has_no_condition = when == Condition::Always;
-        let (condition, consumed) = match &option[..] {
-            b"nx" if has_no_condition => (Condition::Absent, 1),
-            b"xx" if has_no_condition => (Condition::Present, 1),
-            b"ifeq" if has_no_condition && request.arg_if(at + 1).is_some() => {
-                (Condition::Value(request.own(at + 1)), 2)
-            }
-            b"get" if !returns_previous => {
-                (returns_previous, at) = (true, at + 1);
-                continue;
-            }
-            _ => (Condition::Always, 0),
-        };
-        if consumed > 0 {
-            (when, at) = (condition, at + consumed);
-            continue;
-        }
-        let unit = match &option[..] {
-            b"keepttl" if lifetime.is_none() => {
-                lifetime = Some(Some(Lifetime::AsBefore));
+    while let Some(option) = request.arg_if(at).map(<[u8]>::to_ascii_lowercase) {
+        match (&option[..], &when) {
+            (b"nx", Condition::Always | Condition::Absent) => when = Condition::Absent,
+            (b"xx", Condition::Always | Condition::Present) => when = Condition::Present,
+            (b"ifeq", Condition::Always) if at + 1 < request.len() => {
                 at += 1;
-                continue;
+                when = Condition::Value(request.own(at));
             }
-            b"ex" => ExpiryUnit::SECONDS,
-            b"px" => ExpiryUnit::MILLIS,
-            b"exat" => ExpiryUnit::AT_SECONDS,
-            b"pxat" => ExpiryUnit::AT_MILLIS,
-            other => return Err(unsupported_option_error(other)),
-        };
-        let number = request.arg_if(at + 1).filter(|_| lifetime.is_none()).ok_or("ERR syntax error")?;
-        // A timestamp in the past is accepted, but a duration that is not positive is an error.
-        let span = match unit.parse_ttl(number, now, "set")? {
-            Some(span) => Some(Lifetime::For(span)),
-            None if unit.is_absolute && !number.starts_with(b"-") && number != b"0" => None,
-            None => return Err(invalid_expiry_error("set")),
-        };
-        (lifetime, at) = (Some(span), at + 2);
-    }
-    let lifetime = lifetime.unwrap_or(Some(Lifetime::Forever));
-    if (returns_previous || when != Condition::Always) && lifetime != Some(Lifetime::Forever) {
-        return Err(
-            "ERR SET with a condition or GET works only in chain keyspaces, which do not support a TTL".to_owned()
-        );
-    }
-    Ok(SetOptions { lifetime, when, returns_previous })
-}
-
-/// Returns the error for an unsupported `SET` option, with an alternative if there is one.
-fn unsupported_option_error(option: &[u8]) -> String {
-    let shown = option.escape_ascii().to_string().to_uppercase();
-    match option {
-        b"ifne" => {
-            "ERR SET supports only the conditions NX, XX and IFEQ; for others, read with GET and use Q.CAS".to_owned()
+            (b"get", _) => reply = StepReply::Before(Projection::Value),
+            (b"ifne", _) => {
+                return Err("ERR SET supports only the conditions NX, XX and IFEQ; for others, use WATCH".to_owned());
+            }
+            (b"level" | b"w" | b"ctx" | b"id" | b"meta", _) => {
+                return Err(format!(
+                    "ERR SET does not support {}; use Q.PUT",
+                    option.to_ascii_uppercase().escape_ascii()
+                ));
+            }
+            (name, _) => at += argument.accept(name, request, at)? - 1,
         }
-        b"level" | b"w" | b"ctx" | b"id" | b"meta" => format!("ERR SET does not support {shown}; use Q.PUT"),
-        _ => "ERR syntax error".to_owned(),
+        at += 1;
     }
+    let ttl = match argument.option {
+        None => Ttl::Clear,
+        Some(TtlOption::Keep) => Ttl::Keep,
+        Some(TtlOption::Persist) => return Err(syntax_error()),
+        Some(TtlOption::Expiry(unit)) => unit.positive_ttl(argument.number, now, "set")?,
+    };
+    Ok(Step { operation: Operation::Write { when, then: Edit::Put(request.own(2)), ttl }, reply })
 }
 
-/// Handles `SETEX` and `PSETEX`.
-pub(super) fn setex(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    let is_millis = request.arg(0).len() == b"psetex".len();
-    let (unit, name) = if is_millis { (ExpiryUnit::MILLIS, "psetex") } else { (ExpiryUnit::SECONDS, "setex") };
-    let span = unit.parse_ttl(request.arg(2), turn.now, name)?.ok_or_else(|| invalid_expiry_error(name))?;
-    let command = Command::Put { value: request.own(3), lasts: Lifetime::For(span), context: None, presented: None };
-    let single = SingleKeyCommand { op: Op::Put, shape: ReplyShape::Ok, key: key(request.own(1))?, command };
-    single.send(exchange, turn, request, Options::default());
-    Ok(())
+/// Parses `SETEX` and `PSETEX`.
+pub(super) fn setex(name: &str, request: &Request<'_>, now: WallTime) -> Result<Step, String> {
+    let unit = ExpiryUnit { in_millis: name.starts_with('p'), is_absolute: false };
+    let ttl = unit.positive_ttl(request.arg(2), now, name)?;
+    let operation = Operation::Write { when: Condition::Always, then: Edit::Put(request.own(3)), ttl };
+    Ok(Step { operation, reply: StepReply::OkOrNull })
 }
 
-/// Handles `EXPIRE`.
-pub(super) fn expire(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    expire_with_unit(exchange, turn, request, ExpiryUnit::SECONDS)
-}
-
-/// Handles `PEXPIRE`.
-pub(super) fn pexpire(
-    exchange: &mut Exchange,
-    turn: &mut CallContext<'_>,
-    request: &Request<'_>,
-) -> Result<(), String> {
-    expire_with_unit(exchange, turn, request, ExpiryUnit::MILLIS)
-}
-
-/// Handles `EXPIREAT`.
-pub(super) fn expireat(
-    exchange: &mut Exchange,
-    turn: &mut CallContext<'_>,
-    request: &Request<'_>,
-) -> Result<(), String> {
-    expire_with_unit(exchange, turn, request, ExpiryUnit::AT_SECONDS)
-}
-
-/// Handles `PEXPIREAT`.
-pub(super) fn pexpireat(
-    exchange: &mut Exchange,
-    turn: &mut CallContext<'_>,
-    request: &Request<'_>,
-) -> Result<(), String> {
-    expire_with_unit(exchange, turn, request, ExpiryUnit::AT_MILLIS)
-}
-
-fn expire_with_unit(
-    exchange: &mut Exchange,
-    turn: &mut CallContext<'_>,
-    request: &Request<'_>,
-    unit: ExpiryUnit,
-) -> Result<(), String> {
-    let name = request.arg(0).to_ascii_lowercase().escape_ascii().to_string();
-    if let Some(condition) = request.arg_if(3) {
-        let shown = condition.escape_ascii().to_string().to_uppercase();
-        return Err(format!(
-            "ERR {} {shown} is a conditional write, which is not supported; check with PTTL first",
-            name.to_uppercase()
-        ));
+/// Parses `GETEX`.
+pub(super) fn getex(request: &Request<'_>, now: WallTime) -> Result<Step, String> {
+    let (mut argument, mut at) = (TtlArgument::default(), 2);
+    while let Some(option) = request.arg_if(at) {
+        at += argument.accept(&option.to_ascii_lowercase(), request, at)?;
     }
-    match unit.parse_ttl(request.arg(2), turn.now, &name)? {
-        Some(span) => set_ttl(exchange, turn, request, Some(span)),
-        None => delete(exchange, turn, request),
+    let reply = StepReply::Before(Projection::Value);
+    let ttl = match argument.option {
+        None => return Ok(Step::replying(reply)),
+        Some(TtlOption::Keep) => return Err(syntax_error()),
+        Some(TtlOption::Persist) => Ttl::Clear,
+        Some(TtlOption::Expiry(unit)) => unit.positive_ttl(argument.number, now, "getex")?,
+    };
+    Ok(Step { operation: Operation::Expire { when: TtlCondition::default(), ttl }, reply })
+}
+
+/// Parses `EXPIRE`, `PEXPIRE`, `EXPIREAT` and `PEXPIREAT`.
+pub(super) fn expire(name: &str, request: &Request<'_>, now: WallTime) -> Result<Step, String> {
+    let [mut nx, mut xx, mut gt, mut lt] = [false; 4];
+    for option in (3..request.len()).map(|at| request.arg(at)) {
+        match &option.to_ascii_lowercase()[..] {
+            b"nx" => nx = true,
+            b"xx" => xx = true,
+            b"gt" => gt = true,
+            b"lt" => lt = true,
+            _ => return Err(format!("ERR Unsupported option {}", option[..option.len().min(64)].escape_ascii())),
+        }
     }
+    if nx && (xx || gt || lt) {
+        return Err("ERR NX and XX, GT or LT options at the same time are not compatible".to_owned());
+    }
+    if gt && lt {
+        return Err("ERR GT and LT options at the same time are not compatible".to_owned());
+    }
+    let when = TtlCondition { has_ttl: (nx || xx).then_some(xx), is_longer: (gt || lt).then_some(gt) };
+    let unit = ExpiryUnit { in_millis: name.starts_with('p'), is_absolute: name.ends_with("at") };
+    let ttl = unit.ttl(integer(request.arg(2))?, now, name)?;
+    Ok(Step { operation: Operation::Expire { when, ttl }, reply: StepReply::Flag })
 }
 
-/// Handles `PERSIST`.
-pub(super) fn persist(
-    exchange: &mut Exchange,
-    turn: &mut CallContext<'_>,
-    request: &Request<'_>,
-) -> Result<(), String> {
-    set_ttl(exchange, turn, request, None)
-}
-
-fn set_ttl(
-    exchange: &mut Exchange,
-    turn: &mut CallContext<'_>,
-    request: &Request<'_>,
-    after: Option<Duration>,
-) -> Result<(), String> {
-    let command = Command::Expire { after };
-    let single = SingleKeyCommand { op: Op::Put, shape: ReplyShape::Found, key: key(request.own(1))?, command };
-    single.send(exchange, turn, request, Options::default());
-    Ok(())
-}
-
-/// Handles `TTL`.
-pub(super) fn ttl(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    read(exchange, turn, ReplyShape::Seconds, request)
-}
-
-/// Handles `PTTL`.
-pub(super) fn pttl(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    read(exchange, turn, ReplyShape::Millis, request)
+/// Returns the step of `PERSIST`.
+pub(super) fn persist() -> Step {
+    Step { operation: Operation::Expire { when: TtlCondition::default(), ttl: Ttl::Clear }, reply: StepReply::Flag }
 }

@@ -228,17 +228,16 @@ fn rejected_command_names_an_alternative() {
         ("set k v ex 9223372036854775807", "-ERR invalid expire time in 'set' command"),
         ("set k v ex", "-ERR syntax error"),
         ("set k v ex 10 px 10", "-ERR syntax error"),
-        ("expire k 10 nx", "-ERR EXPIRE NX is a conditional write, which is not supported; check with PTTL first"),
+        ("expire k 10 ifeq", "-ERR Unsupported option ifeq"),
         ("set k v level one", "-ERR SET does not support LEVEL; use Q.PUT"),
         ("set k v wrong", "-ERR syntax error"),
-        ("setrange k 1 v", "-ERR 'setrange' is not supported: chain keyspaces support INCRBY"),
-        ("expiretime k", "-ERR 'expiretime' is not supported: nodes report only the remaining TTL"),
+        ("rename a b", "-ERR 'rename' is not supported: no command is atomic across keys"),
         ("nonsense\\x01 k", "-ERR unknown command 'nonsense\\\\x01'"),
         ("config set save 1", "-ERR settings cannot be changed with CONFIG"),
         ("cluster meet 1.2.3.4 5", "-ERR CLUSTER commands cannot change the membership"),
         ("select 1", "-ERR DB index is out of range"),
         ("client kill x", "-ERR unknown subcommand"),
-        ("multi", "-ERR 'multi' is not supported: there are no transactions"),
+        ("eval x 0", "-ERR 'eval' is not supported: there are no scripts"),
     ] {
         let reply = test.run(line);
         assert!(reply.starts_with(expected), "{line}: {reply}");
@@ -661,22 +660,29 @@ fn cluster_topology_lists_reachable_replicas_first() {
 }
 
 #[test]
-fn transaction_is_rejected_as_a_whole() {
+fn transaction_across_keys_is_rejected_as_a_whole() {
     let mut test = TestSession::new();
-    assert!(test.run("multi").contains("transaction=False"), "the first error names the workaround");
-    for inside in ["set a 1", "get a", "ping", "nonsense", "q.put a 1", "mset a 1 b 2", "set a", "multi"] {
-        let answer = test.run(inside);
-        assert!(answer.starts_with("-ERR") && test.store.is_empty(), "{inside}: {answer}");
+    assert_eq!(test.run("multi"), "+OK");
+    for inside in ["set a 1", "get a", "ping", "q.put a 1", "mset a 1 b 2"] {
+        assert_eq!(test.run(inside), "+QUEUED");
     }
-    assert!(test.run("exec").starts_with("-EXECABORT"));
+    let refusal = test.run("exec");
+    assert!(refusal.starts_with("-EXECABORT") && refusal.contains("redis.non_atomic_multi"), "{refusal}");
+    assert!(test.store.is_empty());
     assert_eq!(test.run("ping"), "+PONG", "EXEC ends the rejected transaction");
-    assert!(test.run("exec").starts_with("-ERR 'exec' is not supported"));
-    assert!(test.run("MULTI").starts_with("-ERR 'multi' is not supported"));
-    assert_eq!(test.run("discard"), "+OK");
-    assert_eq!(test.run("ping"), "+PONG");
-    assert!(test.run("multi").starts_with("-ERR"));
-    assert_eq!(test.run("reset"), "+RESET");
-    assert_eq!(test.run("ping"), "+PONG", "RESET ends the rejected transaction");
+}
+
+#[test]
+fn non_atomic_transaction_has_one_call_in_flight_at_a_time() {
+    let mut test = TestSession::new();
+    test.session.exchange.endpoint.cluster.allows_non_atomic_multi.set(true);
+    test.feed(b"multi\r\nset a 1\r\nset b 2\r\nget a\r\nexec\r\nping\r\n");
+    for _ in 0..3 {
+        assert_eq!(test.in_flight.len(), 1);
+        test.answer_one(0);
+        test.advance();
+    }
+    assert_eq!(test.written().replace("\r\n", " "), "+OK +QUEUED +QUEUED +QUEUED *3 +OK +OK $1 1 +PONG ");
 }
 
 #[test]

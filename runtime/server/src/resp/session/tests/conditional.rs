@@ -44,7 +44,6 @@ fn conditional_commands_reply_like_redis() {
         ("getdel k", "$2 12"),
         ("getdel k", "$-1"),
         ("set k 1 nx xx", "-ERR syntax error"),
-        ("set k 1 nx ex 5", "-ERR SET with a condition or GET works only in chain keyspaces"),
     ] {
         let reply = test.run(line);
         assert!(reply == expected || reply.starts_with("-ERR") && reply.starts_with(expected), "{line}: {reply}");

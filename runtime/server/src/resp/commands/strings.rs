@@ -1,0 +1,123 @@
+//! Handlers for string commands outside `MULTI`: each step becomes the simplest request that expresses it.
+//!
+//! Reads, unconditional writes and TTL changes work in every keyspace mode that has them. The other steps are
+//! transactions, which only chains accept.
+
+use super::data::{self, lifetime};
+use super::single_key::{SingleKeyCommand, read};
+use super::{steps, ttl};
+use crate::observe::metrics::Op;
+use crate::resp::decode::Request;
+use crate::resp::exchange::{CallContext, Exchange};
+use crate::resp::options::{self, Options};
+use crate::resp::pipeline::{JoinKind, ReplyShape, TtlChange};
+use crate::resp::step::{Plan, Step, StepReply};
+use crate::security::Right;
+use crate::service::checks::{key, version};
+use quorate_core::io::input::{Command, Lifetime};
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::id::Key;
+use quorate_core::types::operation::{Operation, TtlCondition};
+use quorate_core::types::time::Duration;
+
+/// Handles `SET`.
+pub(super) fn set(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    send(exchange, turn, request, ttl::set(request, turn.now.wall)?, Options::default())
+}
+
+/// Handles any other command on one key that has a step.
+pub(super) fn step(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    let name = String::from_utf8_lossy(request.arg(0)).to_ascii_lowercase();
+    let step = steps::parse(&name, request, turn.now.wall)?.expect("the table has this handler only for steps");
+    send(exchange, turn, request, step, Options::default())
+}
+
+/// Handles `MSETNX`.
+pub(super) fn msetnx(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    let is_well_formed = !request.len().is_multiple_of(2);
+    if is_well_formed && (3..request.len()).step_by(2).any(|at| request.arg(at) != request.arg(1)) {
+        return Err("ERR MSETNX cannot be atomic across keys; nothing was written: use SETNX for each key".to_owned());
+    }
+    step(exchange, turn, request)
+}
+
+/// Handles `Q.CAS`, whose arguments are the key, the expected state and the new value.
+pub(super) fn cas(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    let id_position =
+        request.len().checked_sub(3).filter(|at| *at >= 4 && request.arg(*at).eq_ignore_ascii_case(b"id"));
+    let id = id_position.map(|at| options::operation_id(request, at)).transpose()?;
+    let end = id_position.unwrap_or(request.len());
+    let when = match (request.arg(2).to_ascii_lowercase().as_slice(), end) {
+        (b"nil", 4) => Condition::Absent,
+        (_, 4) => Condition::Value(request.own(2)),
+        (b"value", 5) => Condition::Value(request.own(3)),
+        (b"version", 5) => Condition::Version(version(request.arg(3))?),
+        _ => return Err("ERR syntax error: Q.CAS key NIL|value|VALUE v|VERSION v new [ID client seq]".to_owned()),
+    };
+    let step = steps::write(when, Edit::Put(request.own(end - 1)), StepReply::Flag);
+    send(exchange, turn, request, step, Options { id, ..Options::default() })
+}
+
+fn send(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    request: &Request<'_>,
+    step: Step,
+    options: Options,
+) -> Result<(), String> {
+    if step.needs_read_right() {
+        exchange.auth.authorize(Right::Read(request.arg(1)))?;
+    }
+    let (key, now) = (key(request.own(1))?, turn.now.wall);
+    let is_past = |ttl| lifetime(ttl, now) == Lifetime::For(Duration::ZERO);
+    let (shape, command) = match (step.operation, step.reply) {
+        (Operation::Read, StepReply::Before(projection)) => {
+            return read(exchange, turn, ReplyShape::Read(projection), request);
+        }
+        (Operation::Write { when: Condition::Always, then: Edit::Put(value), ttl }, StepReply::OkOrNull) => {
+            match is_past(ttl) {
+                true => (ReplyShape::Ok, Command::Delete { context: None, presented: None }),
+                false => (ReplyShape::Ok, data::put(exchange, &key, value, ttl, now)),
+            }
+        }
+        (Operation::Expire { when, ttl }, StepReply::Flag) if when == TtlCondition::default() && is_past(ttl) => {
+            let first_step = data::first_step_of_delete(exchange, &key);
+            data::send_parts(exchange, turn, JoinKind::Delete, request, vec![(key, first_step)]);
+            return Ok(());
+        }
+        (Operation::Expire { when, ttl }, reply) if !exchange.is_chain(key.bytes()) => {
+            let after = if let Lifetime::For(after) = lifetime(ttl, now) { Some(after) } else { None };
+            let returns_value = reply != StepReply::Flag;
+            if returns_value || when != TtlCondition::default() {
+                let get = Command::Get { context: None, newest_only: !exchange.endpoint.buries_siblings };
+                let kind = JoinKind::Expire(TtlChange { when, after, returns_value });
+                data::send_parts(exchange, turn, kind, request, vec![(key, get)]);
+                return Ok(());
+            }
+            (ReplyShape::Found, Command::Expire { after })
+        }
+        (operation, reply) => {
+            send_plan(exchange, turn, request, key, Plan::single(Step { operation, reply }), options);
+            return Ok(());
+        }
+    };
+    let op = if matches!(command, Command::Delete { .. }) { Op::Del } else { Op::Put };
+    SingleKeyCommand { op, shape, key, command }.send(exchange, turn, request, options);
+    Ok(())
+}
+
+/// Sends a transaction to the node.
+pub(super) fn send_plan(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    request: &Request<'_>,
+    key: Key,
+    plan: Plan,
+    options: Options,
+) {
+    let is_delete = matches!(plan.transaction.operations(), [Operation::Write { then: Edit::Delete, .. }]);
+    let op = if is_delete { Op::Del } else { Op::Put };
+    let command = Command::Attempt(plan.transaction.to_attempt());
+    let shape = ReplyShape::Transaction(Box::new(plan));
+    SingleKeyCommand { op, shape, key, command }.send(exchange, turn, request, options);
+}

@@ -1,0 +1,191 @@
+//! Handlers for `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`.
+//!
+//! String commands on one chain key are one atomic transaction. Nothing can make commands on several keys atomic, so
+//! `EXEC` refuses them unless `redis.non_atomic_multi` is set. Each then starts when the one before it has finished.
+
+use super::single_key::read;
+use super::steps;
+use super::strings::send_plan;
+use crate::resp::command::{Action, Command};
+use crate::resp::decode::Request;
+use crate::resp::exchange::{CallContext, Exchange};
+use crate::resp::options::Options;
+use crate::resp::pipeline::ReplyShape;
+use crate::resp::reply::{Protocol, Writer};
+use crate::resp::step::{Plan, Step, StepReply};
+use crate::resp::transaction::{Queue, Watch};
+use crate::security::Right;
+use crate::service::checks::key;
+use bytes::Bytes;
+use quorate_core::types::operation::Operation;
+use quorate_core::types::version::Version;
+use std::mem;
+
+const NOT_ATOMIC: &str = "EXECABORT Transaction discarded: MULTI is atomic only for string commands on one key of a \
+     chain keyspace. Send the commands without MULTI (redis-py: pipeline(transaction=False)), or set \
+     redis.non_atomic_multi = true to run them in order without atomicity";
+const NOT_WATCHABLE: &str = "EXECABORT Transaction discarded: after WATCH, a transaction may use only string \
+     commands on the watched key, which must be in a chain keyspace";
+
+/// Queues a command if the connection is within `MULTI`. Returns false if it must be executed now.
+pub(in crate::resp) fn queue(
+    exchange: &mut Exchange,
+    turn: &CallContext<'_>,
+    command: &Command,
+    request: &Request<'_>,
+) -> bool {
+    if exchange.client.transaction.queue.is_none()
+        || matches!(command.name, "multi" | "exec" | "discard" | "watch" | "quit" | "reset")
+    {
+        return false;
+    }
+    if let Err(error) = check_queueable(exchange, command, request) {
+        exchange.client.transaction.on_refusal();
+        exchange.error(error);
+        return true;
+    }
+    let queue = exchange.client.transaction.queue.as_mut().expect("checked above");
+    if !queue.has_failed {
+        for key in command.key_positions(request.len()).map(|position| request.arg(position)) {
+            queue.has_several_keys |= queue.key.get_or_insert_with(|| Bytes::copy_from_slice(key)) != key;
+        }
+        // As in Redis, an invalid argument fails only its own command.
+        let step = steps::parse(command.name, request, turn.now.wall);
+        queue.steps.push(step.unwrap_or_else(|error| Some(Step::replying(StepReply::Error(error)))));
+        let mut writer = Writer::new(&mut queue.requests, Protocol::Resp2);
+        writer.array(request.len());
+        (0..request.len()).for_each(|at| writer.bulk(request.arg(at)));
+    }
+    exchange.reply(|writer| writer.simple("QUEUED"));
+    true
+}
+
+fn check_queueable(exchange: &Exchange, command: &Command, request: &Request<'_>) -> Result<(), String> {
+    // Some of these change how replies are written, which would break the reply of `EXEC`.
+    if matches!(command.action, Action::Handshake(_)) || command.name == "client" {
+        return Err("ERR Command not allowed inside a transaction".to_owned());
+    }
+    let limits = exchange.limits();
+    if exchange.client.transaction.bytes() + request.bytes() > 2 * limits.in_flight_bytes_max {
+        return Err(format!("ERR a transaction can hold about {} bytes; split it", limits.in_flight_bytes_max));
+    }
+    if exchange.endpoint.occupied.get() > limits.all_bytes_max {
+        return Err("TRYAGAIN this node's buffers for clients are full; nothing was done".to_owned());
+    }
+    Ok(())
+}
+
+/// Handles `MULTI`.
+pub(super) fn multi(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
+    if exchange.client.transaction.queue.is_some() {
+        return exchange.error("ERR MULTI calls can not be nested");
+    }
+    exchange.client.transaction.queue = Some(Queue::default());
+    exchange.reply(|writer| writer.ok());
+}
+
+/// Handles `DISCARD`.
+pub(super) fn discard(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) {
+    match exchange.client.transaction.queue.take() {
+        Some(_) => unwatch(exchange, turn, request),
+        None => exchange.error("ERR DISCARD without MULTI"),
+    }
+}
+
+/// Handles `UNWATCH`.
+pub(super) fn unwatch(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
+    exchange.client.transaction.watch = Watch::None;
+    exchange.reply(|writer| writer.ok());
+}
+
+/// Handles `WATCH`.
+pub(super) fn watch(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    if exchange.client.transaction.queue.is_some() {
+        return Err("ERR WATCH inside MULTI is not allowed".to_owned());
+    }
+    let wanted = request.arg(1);
+    let is_supported = exchange.is_chain(wanted) && (2..request.len()).all(|at| request.arg(at) == wanted);
+    let watch = &mut exchange.client.transaction.watch;
+    match watch {
+        Watch::None if is_supported => *watch = Watch::Key(Bytes::copy_from_slice(wanted), None),
+        Watch::Key(watched, _) if is_supported && watched == wanted => {}
+        Watch::None | Watch::Key(..) | Watch::Refused => {
+            *watch = Watch::Refused;
+            return Err("ERR WATCH supports only one key, in a keyspace with mode \"chain\"; EXEC fails until \
+                        UNWATCH or DISCARD"
+                .to_owned());
+        }
+    }
+    read(exchange, turn, ReplyShape::Watch, request)
+}
+
+/// Handles `EXEC`. All earlier requests have been answered.
+pub(super) fn exec(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) {
+    let Some(queue) = exchange.client.transaction.queue.take() else {
+        return exchange.error("ERR EXEC without MULTI");
+    };
+    let watch = mem::take(&mut exchange.client.transaction.watch);
+    if let Err(error) = execute(exchange, turn, request, queue, watch) {
+        exchange.error(error);
+    }
+}
+
+fn execute(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    request: &Request<'_>,
+    queue: Queue,
+    watch: Watch,
+) -> Result<(), String> {
+    let Queue { steps, requests, key, has_several_keys, has_failed } = queue;
+    if has_failed {
+        return Err("EXECABORT Transaction discarded because of previous errors.".to_owned());
+    }
+    let count = steps.len();
+    let steps: Option<Vec<Step>> = steps.into_iter().collect();
+    match (watch, key, steps.filter(|_| !has_several_keys)) {
+        (Watch::Key(_, None), ..) => Err("EXECABORT Transaction discarded because WATCH failed; try again".to_owned()),
+        (Watch::Key(watched, version), key, Some(steps)) if key.as_ref().is_none_or(|key| *key == watched) => {
+            send_atomic(exchange, turn, request, watched, (steps, version))
+        }
+        (Watch::Key(..) | Watch::Refused, ..) => Err(NOT_WATCHABLE.to_owned()),
+        (Watch::None, Some(key), Some(steps)) if count > 1 && exchange.is_chain(&key) => {
+            send_atomic(exchange, turn, request, key, (steps, None))
+        }
+        (Watch::None, key, steps) => {
+            // One command on one key, or commands that touch no data, need no atomicity.
+            let is_trivial = count <= 1 && !has_several_keys || key.is_none() && steps.is_some();
+            if !is_trivial && !exchange.endpoint.cluster.allows_non_atomic_multi.get() {
+                return Err(NOT_ATOMIC.to_owned());
+            }
+            exchange.reply(|writer| writer.array(count));
+            let state = &mut exchange.client.transaction;
+            (state.replay, state.replays_left) = (Some(requests), count);
+            Ok(())
+        }
+    }
+}
+
+fn send_atomic(
+    exchange: &mut Exchange,
+    turn: &mut CallContext<'_>,
+    request: &Request<'_>,
+    key_bytes: Bytes,
+    (steps, watched): (Vec<Step>, Option<Version>),
+) -> Result<(), String> {
+    let steps_max = exchange.limits().batch_max;
+    if steps.len() > steps_max {
+        return Err(format!("EXECABORT Transaction discarded: at most {steps_max} commands (limits.max_batch)"));
+    }
+    // The rights may have changed since the commands were queued.
+    if steps.iter().any(Step::needs_read_right) {
+        exchange.auth.authorize(Right::Read(&key_bytes))?;
+    }
+    if steps.iter().any(|step| step.operation != Operation::Read) {
+        exchange.auth.authorize(Right::Write(&key_bytes))?;
+    }
+    let key = key(key_bytes)?;
+    exchange.mark_key(key.bytes());
+    send_plan(exchange, turn, request, key, Plan::exec(steps, watched), Options::default());
+    Ok(())
+}

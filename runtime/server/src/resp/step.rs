@@ -1,0 +1,162 @@
+//! Steps: string commands as operations of a chain transaction, and the replies that follow from their results.
+//!
+//! A command has the same step alone and inside `MULTI`, so both give the same reply.
+
+use super::output::Output;
+use super::projection::{Projection, Reading, write_value_or_null};
+use super::reply::{Protocol, Writer};
+use bytes::Bytes;
+use quorate_core::io::effect::Outcome;
+use quorate_core::types::chain_update::{Condition, Edit, parse_integer};
+use quorate_core::types::operation::{KeyState, Operation, OperationError, TtlCondition};
+use quorate_core::types::time::WallTime;
+use quorate_core::types::transaction::{OperationResult, Transaction};
+use quorate_core::types::version::{Hlc, Version};
+
+/// One parsed command on one key.
+#[derive(Clone, Debug)]
+pub(super) struct Step {
+    pub(super) operation: Operation,
+    pub(super) reply: StepReply,
+}
+
+/// The reply of a step whose operation has a valid result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum StepReply {
+    /// `OK`, or null if the condition does not hold.
+    OkOrNull,
+    /// 1, or 0 if the condition does not hold.
+    Flag,
+    /// The key before the operation.
+    Before(Projection),
+    /// The key after it.
+    After(Projection),
+    /// The new value, as an integer.
+    Sum,
+    /// Replies that do not depend on the key.
+    Status(&'static str),
+    Text(Bytes),
+    Error(String),
+}
+
+/// A transaction in flight and the form of its reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Plan {
+    pub(super) transaction: Transaction,
+    replies: Vec<StepReply>,
+    /// Whether the reply is the array of an `EXEC`.
+    is_exec: bool,
+}
+
+impl Step {
+    /// Creates a step that writes nothing.
+    pub(super) const fn replying(reply: StepReply) -> Self {
+        Self { operation: Operation::Read, reply }
+    }
+
+    /// Returns whether the reply reveals the key's state, so that the right to write is not enough.
+    pub(super) fn needs_read_right(&self) -> bool {
+        match (&self.operation, &self.reply) {
+            (Operation::Read, reply) => matches!(reply, StepReply::Before(_)),
+            (Operation::Write { when: Condition::Always, then: Edit::Put(_), .. }, StepReply::OkOrNull) => false,
+            (Operation::Expire { when, .. }, StepReply::Flag) => *when != TtlCondition::default(),
+            _ => true,
+        }
+    }
+}
+
+impl Plan {
+    /// Plans a command outside `MULTI`.
+    pub(super) fn single(Step { operation, reply }: Step) -> Self {
+        let mut transaction = Transaction::new(vec![operation]);
+        // Without results, the outcome survives a failure of the head.
+        if !matches!(reply, StepReply::OkOrNull | StepReply::Flag) {
+            transaction = transaction.with_results();
+        }
+        Self { transaction, replies: vec![reply], is_exec: false }
+    }
+
+    /// Plans an `EXEC`.
+    pub(super) fn exec(steps: Vec<Step>, watched: Option<Version>) -> Self {
+        let (operations, replies) = steps.into_iter().map(|step| (step.operation, step.reply)).unzip();
+        let mut transaction = Transaction::new(operations).with_results();
+        if let Some(version) = watched {
+            transaction = transaction.watching(version);
+        }
+        Self { transaction, replies, is_exec: true }
+    }
+
+    /// Writes the reply. Stops once `output` exceeds `bytes_max`, which closes the connection.
+    pub(super) fn write(self, outcome: Outcome, protocol: Protocol, output: &mut Output, bytes_max: usize) {
+        let mut writer = Writer::new(output.tail(), protocol);
+        let is_applied = matches!(outcome, Outcome::Stored | Outcome::Changed { .. });
+        let reported = match outcome {
+            Outcome::Changed { before } => Ok(before),
+            Outcome::Unmet { held } => Err(held),
+            _ => Err(None),
+        };
+        let Some(results) = self.transaction.results(reported) else {
+            return match self.is_exec {
+                // The watched key has changed.
+                true => writer.null_array(),
+                false => write_condition(&self.replies[0], is_applied, &mut writer),
+            };
+        };
+        if self.is_exec {
+            writer.array(self.replies.len());
+        }
+        for (reply, result) in self.replies.iter().zip(results) {
+            if output.len() > bytes_max {
+                return;
+            }
+            write_result(reply, result, protocol, output);
+        }
+    }
+}
+
+fn write_condition(reply: &StepReply, is_applied: bool, writer: &mut Writer<'_>) {
+    match (*reply == StepReply::Flag, is_applied) {
+        (true, _) => writer.integer(i64::from(is_applied)),
+        (false, true) => writer.ok(),
+        (false, false) => writer.null(),
+    }
+}
+
+fn write_result(reply: &StepReply, result: OperationResult, protocol: Protocol, output: &mut Output) {
+    let OperationResult { is_applied, before, after, now, .. } = result;
+    let mut writer = Writer::new(output.tail(), protocol);
+    let is_applied = match is_applied {
+        Ok(is_applied) => is_applied,
+        Err(error) => return writer.error(error_text(error)),
+    };
+    match reply {
+        StepReply::OkOrNull | StepReply::Flag => write_condition(reply, is_applied, &mut writer),
+        StepReply::Before(projection) => projection.write(reading(before, now), protocol, output),
+        StepReply::After(projection) => projection.write(reading(after, now), protocol, output),
+        StepReply::Sum => {
+            writer.integer(after.value.and_then(|sum| parse_integer(&sum)).expect("an addition writes an integer"))
+        }
+        StepReply::Status(text) => writer.simple(text),
+        StepReply::Text(text) => write_value_or_null(Some(text.clone()), protocol, output),
+        StepReply::Error(text) => writer.error(text),
+    }
+}
+
+fn reading(state: KeyState, now: WallTime) -> Reading {
+    let ttl = state.expires_at.map(|expires_at| expires_at.ttl_at(Hlc::of_wall_clock(now)));
+    Reading { value: state.value, ttl, now }
+}
+
+/// The error for an argument or a value that is not an integer in canonical form.
+pub(super) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
+
+fn error_text(error: OperationError) -> &'static str {
+    match error {
+        OperationError::NotAnInteger => NOT_AN_INTEGER,
+        OperationError::NotADecimal => "ERR value is not a valid float",
+        OperationError::IntegerOverflow => "ERR increment or decrement would overflow",
+        OperationError::DecimalOverflow => "ERR increment would produce NaN or Infinity",
+        OperationError::TooLarge => "ERR the resulting value would exceed storage.max_value; nothing was written",
+        _ => "ERR the operation has no valid result; nothing was written",
+    }
+}
