@@ -56,13 +56,27 @@ pub(crate) struct Protocols {
     pub(crate) join_contacts: JoinContacts,
 }
 
-impl ChainSweep for Chain {
+/// Connects the TTL sweeper to chain replication. A node that is not serving may have a stale disk, and orders nothing.
+struct ChainSweeper<'a> {
+    chain: &'a mut Chain,
+    status: IdentityStatus,
+}
+
+impl ChainSweep for ChainSweeper<'_> {
     fn begin(&mut self, cx: &mut Context<'_>, partition: PartitionRef) -> bool {
-        self.begin_sweep(cx, partition)
+        if self.status != IdentityStatus::Member {
+            self.chain.sweep_as_head(cx, core::iter::once(partition));
+            return false;
+        }
+        self.chain.begin_sweep(cx, partition)
     }
 
     fn on_entries(&mut self, cx: &mut Context<'_>, partition: PartitionRef, entries: Vec<(Hlc, Key)>) {
-        self.sweep(cx, partition, entries);
+        if self.status == IdentityStatus::Member {
+            self.chain.sweep(cx, partition, entries);
+        } else if !entries.is_empty() {
+            self.chain.sweep_as_head(cx, core::iter::once(partition));
+        }
     }
 }
 
@@ -276,7 +290,10 @@ impl Protocols {
             Owner::Coordinator => self.coordinator.on_dot_assigned(cx, token, outcome),
             Owner::Hints => self.hints.on_stored(cx, token, outcome),
             Owner::Repair => self.repair.on_stored(cx, token, outcome),
-            Owner::Expiry => self.expiry.on_stored(cx, token, outcome, &mut self.chain),
+            Owner::Expiry => {
+                let sweeper = &mut ChainSweeper { chain: &mut self.chain, status: self.identity.status() };
+                self.expiry.on_stored(cx, token, outcome, sweeper)
+            }
             // `Owner` is a released enum, so two protocols share this one.
             Owner::Vacate if self.prefix_check.owns(token) => self.prefix_check.on_stored(cx, outcome),
             Owner::Vacate => self.cleanup.on_stored(cx, token, outcome),
@@ -310,7 +327,10 @@ impl Protocols {
                 self.repair.compare_with(cx, &self.hints.take_replicas_to_compare());
             }
             Timer::Repair(timer) => self.repair.on_timeout(cx, timer, is_serving),
-            Timer::Expiry(timer) => self.expiry.on_timeout(cx, timer, &mut self.chain),
+            Timer::Expiry(timer) => {
+                let sweeper = &mut ChainSweeper { chain: &mut self.chain, status: self.identity.status() };
+                self.expiry.on_timeout(cx, timer, sweeper)
+            }
             Timer::Refill(timer) => {
                 if let Some(change) = self.rebuild.on_timeout(cx, timer, is_serving) {
                     self.config_log.propose(cx, change);
