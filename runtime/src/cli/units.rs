@@ -4,6 +4,9 @@
 
 use std::time::Duration;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use quorate_core::types::keyspace::Mode;
+
 pub(crate) use quorate_console::format::{format_duration, grouped};
 use quorate_console::units::{parse_duration, parse_size, parse_with_unit};
 
@@ -39,6 +42,12 @@ pub(crate) fn count(text: &str) -> Result<u64, String> {
         .or_else(exponent)
         .or_else(|| parse_with_unit(text, &[("k", 1_000), ("M", 1_000_000)]))
         .ok_or_else(|| format!("'{text}' is not a count; expected a number such as 1000, 1e5 or 10k"))
+}
+
+/// Returns the parser for the name of a keyspace mode.
+pub(crate) fn mode() -> impl TypedValueParser<Value = Mode> {
+    let names = PossibleValuesParser::new(Mode::ALL.iter().map(|mode| mode.rules().name));
+    names.map(|name| Mode::from_name(&name).expect("the parser accepts only names of modes"))
 }
 
 #[cfg(test)]

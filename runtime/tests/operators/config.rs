@@ -35,6 +35,23 @@ fn generated_files_are_valid_from_any_working_directory() {
 }
 
 #[test]
+fn drop_in_settings_are_written_only_on_request() {
+    for (flags, mode, is_non_atomic) in [
+        ("", "lww", false),
+        (" --default-mode chain", "chain", false),
+        (" --default-mode siblings --non-atomic-multi --tls", "siblings", true),
+    ] {
+        let folder = TempDir::new().unwrap();
+        assert_eq!(run(folder.path(), &format!("config new --members {MEMBERS}{flags}")).0, 0);
+        let (code, output) = run(folder.path(), "serve --config n2.toml --check-config");
+        assert_eq!(code, 0, "{output}");
+        let file = fs::read_to_string(folder.path().join("n2.toml")).unwrap();
+        assert!(file.contains(&format!("prefix = \"\"\nmode = \"{mode}\"")), "{file}");
+        assert_eq!(file.contains("\nnon_atomic_multi = true"), is_non_atomic, "{file}");
+    }
+}
+
+#[test]
 fn files_are_overwritten_only_with_force_and_password_is_kept() {
     let folder = TempDir::new().unwrap();
     let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();

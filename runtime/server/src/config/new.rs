@@ -3,6 +3,7 @@
 use super::addresses::is_loopback;
 use super::load::{Config, KeyspaceEntry, Problems};
 use super::print::{KEYSPACES, print_keyspace};
+use quorate_core::types::keyspace::Mode;
 use std::fmt::Write;
 use std::net::IpAddr;
 
@@ -26,6 +27,8 @@ pub struct NewCluster {
     name: String,
     members: Vec<Member>,
     uses_tls: bool,
+    default_mode: Mode,
+    allows_non_atomic_multi: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -56,7 +59,13 @@ impl NewCluster {
             let ports = PORTS.map(|port| port.saturating_add(step));
             placed.push(Member { name: name.clone(), host: host.clone(), ports });
         }
-        let cluster = Self { name: name.to_owned(), members: placed, uses_tls: false };
+        let cluster = Self {
+            name: name.to_owned(),
+            members: placed,
+            uses_tls: false,
+            default_mode: Mode::Lww,
+            allows_non_atomic_multi: false,
+        };
         cluster.check()?;
         Ok(cluster)
     }
@@ -65,6 +74,18 @@ impl NewCluster {
     #[must_use]
     pub fn with_tls(self) -> Self {
         Self { uses_tls: true, ..self }
+    }
+
+    /// Sets the mode of the keys that have none of the other keyspaces' prefixes.
+    #[must_use]
+    pub fn with_default_mode(self, default_mode: Mode) -> Self {
+        Self { default_mode, ..self }
+    }
+
+    /// Sets `redis.non_atomic_multi`.
+    #[must_use]
+    pub fn with_non_atomic_multi(self) -> Self {
+        Self { allows_non_atomic_multi: true, ..self }
     }
 
     /// Runs the validation that a node runs at startup, except for the checks on files that have not been written yet.
@@ -139,6 +160,7 @@ impl NewCluster {
             ("{scheme}", if self.uses_tls { "https" } else { "http" }.to_owned()),
             ("{peer_authentication}", peer_authentication.to_owned()),
             ("{auth}", auth),
+            ("{redis}", if self.allows_non_atomic_multi { REDIS_TEMPLATE } else { "" }.to_owned()),
             ("{secret}", secret),
             ("{rf}", self.replication_factor().to_string()),
             ("{cluster}", format!("{:?}", self.name)),
@@ -161,7 +183,12 @@ impl NewCluster {
         }
         text += KEYSPACES;
         text += "\n";
-        KeyspaceEntry::defaults().iter().for_each(|keyspace| print_keyspace(&mut text, keyspace));
+        for mut keyspace in KeyspaceEntry::defaults() {
+            if keyspace.prefix.is_empty() {
+                self.default_mode.rules().name.clone_into(&mut keyspace.mode);
+            }
+            print_keyspace(&mut text, &keyspace);
+        }
         text
     }
 }
@@ -188,7 +215,7 @@ peer = "{peer}"
 admin = "{admin}"
 # gRPC clients; off unless set. Other machines may connect only with TLS, unless tls.mode is "off".
 # grpc = "{grpc}"
-{auth}
+{auth}{redis}
 [cluster]
 # Nodes with different cluster names never communicate.
 name = {cluster}
@@ -208,6 +235,12 @@ password_file = "{password_file}"
 # Token that a browser or tool on another machine must present to see the status page.
 admin_token_file = "{token_file}"
 "#;
+
+const REDIS_TEMPLATE: &str = "
+[redis]
+# MULTI may span several keys. Its commands then run in order, but not atomically.
+non_atomic_multi = true
+";
 
 /// Continues `[auth]`.
 const TLS_TEMPLATE: &str = r#"# Users and their rights. Same on all members; readable only by its owner.

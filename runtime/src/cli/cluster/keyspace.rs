@@ -41,7 +41,7 @@ struct Add {
     /// The key prefix
     prefix: String,
     /// Conflict resolution and consistency guarantees
-    #[arg(long, value_parser = mode_parser())]
+    #[arg(long, value_parser = crate::cli::units::mode())]
     mode: Mode,
     #[command(flatten)]
     replicas: ReplicaArgs,
@@ -270,11 +270,6 @@ fn regions(text: &str) -> Result<BTreeMap<String, u8>, String> {
         return Err(format!("a key can have at most {} replicas", BootstrapConfig::RF_LIMIT));
     }
     Ok(regions)
-}
-
-fn mode_parser() -> impl TypedValueParser<Value = Mode> {
-    let names = PossibleValuesParser::new(Mode::ALL.iter().map(|mode| mode.rules().name));
-    names.map(|name| Mode::from_name(&name).expect("the parser accepts only names of modes"))
 }
 
 fn level_parser() -> impl TypedValueParser<Value = Regional> {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use quorate_core::types::keyspace::Mode;
 use quorate_server::config::{NewCluster, PASSWORD_FILE, SECRET_FILE, TOKEN_FILE};
 use serde_json::{Value, json};
 
@@ -15,6 +16,7 @@ use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::Files;
 use crate::cli::new_file::{self, PRIVATE, PUBLIC, refuse_existing};
+use crate::cli::units;
 use member::Member;
 use tls::{Certificate, Certificates};
 
@@ -49,6 +51,13 @@ struct New {
     /// Output directory
     #[arg(long, default_value = ".", value_name = "DIR")]
     out: PathBuf,
+    /// Mode of keys without a known prefix, lww by default; with chain, Redis libraries can use locks and counters on
+    /// any key
+    #[arg(long, value_parser = units::mode(), value_name = "MODE")]
+    default_mode: Option<Mode>,
+    /// Let MULTI span several keys; its commands then run in order, but not atomically
+    #[arg(long)]
+    non_atomic_multi: bool,
     /// Require TLS on all ports, with mutual authentication between the members
     #[arg(long)]
     tls: bool,
@@ -84,6 +93,8 @@ impl New {
         let cluster = NewCluster::new(&self.cluster, &named.collect::<Vec<_>>())
             .map_err(|problems| Failure::usage(format!("invalid cluster: {problems}")))?;
         let cluster = if self.tls { cluster.with_tls() } else { cluster };
+        let cluster = if let Some(mode) = self.default_mode { cluster.with_default_mode(mode) } else { cluster };
+        let cluster = if self.non_atomic_multi { cluster.with_non_atomic_multi() } else { cluster };
         let configs: Vec<PathBuf> = cluster.members().map(|(name, _)| self.config_path(name)).collect();
         let shared = self.shared_files(&cluster)?;
         let tls_dir = self.output_path(NewCluster::TLS_DIR);
