@@ -1,20 +1,16 @@
 //! Measures how the loss of one node affects the clients of the other nodes.
 //!
-//! For registers and default keys, the longest write gap of either kind counts, so that progress on one does not hide a
+//! For registers and lww keys, the longest write gap of either kind counts, so that progress on one does not hide a
 //! stall on the other. Chains are measured separately: a chain that has lost a member waits for the configuration
 //! change that removes it, and therefore depends on the Raft leader.
 //!
 //! Requests sent to the lost node are ignored, as are the errors of its own clients, which retry its unfinished
 //! operations elsewhere.
 
+use quorate_core::types::keyspace::Mode;
 use quorate_server::client::Verb;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
-
-/// Returns whether a key is in the chain keyspace.
-pub(super) fn is_chain_key(key: &str) -> bool {
-    key.starts_with("cas:")
-}
 
 /// Observes client operations while one node is lost.
 #[derive(Debug, Default)]
@@ -28,7 +24,7 @@ pub(super) struct ImpactMonitor {
 #[derive(Debug)]
 struct Measurement {
     lost: usize,
-    /// The time of the last acknowledged write to a chain, a register and a default key.
+    /// The time of the last acknowledged write to a chain, a register and an lww key.
     last_writes: [Instant; 3],
     impact: FaultImpact,
 }
@@ -63,21 +59,26 @@ impl ImpactMonitor {
     }
 
     /// Records whether node `via` served an operation. `client_of` is the node that the client is pinned to, if any.
-    pub(super) fn on_reply(&self, (client_of, via): (Option<usize>, usize), verb: Verb, key: &str, is_served: bool) {
+    pub(super) fn on_reply(&self, (client_of, via): (Option<usize>, usize), verb: Verb, mode: Mode, is_served: bool) {
         if let Some(measurement) = &mut *self.measurement.borrow_mut()
             && measurement.lost != via
         {
             if !is_served {
-                measurement.impact.for_keys(is_chain_key(key)).errors += u64::from(client_of != Some(measurement.lost));
+                measurement.impact.for_keys(mode == Mode::Chain).errors +=
+                    u64::from(client_of != Some(measurement.lost));
             } else if verb != Verb::Get {
-                measurement.on_write(if is_chain_key(key) { 0 } else { 1 + usize::from(!key.starts_with("lin:")) });
+                measurement.on_write(match mode {
+                    Mode::Chain => 0,
+                    Mode::Register => 1,
+                    Mode::Lww | Mode::Siblings => 2,
+                });
             }
         }
     }
 
     /// Records an operation with an unknown outcome.
-    pub(super) fn on_unknown_outcome(&self, key: &str) {
-        let count = &self.unknown[usize::from(!is_chain_key(key))];
+    pub(super) fn on_unknown_outcome(&self, mode: Mode) {
+        let count = &self.unknown[usize::from(mode != Mode::Chain)];
         count.set(count.get() + 1);
     }
 
@@ -115,21 +116,21 @@ mod tests {
     #[test]
     fn lost_node_is_ignored_and_write_gaps_are_tracked_per_kind() {
         let monitor = ImpactMonitor::default();
-        monitor.on_unknown_outcome("k");
-        monitor.on_reply((Some(1), 1), Verb::Get, "k", false);
+        monitor.on_unknown_outcome(Mode::Lww);
+        monitor.on_reply((Some(1), 1), Verb::Get, Mode::Lww, false);
         monitor.begin(1);
         let pause = Duration::from_millis(30);
         std::thread::sleep(pause);
-        monitor.on_reply((Some(0), 0), Verb::Get, "lin:k", true);
-        monitor.on_reply((Some(1), 1), Verb::Put, "lin:k", true);
-        monitor.on_reply((Some(1), 0), Verb::Put, "k", true);
-        monitor.on_reply((Some(1), 0), Verb::Cas, "cas:k", true);
+        monitor.on_reply((Some(0), 0), Verb::Get, Mode::Register, true);
+        monitor.on_reply((Some(1), 1), Verb::Put, Mode::Register, true);
+        monitor.on_reply((Some(1), 0), Verb::Put, Mode::Lww, true);
+        monitor.on_reply((Some(1), 0), Verb::Cas, Mode::Chain, true);
         std::thread::sleep(pause);
-        monitor.on_reply((Some(1), 1), Verb::Get, "k", false);
-        monitor.on_reply((Some(1), 2), Verb::Get, "k", false);
-        monitor.on_reply((Some(2), 2), Verb::Get, "k", false);
-        monitor.on_unknown_outcome("k");
-        monitor.on_unknown_outcome("cas:k");
+        monitor.on_reply((Some(1), 1), Verb::Get, Mode::Lww, false);
+        monitor.on_reply((Some(1), 2), Verb::Get, Mode::Lww, false);
+        monitor.on_reply((Some(2), 2), Verb::Get, Mode::Lww, false);
+        monitor.on_unknown_outcome(Mode::Lww);
+        monitor.on_unknown_outcome(Mode::Chain);
         let FaultImpact { chains, others } = monitor.end();
         assert!(others.write_gap >= 2 * pause, "no register was written: {others:?}");
         assert!(chains.write_gap < others.write_gap, "a chain was written: {chains:?}");

@@ -35,6 +35,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The cart workload: its clients and the expected contents of each cart.
 pub(super) struct CartWorkload {
     endpoints: Vec<Endpoint>,
+    prefix: &'static str,
     pub(super) availability: AvailabilityTracker,
     /// The items that must be in each cart.
     expected: RefCell<BTreeMap<String, ExpectedItems>>,
@@ -74,11 +75,18 @@ pub(super) struct CartResults {
 }
 
 impl CartWorkload {
-    /// Starts the clients, spread over `protocols`. `w` is the write quorum.
-    pub(super) fn start(endpoints: Vec<Endpoint>, protocols: &[Protocol], w: usize, seed: u64) -> Rc<Self> {
+    /// Starts the clients, spread over `protocols`. `prefix` selects a siblings keyspace, and `w` is its write quorum.
+    pub(super) fn start(
+        endpoints: Vec<Endpoint>,
+        prefix: &'static str,
+        protocols: &[Protocol],
+        w: usize,
+        seed: u64,
+    ) -> Rc<Self> {
         let (expected, stopped, running) = Default::default();
         let carts = Rc::new(CartWorkload {
             endpoints,
+            prefix,
             availability: AvailabilityTracker::new(Guarantee::Sloppy { w }),
             expected,
             stopped,
@@ -150,7 +158,7 @@ impl Shopper {
 
     async fn run(mut self) {
         while !self.carts.stopped.get() {
-            let cart = format!("sib:cart{}", self.rng.random_range(0..CARTS));
+            let cart = format!("{}cart{}", self.carts.prefix, self.rng.random_range(0..CARTS));
             if self.rng.random_range(0..5) == 0 {
                 self.write(&cart, BTreeSet::new(), None).await;
             } else if let Some((seen, context)) = self.read_cart(&cart, None).await {

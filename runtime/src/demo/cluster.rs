@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use futures::future::try_join_all;
+use quorate_core::cluster::ClusterVersion;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
 use super::certificates::Certificates;
+use super::keyspaces::Keyspaces;
 use super::log::{NodeLog, ReaderState};
 use super::proxy::Links;
 use super::transport::Endpoint;
@@ -26,9 +28,12 @@ pub(super) struct Layout {
     /// The number of regions. Nodes are assigned to them round-robin.
     pub(super) regions: usize,
     pub(super) rf: usize,
-    /// The read quorum of the default keyspace; `w` is its write quorum.
+    /// The read quorum of the lww keyspace; `w` is its write quorum.
     pub(super) r: usize,
     pub(super) w: usize,
+    pub(super) keyspaces: Keyspaces,
+    /// The value of `redis.non_atomic_multi`.
+    pub(super) non_atomic_multi: bool,
     /// The path of libfaketime, which is used to make the nodes' wall clocks jump.
     pub(super) clock: Option<PathBuf>,
     /// Whether all ports require TLS.
@@ -183,6 +188,21 @@ impl Cluster {
     pub(super) async fn wait_until_ready(&mut self, timeout: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + timeout;
         try_join_all(self.nodes.iter_mut().map(|node| node.wait_until_ready(deadline))).await?;
+        Ok(())
+    }
+
+    /// Waits until every node of a new cluster is ready and has applied the latest cluster version, without which it
+    /// refuses scans, transactions and TTLs on chains.
+    pub(super) async fn wait_until_bootstrapped(&mut self, timeout: Duration) -> anyhow::Result<()> {
+        self.wait_until_ready(timeout).await?;
+        let (deadline, latest) = (Instant::now() + timeout, ClusterVersion::LATEST);
+        for node in &self.nodes {
+            while cluster_version(&node.endpoint).await != Some(latest.0.into()) {
+                let (name, in_time) = (&node.name, Instant::now() < deadline);
+                anyhow::ensure!(in_time, "{name} did not reach cluster version {latest} in time:\n{}", node.log_tail());
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
         Ok(())
     }
 }
@@ -372,6 +392,12 @@ pub(super) async fn is_ready(Endpoint { access, admin, .. }: &Endpoint) -> bool 
     http::get(access, admin, "/readyz", None, Duration::from_secs(1)).await.is_ok_and(|response| response.code == 200)
 }
 
+/// Returns the cluster version that a node has applied, if it answers.
+async fn cluster_version(Endpoint { access, admin, .. }: &Endpoint) -> Option<u64> {
+    let response = http::get(access, admin, "/v1/status", None, Duration::from_secs(5)).await.ok()?;
+    serde_json::from_slice::<serde_json::Value>(&response.body).ok()?["cluster_version"].as_u64()
+}
+
 /// Finds unused ports by binding them all at once. Also returns the listeners, which reserve the ports until they are
 /// dropped.
 fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
@@ -393,7 +419,7 @@ fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
 fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, folder: &Path) -> String {
     use std::fmt::Write;
     let Ports { client, peer, admin, grpc } = ports[me];
-    let Layout { rf, r, w, .. } = layout;
+    let Layout { rf, r, w, keyspaces, non_atomic_multi, .. } = *layout;
     let data = folder.join("data");
     let mut text = format!(
         "[node]\n\
@@ -409,29 +435,14 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
          partitions = 64\n\
          rf = {rf}\n\
          bootstrap = true\n\n\
-         [[keyspace]]\n\
-         prefix = \"\"\n\
-         mode = \"lww\"\n\
-         n = {rf}\n\
-         r = {r}\n\
-         w = {w}\n\n\
-         [[keyspace]]\n\
-         prefix = \"lin:\"\n\
-         mode = \"register\"\n\
-         n = {rf}\n\
-         [[keyspace]]\n\
-         prefix = \"cas:\"\n\
-         mode = \"chain\"\n\
-         n = {rf}\n\
-         [[keyspace]]\n\
-         prefix = \"sib:\"\n\
-         mode = \"siblings\"\n\
-         n = {rf}\n\
-         sloppy = true\n\n\
          [storage]\n\
          memtable = \"1MiB\"\n",
         me + 1,
     );
+    if non_atomic_multi {
+        text += "\n[redis]\nnon_atomic_multi = true\n";
+    }
+    text += &keyspaces.configuration([rf, r, w]);
     for (other, ports) in ports.iter().enumerate() {
         let peer = if other == me { peer } else { links.port(me, other) };
         write!(

@@ -13,21 +13,22 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use quorate_core::types::keyspace::Mode;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::availability::{ImpactMonitor, is_chain_key};
+use super::availability::ImpactMonitor;
 use super::chaos::ActiveFaults;
+use super::keyspaces::Keyspaces;
 use super::transport::{Endpoint, Protocol, SendError, Transport};
-use super::verify::is_linearizable;
 use crate::cli::history_writer::{ClientName, OpOutcome, Operation, Recorder};
 use quorate_server::client::{Answer, KeyRequest, KeyResponse, Verb};
 
-/// The key prefixes for registers, chains and the default keyspace.
-const PREFIXES: [&str; 3] = ["lin:", "cas:", ""];
-/// Number of keys per prefix. It is small, so that clients contend.
-const KEYS_PER_PREFIX: u32 = 12;
+/// The modes of the keys that the clients use.
+const MODES: [Mode; 3] = [Mode::Register, Mode::Chain, Mode::Lww];
+/// Number of keys per mode. It is small, so that clients contend.
+const KEYS_PER_MODE: u32 = 12;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of attempts per write, including the first.
 const ATTEMPTS_MAX: u32 = 4;
@@ -51,6 +52,7 @@ pub(super) struct LoadStats {
 pub(super) struct Load {
     pub(super) recorder: RefCell<Recorder>,
     endpoints: Vec<Endpoint>,
+    pub(super) keyspaces: Keyspaces,
     /// The protocols over which the clients are spread.
     protocols: Vec<Protocol>,
     /// The number of random operations with a definite result, indexed by protocol. `None` until one has been tried.
@@ -70,10 +72,16 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn new(recorder: Recorder, endpoints: Vec<Endpoint>, protocols: Vec<Protocol>) -> Rc<Self> {
+    pub(super) fn new(
+        recorder: Recorder,
+        endpoints: Vec<Endpoint>,
+        keyspaces: Keyspaces,
+        protocols: Vec<Protocol>,
+    ) -> Rc<Self> {
         Rc::new(Load {
             recorder: RefCell::new(recorder),
             endpoints,
+            keyspaces,
             protocols,
             completed: Cell::new(None),
             rate: Cell::new(0),
@@ -96,7 +104,7 @@ impl Load {
             let mut client = Client::new(Rc::clone(self), number, clients, seed);
             let (node, round) = (number as usize % self.endpoints.len(), number as usize / self.endpoints.len());
             client.pinned_node = (is_measured || round == 0).then_some(node);
-            client.pinned_prefix = is_measured.then_some(round % PREFIXES.len());
+            client.pinned_mode = is_measured.then_some(round % MODES.len());
             self.running.borrow_mut().push(spawn_local(client.run()));
         }
     }
@@ -161,9 +169,13 @@ impl Load {
         });
     }
 
+    fn key(&self, mode: Mode, number: u32) -> String {
+        format!("{}k{number}", self.keyspaces.prefix_of(mode))
+    }
+
     /// Returns all keys that clients have used.
     pub(super) fn keys(&self) -> BTreeSet<String> {
-        let generated = (0..KEYS_PER_PREFIX).flat_map(|number| PREFIXES.map(|prefix| format!("{prefix}k{number}")));
+        let generated = (0..KEYS_PER_MODE).flat_map(|number| MODES.map(|mode| self.key(mode, number)));
         generated.chain(self.manual_keys.borrow().iter().cloned()).collect()
     }
 }
@@ -198,8 +210,8 @@ pub(super) struct Client {
     /// The node that this client is pinned to; unpinned clients pick a node for each operation. Without pinned clients,
     /// all would soon be waiting for a paused node, and none would observe that the others are still available.
     pinned_node: Option<usize>,
-    /// The kind of key that this client is restricted to, as an index into `PREFIXES`.
-    pinned_prefix: Option<usize>,
+    /// The kind of key that this client is restricted to, as an index into `MODES`.
+    pinned_mode: Option<usize>,
 }
 
 impl Client {
@@ -231,7 +243,7 @@ impl Client {
             client_id: None,
             sequence: 0,
             pinned_node: None,
-            pinned_prefix: None,
+            pinned_mode: None,
             load,
         }
     }
@@ -251,15 +263,15 @@ impl Client {
     }
 
     async fn random_operation(&mut self) {
-        let number = self.rng.random_range(0..KEYS_PER_PREFIX);
-        let random = self.rng.random_range(0..PREFIXES.len());
-        let kind = self.pinned_prefix.unwrap_or(random);
-        let key = format!("{}k{number}", PREFIXES[kind]);
+        let number = self.rng.random_range(0..KEYS_PER_MODE);
+        let random = self.rng.random_range(0..MODES.len());
+        let kind = self.pinned_mode.unwrap_or(random);
+        let key = self.load.key(MODES[kind], number);
         let random = self.rng.random_range(0..self.transports.len());
         let via = self.pinned_node.unwrap_or(random);
         let verb = match self.rng.random_range(0..20) {
             0..9 => Verb::Get,
-            9..15 if is_chain_key(&key) => Verb::Cas,
+            9..15 if self.load.keyspaces.is_chain(&key) => Verb::Cas,
             9..19 => Verb::Put,
             _ => Verb::Delete,
         };
@@ -274,7 +286,7 @@ impl Client {
             // HTTP cannot compare by value.
             (Protocol::Http, Verb::Cas) if self.last_seen.get(key).is_some_and(Option::is_some) => Protocol::Resp,
             // The response to an HTTP delete has no version, which the checks of lww keys need.
-            (Protocol::Http, Verb::Delete) if !is_linearizable(key) => Protocol::Resp,
+            (Protocol::Http, Verb::Delete) if !self.load.keyspaces.is_linearizable(key) => Protocol::Resp,
             (protocol, _) => protocol,
         }
     }
@@ -301,7 +313,7 @@ impl Client {
         let expected = self.last_seen.get(key).cloned().flatten();
         let planned = PlannedOp { verb, key, value, expected, level };
         let response = self.execute(&planned, via).await;
-        if let Some(response) = response.as_ref().filter(|_| is_chain_key(key)) {
+        if let Some(response) = response.as_ref().filter(|_| self.load.keyspaces.is_chain(key)) {
             let seen = match (verb, &response.answer) {
                 (_, Answer::Value(value)) => Some(value.clone()),
                 (Verb::Put | Verb::Cas, Answer::Stored) => Some(planned.value.into_bytes()),
@@ -324,7 +336,7 @@ impl Client {
             ..KeyRequest::default()
         };
         let protocol = self.protocol_for(*verb, key);
-        let has_id = protocol == Protocol::Resp && is_chain_key(key) && *verb != Verb::Get;
+        let has_id = protocol == Protocol::Resp && self.load.keyspaces.is_chain(key) && *verb != Verb::Get;
         let client_id = if has_id { Some(self.client_id(via).await?) } else { None };
         self.sequence += 1;
         let id = client_id.as_deref().map(|client_id| (client_id, self.sequence));
@@ -344,13 +356,13 @@ impl Client {
                 return None;
             }
             let is_served = answer.as_ref().is_ok_and(KeyResponse::is_served);
-            self.load.witness.on_reply((self.pinned_node, via), *verb, key, is_served);
+            self.load.witness.on_reply((self.pinned_node, via), *verb, self.load.keyspaces.mode_of(key), is_served);
             match answer {
                 Err(_) => is_open = true,
                 Ok(KeyResponse { answer: Answer::Unknown(_), version, .. }) => {
                     is_open = true;
                     // A chain recognizes a retry only by its request ID.
-                    presented = version.or(presented).filter(|_| !is_chain_key(key));
+                    presented = version.or(presented).filter(|_| !self.load.keyspaces.is_chain(key));
                 }
                 // The rejection of a retry says nothing about the outcome of the earlier attempt.
                 Ok(KeyResponse { answer: Answer::Failed(_), .. }) if is_open => {}
@@ -405,7 +417,7 @@ impl Client {
             stats.unknown += u64::from(ending == OpOutcome::Unknown);
         });
         if ending == OpOutcome::Unknown {
-            self.load.witness.on_unknown_outcome(key);
+            self.load.witness.on_unknown_outcome(self.load.keyspaces.mode_of(key));
         }
         if *verb != Verb::Get && ending == OpOutcome::Ok {
             self.load.on_write_acknowledged();

@@ -27,13 +27,13 @@ pub(super) struct LocalQuorumWorkload {
 }
 
 impl LocalQuorumWorkload {
-    /// Starts one client for each node.
-    pub(super) fn start(endpoints: Vec<Endpoint>) -> Rc<Self> {
+    /// Starts one client for each node. `prefix` selects an lww keyspace.
+    pub(super) fn start(endpoints: Vec<Endpoint>, prefix: &'static str) -> Rc<Self> {
         let (stopped, running) = Default::default();
         let workload =
             Rc::new(LocalQuorumWorkload { availability: AvailabilityTracker::new(Guarantee::Local), stopped, running });
         for (via, endpoint) in endpoints.into_iter().enumerate() {
-            workload.running.borrow_mut().push(spawn_local(Rc::clone(&workload).run(via, endpoint)));
+            workload.running.borrow_mut().push(spawn_local(Rc::clone(&workload).run(via, endpoint, prefix)));
         }
         workload
     }
@@ -47,10 +47,10 @@ impl LocalQuorumWorkload {
         self.availability.counts()
     }
 
-    async fn run(self: Rc<Self>, via: usize, endpoint: Endpoint) {
+    async fn run(self: Rc<Self>, via: usize, endpoint: Endpoint, prefix: &str) {
         let mut transport = Transport::new(&endpoint, CONNECT_TIMEOUT);
         for count in (0..).take_while(|_| !self.stopped.get()) {
-            let (key, value) = (format!("local:{via}:{}", count / 2 % KEYS_PER_CLIENT), count.to_string());
+            let (key, value) = (format!("{prefix}local:{via}:{}", count / 2 % KEYS_PER_CLIENT), count.to_string());
             let (verb, level) = (if count % 2 == 0 { Verb::Put } else { Verb::Get }, Some("local_quorum"));
             let request = KeyRequest { key: key.as_bytes(), value: value.as_bytes(), level, ..KeyRequest::default() };
             let tracked = self.availability.begin(via);

@@ -11,8 +11,11 @@ mod certificates;
 mod chaos;
 mod cleanup;
 mod cluster;
+mod introduction;
+mod keyspaces;
 mod load;
 mod local_quorum;
+mod locks;
 mod log;
 mod partition_probe;
 mod prompt;
@@ -27,27 +30,30 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
+use quorate_core::types::keyspace::Mode;
 use tokio::sync::watch;
 
-use crate::cli::console::{self, Console, Format, ResultFile, print_line, print_stderr};
+use crate::cli::console::{self, Console, Format, ResultFile, print_stderr};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::{Files, resolve};
 use crate::cli::history_writer::Recorder;
 use crate::cli::interrupt::interrupted;
 use crate::cli::units::{self, format_duration};
 use carts::CartWorkload;
-use chaos::{Chaos, Kind, Kinds, Until, find_libfaketime};
+use chaos::{ActiveFaults, Chaos, Kind, Kinds, Until, find_libfaketime};
 use cleanup::CleanupProcess;
 use cluster::{Cluster, Layout};
+use introduction::print_introduction;
+use keyspaces::Keyspaces;
 use load::{Client, Load};
 use local_quorum::LocalQuorumWorkload;
-use partition_probe::AvailabilityTracker;
+use locks::LockWorkload;
 use proxy::Flow;
 use quorate_server::client::{Answer, Verb};
 use repl::run_prompt;
 use report::{Outcome, RunStats};
-use transport::{Endpoint, Protocol};
-use verify::DefaultKeyModel;
+use transport::Protocol;
+use verify::LwwKeyModel;
 
 /// Run a local cluster, inject faults, and check the history of its clients
 ///
@@ -64,6 +70,12 @@ pub(crate) struct Demo {
     /// Replication factor; defaults to 3 per region, and is at most the number of nodes
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
     rf: Option<u8>,
+    /// Mode of keys without a known prefix; with chain, Redis libraries can use locks and counters on any key
+    #[arg(long, default_value = "lww", value_parser = units::mode(), conflicts_with = "scenario", value_name = "MODE")]
+    default_mode: Mode,
+    /// Let MULTI span several keys; its commands then run in order, but not atomically
+    #[arg(long)]
+    non_atomic_multi: bool,
     /// Inject faults under load: kill, pause and partition nodes, and damage their disks
     #[arg(long)]
     chaos: bool,
@@ -230,16 +242,16 @@ impl Demo {
     ) -> Result<(Option<Outcome>, Exit), Failure> {
         let (layout, kinds) = self.plan(console)?;
         let protocols = self.protocols()?;
-        let Layout { nodes, regions, rf, .. } = layout;
+        let Layout { nodes, regions, rf, keyspaces, .. } = layout;
         let mut cluster = Cluster::prepare(&layout, folder).await.or_exit(Exit::Io)?;
         cluster.nodes.iter_mut().try_for_each(cluster::Node::start).or_exit(Exit::Io)?;
         tokio::select! {
-            ready = cluster.wait_until_ready(READY_TIMEOUT) => ready.or_exit(Exit::Unreachable)?,
+            ready = cluster.wait_until_bootstrapped(READY_TIMEOUT) => ready.or_exit(Exit::Unreachable)?,
             exit = stop.wait() => return Ok((None, exit)),
         }
         let history = self.history_file(folder);
         let recorder = Recorder::new(console::create(&history)?);
-        let load = Load::new(recorder, cluster.endpoints(), protocols.clone());
+        let load = Load::new(recorder, cluster.endpoints(), keyspaces, protocols.clone());
         let mut stats = RunStats {
             seed,
             started: Instant::now(),
@@ -247,24 +259,30 @@ impl Demo {
             chaos: None,
             carts: None,
             locals: None,
+            locks: None,
         };
         print_introduction(console, &cluster, &layout);
         if self.scenario == Some(Scenario::UnsafeQuorum) {
             unsafe_quorum(console, &cluster, &load).await?;
-            let outcome = stats.check(&load, &history, DefaultKeyModel::Linearizable, None)?;
+            let outcome = stats.check(&load, &history, LwwKeyModel::Linearizable, None)?;
             return Ok((Some(outcome.0), outcome.1));
         }
         load.start(self.clients, kinds.is_sequential(), seed);
-        let carts = self.chaos.then(|| CartWorkload::start(cluster.endpoints(), &protocols, layout.w, seed));
+        let [siblings, chain, lww] = [Mode::Siblings, Mode::Chain, Mode::Lww].map(|mode| keyspaces.prefix_of(mode));
+        let carts = self.chaos.then(|| CartWorkload::start(cluster.endpoints(), siblings, &protocols, layout.w, seed));
+        let locks = self.chaos.then(|| LockWorkload::start(cluster.endpoints(), chain, seed));
         if self.chaos {
             // With fewer replicas than regions, some region has no replica of a key.
-            let locals = (regions > 1 && rf >= regions).then(|| LocalQuorumWorkload::start(cluster.endpoints()));
+            let locals = (regions > 1 && rf >= regions).then(|| LocalQuorumWorkload::start(cluster.endpoints(), lww));
             let trackers =
                 carts.iter().map(|carts| &carts.availability).chain(locals.iter().map(|locals| &locals.availability));
-            let trackers: Vec<&AvailabilityTracker> = trackers.collect();
+            let observe = |cluster: &Cluster, faults: ActiveFaults| {
+                trackers.clone().for_each(|tracker| tracker.observe(cluster, faults));
+                locks.iter().for_each(|locks| locks.observe_clocks(faults.has(Kind::Clock)));
+            };
             load.set_rate(self.rate.max(1));
             stats.chaos = Some(
-                self.inject_faults(console, &mut cluster, (&load, &trackers), (kinds, seed), &stop)
+                self.inject_faults(console, &mut cluster, (&load, &observe), (kinds, seed), &stop)
                     .await
                     .or_exit(Exit::Bug)?,
             );
@@ -272,6 +290,9 @@ impl Demo {
             if let Some(locals) = &locals {
                 stats.locals = Some(locals.stop().await);
             }
+        }
+        if let Some(locks) = &locks {
+            locks.stop().await;
         }
         if !self.yes && stop.exit().is_none() {
             tokio::select! {
@@ -298,7 +319,10 @@ impl Demo {
         if let Some(carts) = &carts {
             stats.carts = Some(carts.check(level, READY_TIMEOUT).await);
         }
-        let (outcome, check_exit) = stats.check(&load, &history, DefaultKeyModel::Lww, Some(FINAL_READER))?;
+        if let Some(locks) = &locks {
+            stats.locks = Some(locks.check(READY_TIMEOUT).await);
+        }
+        let (outcome, check_exit) = stats.check(&load, &history, LwwKeyModel::Lww, Some(FINAL_READER))?;
         Ok((Some(outcome), if check_exit == Exit::Ok { exit } else { check_exit }))
     }
 
@@ -326,7 +350,8 @@ impl Demo {
             return Err(Failure::usage("region faults need more than one region: --regions 2 or more"));
         }
         let clock = find_libfaketime().filter(|_| self.chaos && kinds.has(Kind::Clock));
-        Ok((Layout { nodes, regions, rf, r, w, clock, tls: self.tls }, kinds))
+        let (keyspaces, non_atomic_multi) = (Keyspaces { default_mode: self.default_mode }, self.non_atomic_multi);
+        Ok((Layout { nodes, regions, rf, r, w, keyspaces, non_atomic_multi, clock, tls: self.tls }, kinds))
     }
 
     /// Returns the protocols of the load, each once.
@@ -349,7 +374,7 @@ impl Demo {
         &self,
         console: &Console,
         cluster: &mut Cluster,
-        (load, trackers): (&Rc<Load>, &[&AvailabilityTracker]),
+        (load, observe): (&Rc<Load>, &impl Fn(&Cluster, ActiveFaults)),
         (kinds, seed): (Kinds, u64),
         stop: &Stop,
     ) -> anyhow::Result<chaos::ChaosResults> {
@@ -370,7 +395,7 @@ impl Demo {
                 || stop.exit().is_some(),
                 |done, cluster, faults| {
                     observed_load.expect_writes(cluster.has_quorum(), faults);
-                    trackers.iter().for_each(|trackers| trackers.observe(cluster, faults));
+                    observe(cluster, faults);
                     let kills = u64::from(done.kills(&counted_kinds));
                     let at = if self.kills.is_some() { kills } else { started.elapsed().as_secs() };
                     progress.update(at.min(length), || {
@@ -401,44 +426,6 @@ impl Stop {
     async fn wait(&mut self) -> Exit {
         let exit = self.0.wait_for(Option::is_some).await.expect("the signal handler outlives the demo");
         exit.expect("the wait ends only when an exit code is set")
-    }
-}
-
-/// Prints the cluster's addresses and example commands to copy.
-fn print_introduction(console: &Console, cluster: &Cluster, layout: &Layout) {
-    if console.quiet || console.format != Format::Text {
-        return;
-    }
-    print_line(format_args!(
-        "{} nodes, {} replicas of each key; keys that start with lin: or cas: are linearizable",
-        layout.nodes, layout.rf
-    ));
-    let ca_file = cluster.certificates.as_ref().map(certificates::Certificates::ca_file);
-    let with_ca = |flags: &str| ca_file.as_ref().map(|file| format!(" {flags} {}", file.display())).unwrap_or_default();
-    let scheme = if layout.tls { "https" } else { "http" };
-    for (at, node) in cluster.nodes.iter().enumerate() {
-        let Endpoint { client, admin, grpc, .. } = &node.endpoint;
-        let (host, port) = client.rsplit_once(':').expect("an address has a port");
-        let region = if layout.regions > 1 { format!("  {}", layout.region(at)) } else { String::new() };
-        print_line(format_args!(
-            "{}{region}  redis-cli -h {host} -p {port}{}    {scheme}://{admin}/ui/    grpc {grpc}    {}",
-            node.name,
-            with_ca("--tls --cacert"),
-            node.folder.display()
-        ));
-    }
-    let addresses: Vec<&str> = cluster.nodes.iter().map(|node| node.endpoint.client.as_str()).collect();
-    print_line(format_args!(
-        "all  quorate put lin:greeting hello --addr {}{}",
-        addresses.join(","),
-        with_ca("--tls-ca")
-    ));
-    if layout.regions > 1 {
-        let side = |is_first: bool| {
-            let inside = (0..layout.nodes).filter(|&node| (node % layout.regions == 0) == is_first);
-            inside.map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(",")
-        };
-        print_line(format_args!("to isolate {}: partition {} / {}", layout.region(0), side(true), side(false)));
     }
 }
 
@@ -476,7 +463,7 @@ async fn read_all_keys(load: &Rc<Load>, nodes: usize, level: &str) {
     let mut reader = Client::named(Rc::clone(load), FINAL_READER);
     let deadline = Instant::now() + READY_TIMEOUT;
     for (at, key) in load.keys().into_iter().enumerate() {
-        let level = (!verify::is_linearizable(&key)).then_some(level);
+        let level = (!load.keyspaces.is_linearizable(&key)).then_some(level);
         loop {
             let response = reader.operation(Verb::Get, &key, at % nodes, level).await;
             if response.is_some_and(|response| !matches!(response.answer, Answer::Failed(_)))

@@ -12,7 +12,7 @@ use super::cluster::{Cluster, ProcessState};
 use super::load::{Client, Load};
 use super::prompt::{self, PromptCommand};
 use super::proxy::Flow;
-use super::verify::{self, DefaultKeyModel};
+use super::verify::{self, LwwKeyModel};
 use crate::cli::cluster::status_screen;
 use crate::cli::console::{Console, print_line, print_stderr};
 use crate::cli::exit::{Failure, error_message};
@@ -118,7 +118,7 @@ async fn execute(
         }
         PromptCommand::Check => {
             load.recorder.borrow_mut().flush()?;
-            let result = verify::verify_file(history, DefaultKeyModel::Lww, None)?;
+            let result = verify::verify_file(history, load.keyspaces, LwwKeyModel::Lww, None)?;
             let mut text: Vec<String> = result.findings.clone();
             text.push(format!("{} so far: {} operations", result.verdict.name(), result.operations));
             text.join("\n")

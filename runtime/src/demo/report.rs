@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 use super::carts::CartResults;
 use super::chaos::{ChaosResults, Kind};
 use super::load::Load;
+use super::locks::LockResults;
 use super::partition_probe::AvailabilityCounts;
 use super::transport::{Endpoint, Protocol};
-use super::verify::{self, DefaultKeyModel, Verification};
+use super::verify::{self, LwwKeyModel, Verification};
 use crate::cli::exit::{Exit, Failure, OrExit};
 use crate::cli::units::{format_duration, grouped};
 
@@ -31,6 +32,7 @@ pub(super) struct RunStats {
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) chaos: Option<ChaosResults>,
     pub(super) carts: Option<CartResults>,
+    pub(super) locks: Option<LockResults>,
     /// The requests at a local consistency level in isolated regions.
     pub(super) locals: Option<AvailabilityCounts>,
 }
@@ -40,16 +42,18 @@ impl RunStats {
         &self,
         load: &Load,
         file: &Path,
-        default_model: DefaultKeyModel,
+        lww_model: LwwKeyModel,
         reader: Option<&str>,
     ) -> Result<(Outcome, Exit), Failure> {
         load.recorder.borrow_mut().flush().or_exit(Exit::Io)?;
-        let mut result = verify::verify_file(file, default_model, reader).or_exit(Exit::Io)?;
+        let mut result = verify::verify_file(file, load.keyspaces, lww_model, reader).or_exit(Exit::Io)?;
         result.add(self.chaos.iter().flat_map(|chaos| chaos.findings.iter().cloned()));
         result.add(self.carts.iter().flat_map(|carts| carts.findings.iter().cloned()));
+        result.add(self.locks.iter().flat_map(|locks| locks.findings.iter().cloned()));
         let completed = load.completed_by_protocol().unwrap_or_default();
         let is_mixed = completed.iter().any(|(protocol, _)| *protocol != Protocol::Resp);
-        let is_incomplete = is_mixed && completed.iter().any(|(_, count)| *count == 0);
+        let is_incomplete = is_mixed && completed.iter().any(|(_, count)| *count == 0)
+            || self.locks.as_ref().is_some_and(|locks| !locks.is_complete);
         if is_incomplete && result.verdict == Verdict::Ok {
             result.verdict = Verdict::Unknown;
         }
@@ -89,6 +93,7 @@ impl RunStats {
             headline += &format!(", {} items in sibling carts", grouped(carts.items as u64));
             headline.extend(carts.availability.describe("requests during partitions").map(|text| format!(" ({text})")));
         }
+        headline.extend(self.locks.as_ref().map(|locks| format!(", {}", locks.describe())));
         let locals = self.locals.and_then(|locals| locals.describe("local_quorum requests in isolated regions"));
         headline.extend(locals.map(|text| format!(", {text}")));
         if result.lww_keys > 0 {
@@ -107,6 +112,7 @@ impl RunStats {
             "things_in_carts": self.carts.as_ref().map(|carts| carts.items),
             "behind_cuts": self.carts.as_ref().map(|carts| carts.availability.to_json()),
             "in_cut_off_regions": self.locals.map(AvailabilityCounts::to_json),
+            "locks": self.locks.as_ref().map(LockResults::to_json),
             "ledger_writes": result.writes_checked, "us": took.as_micros() as u64,
             "longest_gap_us": done.longest_gap.as_micros() as u64,
             "longest_gap_faults": done.longest_gap_faults.names(),

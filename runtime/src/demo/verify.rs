@@ -1,9 +1,9 @@
 //! Verifies the history of a demo.
 //!
-//! Register (`lin:`) and chain (`cas:`) keys are checked for linearizability. The final reads are part of the history,
+//! Register and chain keys are checked for linearizability. The final reads are part of the history,
 //! so a lost acknowledged write is a violation like any other.
 //!
-//! Other keys are lww with R + W > N, and get three checks. The final read must be at least as new as every
+//! The lww keys have R + W > N, and get three checks. The final read must be at least as new as every
 //! acknowledged write. No read may be older than a version returned before it began. And no read may return a write
 //! that an acknowledged write followed in real time; this holds because all nodes share one machine's clock, or know
 //! that theirs is wrong.
@@ -15,11 +15,14 @@ use std::path::Path;
 use quorate_checker::{
     History, KeyId, Kind, Operation, Options, Outcome, Time, Value, Verdict, check_history, describe, read_jsonl,
 };
+use quorate_core::types::keyspace::Mode;
 use quorate_core::types::version::Version;
 
-/// The model against which keys in the default keyspace are checked.
+use super::keyspaces::Keyspaces;
+
+/// The model against which lww keys are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DefaultKeyModel {
+pub(super) enum LwwKeyModel {
     /// The guarantees of lww with R + W > N.
     Lww,
     /// Linearizability.
@@ -53,18 +56,24 @@ impl Verification {
 /// Checks a recorded history. `last_reader` names the client that performed the final reads, if there were any.
 pub(super) fn verify_file(
     file: &Path,
-    model: DefaultKeyModel,
+    keyspaces: Keyspaces,
+    model: LwwKeyModel,
     last_reader: Option<&str>,
 ) -> anyhow::Result<Verification> {
     let history = read_jsonl(std::fs::File::open(file)?)?;
-    Ok(verify_history(&history, model, last_reader))
+    Ok(verify_history(&history, keyspaces, model, last_reader))
 }
 
-fn verify_history(history: &History, model: DefaultKeyModel, last_reader: Option<&str>) -> Verification {
-    let is_strict = |key: KeyId| model == DefaultKeyModel::Linearizable || is_linearizable(history.key_name(key));
+fn verify_history(
+    history: &History,
+    keyspaces: Keyspaces,
+    model: LwwKeyModel,
+    last_reader: Option<&str>,
+) -> Verification {
+    let is_strict = |key: KeyId| model == LwwKeyModel::Linearizable || keyspaces.is_linearizable(history.key_name(key));
     let by_key = history.by_key();
     // The value of a sibling key does not come from a single write. The cart workload checks those keys.
-    let is_checked = |key: &KeyId| !history.key_name(*key).starts_with("sib:");
+    let is_checked = |key: &KeyId| keyspaces.mode_of(history.key_name(*key)) != Mode::Siblings;
     let keys = (0..by_key.keys() as u32).map(KeyId).filter(is_checked);
     let (strict, lww): (Vec<_>, Vec<_>) = keys.partition(|key| is_strict(*key));
     let operations: Vec<_> = strict.iter().flat_map(|key| by_key.of(*key)).copied().collect();
@@ -99,11 +108,6 @@ fn verify_history(history: &History, model: DefaultKeyModel, last_reader: Option
         lww_keys: lww.len(),
         writes_checked,
     }
-}
-
-/// Returns whether the key's keyspace guarantees linearizability.
-pub(super) fn is_linearizable(key: &str) -> bool {
-    ["lin:", "cas:"].iter().any(|prefix| key.starts_with(prefix))
 }
 
 fn version_of(operation: &Operation) -> Option<Version> {
@@ -232,10 +236,10 @@ pub(super) fn values_are_unique(history: &History) -> bool {
 mod tests {
     use super::*;
 
-    fn verify_lines(lines: &str, model: DefaultKeyModel) -> Verification {
+    fn verify_lines(lines: &str, model: LwwKeyModel) -> Verification {
         let history = read_jsonl(lines.as_bytes()).unwrap();
         assert!(values_are_unique(&history));
-        verify_history(&history, model, Some("last"))
+        verify_history(&history, Keyspaces { default_mode: Mode::Lww }, model, Some("last"))
     }
 
     const VALID_HISTORY: &str = r#"
@@ -245,9 +249,9 @@ mod tests {
 
     #[test]
     fn valid_history_passes() {
-        let result = verify_lines(VALID_HISTORY, DefaultKeyModel::Lww);
+        let result = verify_lines(VALID_HISTORY, LwwKeyModel::Lww);
         assert_eq!((result.verdict, result.writes_checked), (Verdict::Ok, 2), "{:?}", result.findings);
-        assert_eq!(verify_lines(VALID_HISTORY, DefaultKeyModel::Linearizable).verdict, Verdict::Ok);
+        assert_eq!(verify_lines(VALID_HISTORY, LwwKeyModel::Linearizable).verdict, Verdict::Ok);
     }
 
     #[test]
@@ -294,7 +298,7 @@ mod tests {
                 "whose write had ended before c wrote 3",
             ),
         ] {
-            let result = verify_lines(&history, DefaultKeyModel::Lww);
+            let result = verify_lines(&history, LwwKeyModel::Lww);
             assert_eq!(result.verdict, Verdict::Violation, "{title}");
             assert!(
                 result.findings.iter().any(|finding| finding.contains(expected_text)),
@@ -312,7 +316,7 @@ mod tests {
             r#"{"p":"c","f":"put","k":"k","v":"3","inv":4,"ret":null,"r":"info"}"#,
             r#"{"p":"last","f":"get","k":"k","v":"3","inv":10,"ret":11,"r":"ok","ver":"30.n3.i1.1"}"#,
         );
-        assert_eq!(verify_lines(&history, DefaultKeyModel::Lww).verdict, Verdict::Ok);
+        assert_eq!(verify_lines(&history, LwwKeyModel::Lww).verdict, Verdict::Ok);
     }
 
     #[test]
@@ -322,7 +326,7 @@ mod tests {
             .replace("\"v\":\"2\",\"inv\":10", "\"v\":\"1\",\"inv\":10");
         let history =
             history.replace(r#""inv":10,"ret":11,"r":"ok","ver":"20.n2.i1.1""#, r#""inv":10,"ret":11,"r":"ok""#);
-        let result = verify_lines(&history, DefaultKeyModel::Lww);
+        let result = verify_lines(&history, LwwKeyModel::Lww);
         assert_eq!((result.verdict, result.linearizable_keys), (Verdict::Violation, 1));
     }
 }

@@ -125,6 +125,18 @@ fn chaos_over_tls_checks_one_history_of_all_protocols() {
 }
 
 #[test]
+fn chaos_checks_locks_and_every_mode_when_chain_is_the_default() {
+    let command = "demo --default-mode chain --chaos --faults kill,pause --time 5s --rate 50 --yes --format json";
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).args(command.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert!(report["linearizable_keys"] == 24 && report["lww_keys"] == 12, "{report}");
+    for count in ["acquisitions", "fencing_tokens", "expired"] {
+        assert!(report["locks"][count].as_u64() >= Some(2), "{report}");
+    }
+}
+
+#[test]
 fn chaos_reports_the_cost_of_killing_the_leader_and_another_node() {
     let command =
         ["demo", "-n", "3", "--chaos", "--faults", "leader,kill", "--kills", "1", "--yes", "--format", "json"];

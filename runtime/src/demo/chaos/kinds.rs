@@ -185,6 +185,10 @@ impl ActiveFaults {
     }
 
     #[must_use]
+    pub(in super::super) fn has(self, kind: Kind) -> bool {
+        self.union(Self::of([kind])) == self
+    }
+
     pub(in super::super) fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }

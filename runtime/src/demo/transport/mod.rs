@@ -11,7 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use quorate_server::client::{Connection, KeyRequest, KeyResponse, Verb, reply_text, send_request};
+use quorate_server::client::{Connection, KeyRequest, KeyResponse, Reply, Verb, reply_text, send_request};
 use quorate_server::tls::Socket;
 
 use crate::cli::access::Access;
@@ -110,9 +110,15 @@ impl Transport {
 
     /// Asks the node for a client ID, for use in request IDs.
     pub(super) async fn register(&mut self) -> Option<String> {
+        reply_text(&self.command(&["Q.REGISTER"]).await.ok()?)
+    }
+
+    /// Sends one RESP command, at most once, and waits for its reply.
+    pub(super) async fn command(&mut self, words: &[&str]) -> Result<Reply, SendError> {
+        let arguments: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
         let connect = self.endpoint.access.open(&self.endpoint.client, self.connect_timeout);
-        let exchange = async |open: &mut Connection<Socket>| open.call(&[b"Q.REGISTER"], REPLY_TIMEOUT).await;
-        reply_text(&call(&mut self.resp, connect, exchange).await.ok()?)
+        let exchange = async |open: &mut Connection<Socket>| open.call(&arguments, REPLY_TIMEOUT).await;
+        call(&mut self.resp, connect, exchange).await
     }
 }
 
