@@ -7,11 +7,14 @@
 //! | module | contents |
 //! |---|---|
 //! | `cli` | flags, output and exit codes, with one module per command |
+//! | `backup` | `quorate backup` and `quorate restore` |
 //! | `bench` | `quorate bench`: the load generator |
 //! | `demo` | `quorate demo`: a local cluster with fault injection |
 //! | `html` | self-contained HTML reports |
 //! | `build_info` | the commit of this build |
 
+#[cfg(feature = "store")]
+mod backup;
 #[cfg(feature = "store")]
 mod bench;
 mod build_info;
@@ -77,6 +80,10 @@ enum Command {
     #[cfg(feature = "store")]
     Keys(cli::keys::Keys),
     #[cfg(feature = "store")]
+    Backup(backup::Backup),
+    #[cfg(feature = "store")]
+    Restore(backup::Restore),
+    #[cfg(feature = "store")]
     Bench(bench::Bench),
     Version(cli::version::Version),
     Completion(cli::completion::Completion),
@@ -136,6 +143,10 @@ fn dispatch(command: Command, console: &Console) -> CommandResult {
         Command::Key(key) => key.run(console),
         #[cfg(feature = "store")]
         Command::Keys(keys) => keys.run(console),
+        #[cfg(feature = "store")]
+        Command::Backup(backup) => backup.run(console),
+        #[cfg(feature = "store")]
+        Command::Restore(restore) => restore.run(console),
         #[cfg(feature = "store")]
         Command::Bench(bench) => bench.run(console),
         Command::Version(version) => version.run(console),

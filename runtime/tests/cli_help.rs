@@ -4,7 +4,7 @@
 use assert_cmd::Command;
 
 /// All commands and subcommands.
-const COMMANDS: [&str; 62] = [
+const COMMANDS: [&str; 65] = [
     "",
     "sim",
     "sim list",
@@ -63,6 +63,9 @@ const COMMANDS: [&str; 62] = [
     "put",
     "cas",
     "del",
+    "backup",
+    "backup verify",
+    "restore",
     "bench",
     "version",
     "completion",

@@ -143,6 +143,15 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     ),
     ("del", &[("quorate del cart", "")]),
     (
+        "backup",
+        &[
+            ("quorate backup --addr 10.0.0.1:6379 --out monday", "run it again to resume"),
+            ("quorate backup --out monday --level quorum", "while a node is down"),
+        ],
+    ),
+    ("backup verify", &[("quorate backup verify monday", "")]),
+    ("restore", &[("quorate restore monday --addr 10.0.1.1:6379", "run it again to resume")]),
+    (
         "bench",
         &[
             ("quorate bench --addr 127.0.0.1:7001 --clients 50 --time 10s", ""),

@@ -1,7 +1,7 @@
 //! The command-line interface, with one module per command, and the helpers that commands share.
 //!
 //! Each command parses its flags, calls one of the libraries, prints the result and returns an exit code. Verdicts are
-//! computed only in the libraries. `quorate bench`, `quorate demo` and the HTML reports are top-level modules.
+//! computed only in the libraries. Backups, `quorate bench`, `quorate demo` and the HTML reports are top-level modules.
 
 #[cfg(feature = "store")]
 pub(crate) mod access;

@@ -2,6 +2,7 @@
 #![cfg(all(feature = "store", unix))]
 
 mod addresses;
+mod backup_restore;
 mod bench;
 mod config;
 mod data_loss;

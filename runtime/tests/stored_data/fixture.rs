@@ -18,7 +18,7 @@ use crate::client::poll;
 use crate::expected::{Expected, now_ms};
 use crate::node::Node;
 
-static SHIM: LazyLock<PathBuf> = LazyLock::new(|| {
+pub(crate) static SHIM: LazyLock<PathBuf> = LazyLock::new(|| {
     let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join("stored_data_shim.so");
     // Built under another name, since other test processes may be using the library.
     let unfinished = library.with_extension(std::process::id().to_string());
@@ -166,13 +166,13 @@ pub(crate) fn corrupt(path: &Path, offset: u64) {
     file.write_all_at(&[!byte[0]], offset).unwrap();
 }
 
-fn reserve_port() -> Socket {
+pub(crate) fn reserve_port() -> Socket {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_reuse_address(true).unwrap();
     socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
     socket
 }
 
-fn local_port(socket: &Socket) -> u16 {
+pub(crate) fn local_port(socket: &Socket) -> u16 {
     socket.local_addr().unwrap().as_socket().unwrap().port()
 }

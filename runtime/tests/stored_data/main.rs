@@ -4,6 +4,7 @@
 //! them unchanged, with `shim.c` preloaded to map their ports and to set their clocks.
 #![cfg(all(feature = "store", target_os = "linux", target_env = "gnu"))]
 
+mod backup;
 mod check_config;
 mod client;
 mod expected;

@@ -8,6 +8,7 @@
  * SHIM_FAULT="full 17"         From that call on, all but deletions fail with ENOSPC, until the file SHIM_FAULT_FILE
  *                              is deleted.
  * SHIM_FAULT_FILE=path         Is created when the fault begins.
+ * SHIM_TRACE=path              Receives a line for each write, sync and rename: the call and its absolute paths.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -59,6 +60,24 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     return result;
 }
 
+/* The trace */
+
+static void trace(const char *call, const char *path, const char *other) {
+    const char *file = getenv("SHIM_TRACE");
+    if (!file) return;
+    char line[8300];
+    int fd = open(file, O_WRONLY | O_APPEND | O_CREAT, 0600);
+    REAL(write)(fd, line, snprintf(line, sizeof line, "%s\t%.4096s\t%.4096s\n", call, path, other));
+    close(fd);
+}
+
+static void trace_file(const char *call, int fd) {
+    if (!getenv("SHIM_TRACE")) return;
+    char link[64], path[4097] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    if (readlink(link, path, 4096) > 0) trace(call, path, "");
+}
+
 /* Faults */
 
 enum fault { NONE, KILL, FULL };
@@ -94,6 +113,7 @@ static void count_deletion(int fd, const char *path) {
 }
 
 ssize_t write(int fd, const void *from, size_t bytes) {
+    trace_file("write", fd);
     enum fault fault = count(fd, "");
     if (fault == KILL) REAL(write)(fd, from, bytes / 2);
     return fails(fault) ? -1 : REAL(write)(fd, from, bytes);
@@ -109,12 +129,16 @@ int open64(const char *path, int flags, ...) {
     return REAL(open64)(path, flags, mode);
 }
 
+int rename(const char *from, const char *to) {
+    trace("rename", from, to);
+    return fails(count(AT_FDCWD, to)) ? -1 : REAL(rename)(from, to);
+}
+
 ssize_t writev(int fd, const struct iovec *from, int n) { return fails(count(fd, "")) ? -1 : REAL(writev)(fd, from, n); }
 int mkdir(const char *path, mode_t mode) { return fails(count(AT_FDCWD, path)) ? -1 : REAL(mkdir)(path, mode); }
-int rename(const char *from, const char *to) { return fails(count(AT_FDCWD, to)) ? -1 : REAL(rename)(from, to); }
 int unlink(const char *path) { count_deletion(AT_FDCWD, path); return REAL(unlink)(path); }
 int unlinkat(int fd, const char *path, int flags) { count_deletion(fd, path); return REAL(unlinkat)(fd, path, flags); }
 
 /* Only processes are killed here, never the machine, so a real sync would just cost time. */
-int fsync(int fd) { return fails(count(fd, "")) ? -1 : 0; }
-int fdatasync(int fd) { return fails(count(fd, "")) ? -1 : 0; }
+int fsync(int fd) { trace_file("sync", fd); return fails(count(fd, "")) ? -1 : 0; }
+int fdatasync(int fd) { trace_file("sync", fd); return fails(count(fd, "")) ? -1 : 0; }

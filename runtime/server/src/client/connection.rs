@@ -13,8 +13,8 @@ use crate::tls::explain;
 /// A decoded RESP2 reply.
 pub type Reply = OwnedFrame;
 
-/// Maximum reply size: enough for the largest value plus its framing.
-const REPLY_BYTES_MAX: usize = 8 << 20;
+/// Maximum reply size: enough for a page of a scan that ends with the largest set of siblings.
+const REPLY_BYTES_MAX: usize = 32 << 20;
 /// Maximum depth of arrays in a reply. The decoder is recursive, so deeper ones could overflow the stack.
 const REPLY_DEPTH_MAX: usize = 64;
 

@@ -1,0 +1,55 @@
+//! Logical backup and restore, as an ordinary client of the cluster.
+//!
+//! A backup scans each partition with `Q.SCAN` into its own file, and writes a manifest once all files are durable. A
+//! restore verifies all files, checks that the target is empty and can hold them, and then writes each value with
+//! `Q.PUT`. Both hold one page or block per connection in memory, and resume at the granularity of a file.
+//!
+//! | modules | contents |
+//! |---|---|
+//! | `entry`, `file`, `manifest`, `directory` | the format, and the order of writes that makes it crash-safe |
+//! | `jobs` | worker threads, progress and interruption |
+//! | `layout`, `session`, `scan`, `writes` | requests to the cluster, with retries and failover |
+//! | `create`, `verify`, `restore`, `target` | the operations |
+//! | `command` | flags and output |
+
+mod command;
+mod create;
+mod directory;
+mod entry;
+mod file;
+mod jobs;
+mod layout;
+mod manifest;
+mod restore;
+mod scan;
+mod session;
+mod target;
+mod verify;
+mod writes;
+
+use std::fmt::Display;
+use std::io;
+use std::path::Path;
+
+pub(crate) use command::{Backup, Restore};
+
+use crate::cli::error_reply::printable;
+use crate::cli::exit::{Exit, Failure};
+
+fn failure(exit: Exit, message: impl Display) -> Failure {
+    Failure { exit, error: anyhow::anyhow!("{message}") }
+}
+
+/// Reports a file of a backup whose contents are wrong. `problem` may quote those contents.
+fn damaged(path: &Path, problem: impl Display) -> Failure {
+    failure(Exit::Violation, printable(&format!("{}: {problem}", path.display())))
+}
+
+fn io_failure(path: &Path, error: io::Error) -> Failure {
+    failure(Exit::Io, format!("{}: {error}", path.display()))
+}
+
+/// Adds a line to a failure, with the state of the data and the next step.
+fn advise(cause: Failure, advice: impl Display) -> Failure {
+    failure(cause.exit, format!("{}\n{advice}", cause.error))
+}

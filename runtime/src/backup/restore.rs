@@ -1,0 +1,194 @@
+//! Restores a backup, or resumes a restore.
+//!
+//! The progress is a key in the target, named after the backup, whose value is the number of leading files that are
+//! complete. It is written before the first entry and deleted after the last. So a restore needs no writable directory,
+//! resumes from any machine, and cannot apply its progress to another cluster or to one that has been emptied.
+//!
+//! An indeterminate write can take effect after its key has been written again, and would then be an extra sibling.
+//! After any such write, and after a resumption, all keys in `siblings` keyspaces are therefore compared with the backup
+//! once the requests have timed out.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::time::Instant;
+
+use super::entry::{Entry, Value};
+use super::jobs::Jobs;
+use super::layout::Layout;
+use super::session::Session;
+use super::target::{Incompatible, check_empty, incompatibility, note_changed_modes};
+use super::verify::Source;
+use super::writes::{self, Existing};
+use super::{advise, failure};
+use crate::cli::console::Console;
+use crate::cli::exit::{Exit, Failure};
+
+/// The result of a restore. The counts include the work of earlier attempts.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Restored {
+    pub(super) keys: u64,
+    pub(super) expired_keys: u64,
+    /// The expired values, including those of keys with other, live siblings.
+    pub(super) expired_values: u64,
+    pub(super) incompatible_keys: u64,
+    /// The number of files that an earlier attempt completed.
+    pub(super) resumed_files: u16,
+}
+
+pub(super) struct Restoration<'a> {
+    console: &'a Console,
+    jobs: &'a Jobs,
+    source: &'a Source<'a>,
+    layout: &'a Layout,
+    progress_key: Vec<u8>,
+    /// A reading of the target's clock in Unix milliseconds, and when it arrived. This machine's clock may be wrong.
+    clock: (u64, Instant),
+}
+
+/// The files that are complete.
+struct Completed {
+    /// All files before this one.
+    leading: u16,
+    later: BTreeSet<u16>,
+}
+
+impl<'a> Restoration<'a> {
+    pub(super) fn new(
+        console: &'a Console,
+        source: &'a Source<'a>,
+        session: &mut Session<'a>,
+    ) -> Result<Self, Failure> {
+        let layout = &session.cluster.layout;
+        if !layout.reads_all_keys || !layout.writes_all_keys {
+            let cause = failure(Exit::Permission, "this user may not read and write all keys; nothing was written");
+            return Err(advise(cause, "Log in as a user with read = [\"\"] and write = [\"\"] in auth.users_file"));
+        }
+        let prefix = layout.keyspaces.iter().map(|keyspace| &keyspace.prefix[..]).min().unwrap_or_default();
+        let progress_key = [prefix, format!("quorate-restore:{}", source.manifest.id).as_bytes()].concat();
+        let clock = (session.now_ms()?, Instant::now());
+        Ok(Self { console, jobs: session.jobs, source, layout, progress_key, clock })
+    }
+
+    pub(super) fn run(&self, sessions: &mut [Session<'_>], skips_incompatible: bool) -> Result<Restored, Failure> {
+        let resumed = self.check(sessions, skips_incompatible).map_err(|cause| advise(cause, "Nothing was written"))?;
+        self.write(sessions, resumed).map_err(|cause| {
+            advise(cause, "The restore is unfinished; keep clients away from the target, and run it again to resume")
+        })
+    }
+
+    /// Checks the backup and the target. Returns the progress of an earlier attempt, if there was one.
+    fn check(&self, sessions: &mut [Session<'_>], skips_incompatible: bool) -> Result<Option<u16>, Failure> {
+        let incompatible = Incompatible::default();
+        self.source.verify(self.console, self.jobs, sessions.len(), |mut entry| {
+            entry.remove_expired(self.now_ms());
+            match incompatibility(self.layout, &entry) {
+                Some(description) if skips_incompatible => self.console.print_diagnostic("skipped", description),
+                Some(description) => incompatible.add(description),
+                None => {}
+            }
+        })?;
+        incompatible.refuse_any()?;
+        let stored = sessions[0].retry(|session| writes::read(session, &[&self.progress_key]))?;
+        let parse = |value: &Vec<u8>| str::from_utf8(value).ok()?.parse::<u16>().ok();
+        let resumed = stored.iter().flat_map(|stored| &stored.values).filter_map(parse).max();
+        let resumed = resumed.filter(|leading| *leading <= self.files());
+        match resumed {
+            Some(leading) => self.console.note(format_args!("resuming after {leading} of {} files", self.files())),
+            None => check_empty(self.console, self.jobs, sessions)?,
+        }
+        note_changed_modes(self.console, &self.source.manifest, self.layout);
+        Ok(resumed)
+    }
+
+    fn write(&self, sessions: &mut [Session<'_>], resumed: Option<u16>) -> Result<Restored, Failure> {
+        let (first, existing) = resumed.map_or((0, Existing::Nothing), |first| (first, Existing::Unknown));
+        // The earlier attempt may have left writes in flight. They were sent before this one began.
+        sessions[0].indeterminate_at = resumed.map(|_| self.clock.1);
+        self.save_progress(&mut sessions[0], Some(first))?;
+        let completed = Mutex::new(Completed { leading: first, later: BTreeSet::new() });
+        let counts = self.jobs.run((self.console, "files restored"), sessions, 0..self.files(), |session, file| {
+            if file < first {
+                return self.read(file, |_| Ok(()));
+            }
+            let counts = self.read(file, |entries| writes::write(session, &entries, existing))?;
+            let leading = completed.lock().expect("no thread panics with this lock").add(file);
+            // Two of these writes may overtake each other. A lower number only makes a resumption repeat more.
+            if leading.is_some() {
+                self.save_progress(session, leading)?;
+            }
+            Ok(counts)
+        })?;
+        self.settle(sessions)?;
+        self.save_progress(&mut sessions[0], None)?;
+        Ok(counts.iter().fold(Restored { resumed_files: first, ..Restored::default() }, |sum, file| Restored {
+            keys: sum.keys + file.keys,
+            expired_keys: sum.expired_keys + file.expired_keys,
+            expired_values: sum.expired_values + file.expired_values,
+            incompatible_keys: sum.incompatible_keys + file.incompatible_keys,
+            ..sum
+        }))
+    }
+
+    /// Removes the extra siblings that indeterminate writes may have left. See the module documentation.
+    fn settle(&self, sessions: &mut [Session<'_>]) -> Result<(), Failure> {
+        while let Some(last) = sessions.iter_mut().filter_map(|session| session.indeterminate_at.take()).max() {
+            let timed_out = last + sessions[0].cluster.settings.timeout;
+            self.jobs.run((self.console, "files compared"), sessions, 0..self.files(), |session, file| {
+                self.read(file, |mut entries| {
+                    entries.retain(|entry| self.layout.has_siblings(&entry.key));
+                    if !entries.is_empty() {
+                        std::thread::sleep(timed_out.saturating_duration_since(Instant::now()));
+                    }
+                    writes::repair(session, &entries)
+                })
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Passes the live entries of a file that the target can hold to `visit`, and counts them and the others.
+    fn read(&self, file: u16, mut visit: impl FnMut(Vec<Entry>) -> Result<(), Failure>) -> Result<Restored, Failure> {
+        let mut counts = Restored::default();
+        self.source.read(self.jobs, file, |mut entries| {
+            let now_ms = self.now_ms();
+            entries.retain_mut(|entry| {
+                counts.expired_values += entry.remove_expired(now_ms);
+                let (is_expired, is_incompatible) =
+                    (entry.values.is_empty(), incompatibility(self.layout, entry).is_some());
+                counts.expired_keys += u64::from(is_expired);
+                counts.incompatible_keys += u64::from(is_incompatible);
+                !is_expired && !is_incompatible
+            });
+            counts.keys += entries.len() as u64;
+            visit(entries)
+        })?;
+        Ok(counts)
+    }
+
+    /// Stores the number of leading files that are complete, or deletes it.
+    fn save_progress(&self, session: &mut Session<'_>, leading: Option<u16>) -> Result<(), Failure> {
+        let value = leading.map(|leading| Value { bytes: leading.to_string().into_bytes(), expires_ms: None });
+        let entry = Entry { key: self.progress_key.clone(), values: value.into_iter().collect() };
+        writes::write(session, &[entry], Existing::Unknown)
+    }
+
+    fn files(&self) -> u16 {
+        self.source.manifest.cluster.partitions
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.clock.0.saturating_add(self.clock.1.elapsed().as_millis() as u64)
+    }
+}
+
+impl Completed {
+    /// Adds a file. Returns the number of leading files if that has grown.
+    fn add(&mut self, file: u16) -> Option<u16> {
+        let before = self.leading;
+        self.later.insert(file);
+        while self.later.remove(&self.leading) {
+            self.leading += 1;
+        }
+        (self.leading > before).then_some(self.leading)
+    }
+}

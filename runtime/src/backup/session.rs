@@ -1,0 +1,268 @@
+//! Blocking connections to a cluster, with retries, backoff and failover between its members.
+//!
+//! Sessions are spread over the members' advertised addresses. After a failure, a session alternates between the
+//! addresses on the command line and the next member. Every new connection is checked to lead to the same cluster.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use quorate_server::client::{Connection, Reply, reply_text};
+use quorate_server::tls::Socket;
+use tokio::runtime::Runtime;
+
+use super::jobs::Jobs;
+use super::layout::Layout;
+use super::{advise, failure};
+use crate::cli::access::Access;
+use crate::cli::error_reply::{connection_failure, printable, reply_failure};
+use crate::cli::exit::{Exit, Failure, OrExit};
+use crate::cli::units::format_duration;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// How much longer than the node the client waits, so that it receives the node's explanation of a timeout.
+const REPLY_MARGIN: Duration = Duration::from_secs(1);
+
+/// The settings of all connections.
+#[derive(Debug)]
+pub(super) struct Settings {
+    pub(super) addresses: Vec<String>,
+    pub(super) access: Access,
+    pub(super) timeout: Duration,
+    /// How long one request is retried.
+    pub(super) retry_for: Duration,
+}
+
+/// A cluster that has answered.
+#[derive(Debug)]
+pub(super) struct Cluster {
+    pub(super) settings: Settings,
+    /// The layout at the start, with the smallest value limit of the members that answered.
+    pub(super) layout: Layout,
+    /// The incarnations of the members that answered.
+    pub(super) incarnations: Vec<String>,
+    /// Whether advertised addresses lead to the members from here. Through a tunnel, they may lead elsewhere.
+    uses_advertised: bool,
+}
+
+/// One worker's connection.
+pub(super) struct Session<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) jobs: &'a Jobs,
+    /// The layout according to the node that was connected last.
+    pub(super) layout: Layout,
+    /// The last time at which a write to a key with siblings was left with an unknown outcome.
+    pub(super) indeterminate_at: Option<Instant>,
+    connection: Option<Connection<Socket>>,
+    /// Selects the address. It grows with each failure.
+    turn: usize,
+    runtime: Runtime,
+}
+
+impl Settings {
+    /// Connects and logs in.
+    async fn connect(&self, address: &str) -> Result<(Connection<Socket>, Layout), Failure> {
+        let mut connection = self.access.open(address, self.timeout).await.map_err(connection_failure)?;
+        self.access.log_in(&mut connection, self.timeout).await?;
+        let layout = match connection.call(&[b"Q.CLUSTER"], self.timeout).await.map_err(connection_failure)? {
+            Reply::Error(message) => return Err(reply_failure(&message)),
+            reply => Layout::parse(&reply).ok_or_else(|| {
+                Failure::usage(
+                    "this node's release does not support backups; upgrade it, or use its own quorate binary",
+                )
+            })?,
+        };
+        Ok((connection, layout))
+    }
+
+    /// Returns the first address that answers, and its layout.
+    async fn first_reachable(&self) -> Result<(&String, Layout), Failure> {
+        let mut errors = Vec::new();
+        for address in &self.addresses {
+            match self.connect(address).await.map_err(|cause| with_address(address, cause)) {
+                Ok((_, layout)) => return Ok((address, layout)),
+                Err(cause) if is_transient(&cause) => errors.push(cause.error.to_string()),
+                Err(cause) => return Err(cause),
+            }
+        }
+        let cause = failure(Exit::Unreachable, format!("no node could be reached; {}", errors.join("; ")));
+        Err(advise(cause, "Start the node, or name a running one with --addr HOST:PORT"))
+    }
+
+    /// Returns the layouts of the nodes at `addresses` that answer and belong to the cluster of `first`.
+    async fn survey(&self, first: &Layout, addresses: impl Iterator<Item = &String>) -> Vec<Layout> {
+        let answers = join_all(addresses.map(|address| self.connect(address))).await;
+        // Members that are down are handled when a request needs them.
+        answers.into_iter().flatten().map(|(_, layout)| layout).filter(|it| it.identity == first.identity).collect()
+    }
+}
+
+impl Cluster {
+    /// Contacts the first reachable address, and then all members.
+    pub(super) fn discover(settings: Settings) -> Result<Self, Failure> {
+        let (mut layout, answers, uses_advertised) = runtime()?.block_on(async {
+            let (address, first) = settings.first_reachable().await?;
+            let own = first.members.iter().filter(|member| member.name == first.node).map(|member| &member.address);
+            let uses_advertised = own.clone().any(|own| own == address)
+                || settings.survey(&first, own).await.iter().any(|own| own.incarnation == first.incarnation);
+            let answers = match uses_advertised {
+                true => settings.survey(&first, first.members.iter().map(|member| &member.address)).await,
+                false => settings.survey(&first, settings.addresses.iter()).await,
+            };
+            Ok((first, answers, uses_advertised))
+        })?;
+        let all = || answers.iter().chain([&layout]);
+        let mut incarnations: Vec<_> = all().map(|it| it.incarnation.clone()).filter(|it| !it.is_empty()).collect();
+        incarnations.sort();
+        incarnations.dedup();
+        layout.value_bytes_max = all().fold(usize::MAX, |least, it| least.min(it.value_bytes_max));
+        Ok(Self { settings, layout, incarnations, uses_advertised })
+    }
+
+    /// Creates sessions, which connect when they are first used.
+    pub(super) fn sessions<'a>(&'a self, count: usize, jobs: &'a Jobs) -> Result<Vec<Session<'a>>, Failure> {
+        let session = |number: usize| {
+            let (layout, turn, runtime) = (self.layout.clone(), 2 * number, runtime()?);
+            Ok(Session { cluster: self, jobs, layout, indeterminate_at: None, connection: None, turn, runtime })
+        };
+        (0..count).map(session).collect()
+    }
+
+    /// Returns the argument of the `TIMEOUT` option.
+    pub(super) fn timeout_ms(&self) -> String {
+        self.settings.timeout.as_millis().to_string()
+    }
+}
+
+impl Session<'_> {
+    /// Repeats `attempt` on other members until it succeeds, fails for good, or the time for retries has passed.
+    pub(super) fn retry<T>(&mut self, mut attempt: impl FnMut(&mut Self) -> Result<T, Failure>) -> Result<T, Failure> {
+        let (started, mut backoff, mut refusal) = (Instant::now(), BACKOFF_MIN, None);
+        loop {
+            self.jobs.check()?;
+            let cause = match attempt(self) {
+                Err(cause) if is_transient(&cause) => with_address(self.address(), cause),
+                result => {
+                    if backoff > BACKOFF_MIN {
+                        self.jobs.set_obstacle(None);
+                    }
+                    return result;
+                }
+            };
+            // A node's own explanation says more than a failure to connect to another node.
+            if cause.exit == Exit::Temporary {
+                refusal = Some(cause.error.to_string());
+            }
+            if started.elapsed() >= self.cluster.settings.retry_for {
+                let cause = refusal.map_or(cause, |refusal| failure(Exit::Temporary, refusal));
+                let waited = format_duration(started.elapsed());
+                return Err(failure(cause.exit, format!("gave up after {waited} (--retry-for): {}", cause.error)));
+            }
+            self.jobs.set_obstacle(Some(cause.error.to_string()));
+            (self.connection, self.turn) = (None, self.turn + 1);
+            std::thread::sleep(backoff);
+            backoff = BACKOFF_MAX.min(2 * backoff);
+        }
+    }
+
+    /// Sends one request, once. An error reply is a failure.
+    pub(super) fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply, Failure> {
+        let replies = self.pipeline(&[arguments], |connection, arguments| connection.push(arguments))?;
+        accepted(replies.into_iter().next().expect("each request has a reply"))
+    }
+
+    /// Sends one request per item without waiting in between, once, and returns the replies.
+    pub(super) fn pipeline<T>(
+        &mut self,
+        items: &[T],
+        push: impl Fn(&mut Connection<Socket>, &T),
+    ) -> Result<Vec<Reply>, Failure> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.connect()?,
+        };
+        items.iter().for_each(|item| push(&mut connection, item));
+        let timeout = self.cluster.settings.timeout + REPLY_MARGIN;
+        let exchange = async {
+            tokio::time::timeout(timeout, connection.flush()).await??;
+            let mut replies = Vec::with_capacity(items.len());
+            for _ in items {
+                replies.push(tokio::time::timeout(timeout, connection.read()).await??);
+            }
+            io::Result::Ok(replies)
+        };
+        let replies = self.runtime.block_on(exchange).map_err(connection_failure)?;
+        self.connection = Some(connection);
+        Ok(replies)
+    }
+
+    /// Reconnects, which updates [`Self::layout`].
+    pub(super) fn refresh(&mut self) -> Result<(), Failure> {
+        self.connection = Some(self.retry(Self::connect)?);
+        Ok(())
+    }
+
+    /// Returns a node's wall-clock time in Unix milliseconds.
+    pub(super) fn now_ms(&mut self) -> Result<u64, Failure> {
+        let Reply::Array(parts) = self.retry(|session| session.call(&[b"TIME"]))? else {
+            return Err(unexpected("TIME"));
+        };
+        let part = |at: usize| reply_text(parts.get(at)?)?.parse::<u64>().ok();
+        let millis = || part(0)?.checked_mul(1_000)?.checked_add(part(1)? / 1_000);
+        millis().ok_or_else(|| unexpected("TIME"))
+    }
+
+    fn address(&self) -> &str {
+        let (given, members, index) = (&self.cluster.settings.addresses, &self.layout.members, self.turn / 2);
+        if self.cluster.uses_advertised && self.turn.is_multiple_of(2) {
+            &members[index % members.len()].address
+        } else {
+            &given[index % given.len()]
+        }
+    }
+
+    fn connect(&mut self) -> Result<Connection<Socket>, Failure> {
+        let (connection, layout) = match self.runtime.block_on(self.cluster.settings.connect(self.address())) {
+            Ok(connected) => connected,
+            Err(cause) if cause.exit == Exit::Permission => return Err(with_address(self.address(), cause)),
+            // Another member may have room for the connection, or a newer release.
+            Err(cause) => return Err(Failure { exit: Exit::Unreachable, ..cause }),
+        };
+        let expected = &self.cluster.layout;
+        if layout.identity != expected.identity {
+            return Err(failure(Exit::Unreachable, "this node belongs to another cluster"));
+        }
+        // Each node has its own users file.
+        if expected.reads_all_keys && !layout.reads_all_keys {
+            return Err(failure(Exit::Unreachable, "this node does not let the user read all keys"));
+        }
+        self.layout = layout;
+        Ok(connection)
+    }
+}
+
+/// Turns an error reply into a failure.
+pub(super) fn accepted(reply: Reply) -> Result<Reply, Failure> {
+    match reply {
+        Reply::Error(message) => Err(reply_failure(&message)),
+        reply => Ok(reply),
+    }
+}
+
+pub(super) fn unexpected(command: &str) -> Failure {
+    Failure::usage(format!("unexpected reply to {command}; check that the address is a Quorate node"))
+}
+
+/// Returns whether a later attempt, or one on another member, may succeed.
+pub(super) fn is_transient(cause: &Failure) -> bool {
+    matches!(cause.exit, Exit::Temporary | Exit::Unreachable)
+}
+
+fn with_address(address: &str, cause: Failure) -> Failure {
+    failure(cause.exit, format!("{}: {}", printable(address), cause.error))
+}
+
+fn runtime() -> Result<Runtime, Failure> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)
+}

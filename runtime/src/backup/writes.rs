@@ -1,0 +1,152 @@
+//! Pipelined writes that are safe to repeat.
+//!
+//! Repeating a write is harmless in most modes, but in a `siblings` keyspace it adds a second copy. A key that may have
+//! been written before is therefore *replaced*: all its replicas are read, the oldest value is written with that causal
+//! context, and the others are added after it. The read must reach every replica, because an indeterminate write may be
+//! on only one.
+
+use std::time::Instant;
+
+use quorate_server::client::{Connection, Reply, reply_text};
+use quorate_server::tls::Socket;
+
+use super::entry::Entry;
+use super::layout::{Layout, field};
+use super::session::{Cluster, Session, accepted, is_transient, unexpected};
+use crate::cli::exit::Failure;
+
+/// The number of requests in flight on one connection.
+const BATCH_KEYS: usize = 512;
+
+/// What the cluster may already hold of the keys to write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Existing {
+    Nothing,
+    /// Any part of an earlier attempt.
+    Unknown,
+}
+
+/// A key's values in the cluster, newest first, and their causal context.
+pub(super) struct Stored {
+    pub(super) values: Vec<Vec<u8>>,
+    context: String,
+}
+
+/// Makes each key hold exactly the entry's values. An entry without values deletes its key.
+pub(super) fn write(session: &mut Session<'_>, entries: &[Entry], existing: Existing) -> Result<(), Failure> {
+    for batch in entries.chunks(BATCH_KEYS) {
+        let (mut pending, mut existing) = (batch.iter().collect::<Vec<_>>(), existing);
+        while !pending.is_empty() {
+            // Each attempt that completes some keys restarts the time for retries.
+            session.retry(|session| {
+                let before = pending.len();
+                let result = attempt(session, &mut pending, existing);
+                existing = Existing::Unknown;
+                if pending.iter().any(|entry| session.cluster.layout.has_siblings(&entry.key)) {
+                    session.indeterminate_at = Some(Instant::now());
+                }
+                result.or_else(|cause| if pending.len() < before && is_transient(&cause) { Ok(()) } else { Err(cause) })
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes those entries again whose values in the cluster differ.
+pub(super) fn repair(session: &mut Session<'_>, entries: &[Entry]) -> Result<(), Failure> {
+    for batch in entries.chunks(BATCH_KEYS) {
+        let keys: Vec<&[u8]> = batch.iter().map(|entry| &entry.key[..]).collect();
+        let stored = session.retry(|session| read(session, &keys))?;
+        let differs = |(entry, stored): &(&Entry, Stored)| entry.values.iter().map(|it| &it.bytes).ne(&stored.values);
+        let wrong: Vec<Entry> = batch.iter().zip(stored).filter(differs).map(|(entry, _)| entry.clone()).collect();
+        write(session, &wrong, Existing::Unknown)?;
+    }
+    Ok(())
+}
+
+/// Reads keys once. Keys with siblings are read from all replicas.
+pub(super) fn read(session: &mut Session<'_>, keys: &[&[u8]]) -> Result<Vec<Stored>, Failure> {
+    let (layout, timeout) = (&session.cluster.layout, session.cluster.timeout_ms());
+    let replies = session.pipeline(keys, |connection, key| {
+        let mut request: Vec<&[u8]> = vec![b"Q.GET", key, b"META", b"TIMEOUT", timeout.as_bytes()];
+        if layout.has_siblings(key) {
+            request.extend([&b"LEVEL"[..], b"all"]);
+        }
+        connection.push(&request);
+    })?;
+    replies.into_iter().map(|reply| parse_stored(&accepted(reply)?).ok_or_else(|| unexpected("Q.GET"))).collect()
+}
+
+/// Writes the pending entries once, and removes those that are complete. Succeeds only if none remains.
+fn attempt(session: &mut Session<'_>, pending: &mut Vec<&Entry>, existing: Existing) -> Result<(), Failure> {
+    let cluster: &Cluster = session.cluster;
+    let needs_context = |entry: &Entry| existing == Existing::Unknown && cluster.layout.has_siblings(&entry.key);
+    let keys: Vec<&[u8]> = pending.iter().filter(|entry| needs_context(entry)).map(|entry| &entry.key[..]).collect();
+    let mut stored = read(session, &keys)?.into_iter();
+    let mut puts: Vec<Put<'_>> = pending
+        .iter()
+        .map(|&entry| {
+            let context = needs_context(entry).then(|| stored.next().expect("each key was read").context);
+            Put { entry, written: 0, context }
+        })
+        .collect();
+    let (timeout, mut failed, mut last_error) = (cluster.timeout_ms(), Vec::new(), None);
+    // Each round writes one value of each key, oldest first, so that siblings keep their order.
+    while !puts.is_empty() {
+        let replies = session.pipeline(&puts, |connection, put| put.push(connection, &cluster.layout, &timeout))?;
+        for (Put { entry, written, .. }, reply) in std::mem::take(&mut puts).into_iter().zip(replies) {
+            match accepted(reply) {
+                Ok(_) if written + 1 < entry.values.len() => {
+                    puts.push(Put { entry, written: written + 1, context: None })
+                }
+                Ok(_) => {}
+                Err(cause) if is_transient(&cause) => {
+                    failed.push(entry);
+                    last_error = Some(cause);
+                }
+                Err(cause) => {
+                    let error = anyhow::anyhow!("key \"{}\": {}", entry.key.escape_ascii(), cause.error);
+                    return Err(Failure { error, ..cause });
+                }
+            }
+        }
+    }
+    *pending = failed;
+    last_error.map_or(Ok(()), Err)
+}
+
+/// The next write of an entry.
+struct Put<'a> {
+    entry: &'a Entry,
+    /// The number of its values that have been acknowledged.
+    written: usize,
+    context: Option<String>,
+}
+
+impl Put<'_> {
+    fn push(&self, connection: &mut Connection<Socket>, layout: &Layout, timeout_ms: &str) {
+        let Entry { key, values } = self.entry;
+        let value = values.iter().rev().nth(self.written);
+        let expires_ms = value.and_then(|value| value.expires_ms).map(|expires_ms| expires_ms.to_string());
+        let mut request: Vec<&[u8]> = match value {
+            Some(value) => vec![b"Q.PUT", key, &value.bytes, b"TIMEOUT", timeout_ms.as_bytes()],
+            None => vec![b"Q.DEL", key, b"TIMEOUT", timeout_ms.as_bytes()],
+        };
+        request.extend(expires_ms.iter().flat_map(|expires_ms| [b"PXAT", expires_ms.as_bytes()]));
+        request.extend(self.context.iter().flat_map(|context| [b"CTX", context.as_bytes()]));
+        // A write to a fallback replica would be invisible to the read before a retry.
+        if layout.keyspace(key).is_some_and(|keyspace| keyspace.is_sloppy) {
+            request.extend([&b"LEVEL"[..], b"all"]);
+        }
+        connection.push(&request);
+    }
+}
+
+fn parse_stored(reply: &Reply) -> Option<Stored> {
+    let Reply::Array(values) = field(reply, "values")? else { return None };
+    let bytes = |value: &Reply| if let Reply::BulkString(bytes) = value { Some(bytes.clone()) } else { None };
+    Some(Stored {
+        values: values.iter().map(bytes).collect::<Option<_>>()?,
+        context: reply_text(field(reply, "ctx")?)?,
+    })
+}
