@@ -59,10 +59,20 @@ fn contents(cluster: &ProcessCluster) -> BTreeMap<Vec<u8>, Vec<Reply>> {
     }
 }
 
+/// Compares two pairs of a value and an expiry time. The duration of a write can add to its expiry time.
+fn is_same_value(pairs: (&Reply, &Reply)) -> bool {
+    let (Reply::Array(left), Reply::Array(right)) = pairs else { panic!("{pairs:?}") };
+    let (Reply::Integer(left_ms), Reply::Integer(right_ms)) = (&left[1], &right[1]) else { panic!("{pairs:?}") };
+    left[0] == right[0] && left_ms.abs_diff(*right_ms) < 120_000
+}
+
 #[track_caller]
 fn assert_same_contents(left: &ProcessCluster, right: &ProcessCluster) {
     let (left, right) = (contents(left), contents(right));
-    let differing = left.keys().chain(right.keys()).filter(|key| left.get(*key) != right.get(*key));
+    let differing = left.keys().chain(right.keys()).filter(|key| match (left.get(*key), right.get(*key)) {
+        (Some(left), Some(right)) => left.len() != right.len() || !left.iter().zip(right).all(is_same_value),
+        _ => true,
+    });
     let differing: Vec<_> = differing.map(|key| key.escape_ascii().to_string()).collect();
     assert!(!left.is_empty() && differing.is_empty(), "these keys differ: {differing:?}");
 }

@@ -63,8 +63,14 @@ impl Store {
         loop {
             let page = self.node.call(&[b"Q.SCAN", &cursor, b"VALUES"]);
             for entry in page.items()[1].items() {
-                let fields = entry.items()[..1].iter().chain(entry.items()[1..].iter().flat_map(Reply::items));
-                entries.insert(fields.map(|field| field.bytes().to_vec()).collect());
+                let mut fields = vec![entry.items()[0].bytes().to_vec()];
+                for pair in entry.items()[1..].iter().map(Reply::items) {
+                    // The duration of a write can add to its expiry time.
+                    let expiry: i64 = pair[1].text().parse().unwrap();
+                    let expiry = if expiry < 0 { expiry } else { (expiry + 60_000) / 1_000_000 * 1_000_000 };
+                    fields.extend([pair[0].bytes().to_vec(), expiry.to_string().into_bytes()]);
+                }
+                entries.insert(fields);
             }
             cursor = page.items()[0].bytes().to_vec();
             if cursor == b"0" {
@@ -130,10 +136,10 @@ fn format_1_restores_with_siblings_and_absolute_expiry_times() {
         &[b"empty", b"", b"-1"],
         &[b"\xff\x00\r\n", b"\x00\xfe", b"-1"],
         &[b"large", &large, b"-1"],
-        &[b"lasting", b"value", b"7000000000001"],
+        &[b"lasting", b"value", b"7100000000000"],
         &[b"lin:register", b"value", b"-1"],
-        &[b"cas:chain", b"value", b"7000000000002"],
-        &[b"sib:cart", b"pear", b"7000000000003", b"apple", b"-1"],
+        &[b"cas:chain", b"value", b"7200000000000"],
+        &[b"sib:cart", b"pear", b"7300000000000", b"apple", b"-1"],
     ];
     let expected = expected.iter().map(|entry| entry.iter().map(|field| field.to_vec()).collect()).collect();
     assert_eq!(store.contents(), expected);
@@ -148,7 +154,7 @@ fn damaged_backup_is_refused_before_anything_is_written() {
         (|at| edit(&partition(at, 15), |file| file.truncate(file.len() - 16)), 1, "00015.qbk: the file is truncated"),
         (|at| edit(&partition(at, 15), Vec::clear), 1, "00015.qbk: the file is truncated"),
         (|at| edit(&partition(at, 15), |file| file.push(0)), 1, "00015.qbk: the file has extra data"),
-        (|at| drop(fs::copy(partition(at, 14), partition(at, 15)).unwrap()), 1, "another partition"),
+        (|at| fs::rename(partition(at, 14), partition(at, 15)).unwrap(), 1, "another partition"),
         (|at| rewrite_manifest(at, |it| it["id"] = "01".into()), 1, "damaged in 16 of 16 files"),
         (|at| rewrite_manifest(at, |it| it["files"][15]["keys"] = 99.into()), 1, "differs from the manifest"),
         (|at| rewrite_manifest(at, |it| drop(it["files"].as_array_mut().unwrap().pop())), 1, "15 files for 16"),
@@ -201,8 +207,8 @@ fn manifest_appears_only_after_every_file_is_durable() {
     let (mut unsynced, mut renamed) = (BTreeSet::new(), Vec::new());
     for line in trace.lines().filter(|line| line.contains(out)) {
         match line.split('\t').collect::<Vec<_>>()[..] {
-            ["write", path, _] => drop(unsynced.insert(path)),
-            ["sync", path, _] => drop(unsynced.remove(path)),
+            ["write", path, _] => _ = unsynced.insert(path),
+            ["sync", path, _] => _ = unsynced.remove(path),
             ["rename", from, to] => {
                 assert!(!unsynced.contains(from), "{to} got its name before it was synced");
                 assert!(!to.ends_with("manifest.json") || unsynced.is_empty(), "not synced: {unsynced:?}");
