@@ -1,0 +1,123 @@
+// The Node.js uses of `applications`. Arguments: a port and the names of uses. Prints each one's error, or null, as JSON.
+const assert = require("node:assert/strict");
+const { once } = require("node:events");
+const express = require("express");
+const Redis = require("ioredis");
+const { createClient } = require("redis");
+
+const [host, port] = ["127.0.0.1", Number(process.argv[2])];
+const url = `redis://${host}:${port}`;
+// Longer than any run, so that no result depends on speed.
+const TTL_SECONDS = 3600;
+const TTL_MS = 1000 * TTL_SECONDS;
+const USE_MS_MAX = 120_000;
+// Enough keys to cover every node of a cluster.
+const MANY = Array.from({ length: 100 }, (_, number) => `item${number}`);
+
+async function serve(app) {
+  const server = app.listen(0, host);
+  await once(server, "listening");
+  return `http://${host}:${server.address().port}/`;
+}
+
+function keyv(namespace) {
+  const { Keyv } = require("keyv");
+  const { default: KeyvRedis } = require("@keyv/redis");
+  return new Keyv(new KeyvRedis(url), { namespace, ttl: TTL_MS });
+}
+
+const uses = {
+  async "connect-redis: sessions, clear"() {
+    const { RedisStore } = require("connect-redis");
+    const session = require("express-session");
+    const store = new RedisStore({ client: await createClient({ url }).connect() });
+    const app = express().use(session({ store, secret: "test", resave: false, saveUninitialized: false }));
+    app.get("/", (request, response) => response.json((request.session.visits = (request.session.visits ?? 0) + 1)));
+    const site = await serve(app);
+    const first = await fetch(site);
+    assert.equal(await first.json(), 1);
+    const headers = { cookie: first.headers.get("set-cookie").split(";")[0] };
+    assert.equal(await (await fetch(site, { headers })).json(), 2);
+    for (const id of MANY) await store.set(id, { cookie: {} });
+    assert.equal(await store.length(), MANY.length + 1);
+    await store.clear();
+    for (const id of MANY) assert.equal(await store.get(id), null);
+  },
+
+  async "unstorage: items, keys, clear"() {
+    const { createStorage } = require("unstorage");
+    const driver = require("unstorage/drivers/redis");
+    const storage = createStorage({ driver: (driver.default ?? driver)({ url, base: "unstorage", ttl: TTL_SECONDS }) });
+    for (const key of MANY) await storage.setItem(key, { key });
+    assert.deepEqual(await storage.getItem("item7"), { key: "item7" });
+    assert.deepEqual((await storage.getKeys()).sort(), [...MANY].sort());
+    await storage.clear();
+    for (const key of MANY) assert.equal(await storage.hasItem(key), false);
+  },
+
+  async "Keyv: get, set, clear"() {
+    const cache = keyv("basics");
+    for (const key of MANY) await cache.set(key, key);
+    assert.deepEqual(await cache.get(MANY), MANY);
+    await cache.clear();
+    for (const key of MANY) assert.equal(await cache.get(key), undefined);
+  },
+
+  async "Keyv: setMany"() {
+    const [cache, keys] = [keyv("many"), ["a", "b", "c"]];
+    await cache.setMany(keys.map((key) => ({ key, value: key, ttl: TTL_MS })));
+    assert.deepEqual(await cache.get(keys), keys);
+  },
+
+  async "rate-limiter-flexible: consume"() {
+    const { RateLimiterRedis } = require("rate-limiter-flexible");
+    const limiter = new RateLimiterRedis({ storeClient: new Redis(url), points: 1, duration: TTL_SECONDS });
+    assert.equal((await limiter.consume("ada")).remainingPoints, 0);
+    await assert.rejects(limiter.consume("ada"), (refusal) => refusal.consumedPoints === 2);
+  },
+
+  async "rate-limit-redis: requests"() {
+    const { rateLimit } = require("express-rate-limit");
+    const { RedisStore } = require("rate-limit-redis");
+    const client = await createClient({ url }).connect();
+    const store = new RedisStore({ sendCommand: (...command) => client.sendCommand(command) });
+    const app = express().use(rateLimit({ store, limit: 1, windowMs: TTL_MS }));
+    const site = await serve(app.get("/", (_, response) => response.end()));
+    assert.deepEqual([(await fetch(site)).status, (await fetch(site)).status], [200, 429]);
+  },
+
+  async "redlock: lock"() {
+    const Redlock = require("redlock");
+    const redlock = new Redlock([new Redis(url)], { retryCount: 0 });
+    const lock = await redlock.lock("resource", TTL_MS);
+    await assert.rejects(redlock.lock("resource", TTL_MS));
+    await lock.unlock();
+    await redlock.lock("resource", TTL_MS);
+  },
+
+  async "BullMQ: add"() {
+    const { Queue } = require("bullmq");
+    const queue = new Queue("mail", { connection: { host, port } });
+    const job = await queue.add("welcome", { to: "ada" });
+    assert.deepEqual((await queue.getJob(job.id)).data, { to: "ada" });
+  },
+};
+
+function errorOf(use) {
+  return new Promise((resolve) => {
+    const fail = (error) => resolve(String(error));
+    // Some libraries send commands in the background and leave their errors unhandled.
+    process.removeAllListeners("unhandledRejection").on("unhandledRejection", fail);
+    setTimeout(fail, USE_MS_MAX, "timed out");
+    use().then(() => resolve(null), fail);
+  });
+}
+
+async function main() {
+  const errors = {};
+  for (const name of process.argv.slice(3).filter((name) => name in uses)) errors[name] = await errorOf(uses[name]);
+  // Exiting closes the connections and servers that the uses leave open.
+  process.stdout.write(`${JSON.stringify(errors)}\n`, () => process.exit(0));
+}
+
+main();
