@@ -59,7 +59,7 @@ pub mod keyspace {
 }
 
 pub mod marks {
-    pub use crate::coverage_points::COVERAGE_POINTS as MARKS;
+    pub use crate::coverage_points::RELEASED_COVERAGE_POINTS as MARKS;
     pub use crate::coverage_points::*;
 }
 

@@ -6,7 +6,7 @@ use crate::protocol::{
 };
 use crate::state::clocks;
 use crate::storage::{store, wal};
-use crate::types::coverage::{CoverageTable, Reached};
+use crate::types::coverage::{CoverageTable, Reached, is_equal};
 
 /// All coverage tables. A new module with coverage points needs a line here or in the `TABLES` of its parent module.
 const TABLES: &[&[&CoverageTable]] = &[
@@ -70,6 +70,31 @@ pub const COVERAGE_POINTS: [&str; COUNT] = {
         group += 1;
     }
     all
+};
+
+/// The points that release 0.1.0 lacks, in the order of [`COVERAGE_POINTS`].
+const ADDED: &[&str] = &[
+    "chain expiry: the head deletes an overdue value",
+    "chain expiry: a sweep checks a key",
+    "chain expiry: another head set the expiry time",
+    "chain: a TTL waits for a trusted wall clock",
+    "chain: a read of an overdue value goes to the head",
+];
+
+/// The coverage points of release 0.1.0. The length is part of the released type.
+#[doc(hidden)]
+pub const RELEASED_COVERAGE_POINTS: [&str; COUNT - ADDED.len()] = {
+    let mut released = [""; COUNT - ADDED.len()];
+    let (mut at, mut skipped) = (0, 0);
+    while at < COUNT {
+        if skipped < ADDED.len() && is_equal(COVERAGE_POINTS[at].as_bytes(), ADDED[skipped].as_bytes()) {
+            skipped += 1;
+        } else {
+            released[at - skipped] = COVERAGE_POINTS[at];
+        }
+        at += 1;
+    }
+    released
 };
 
 impl Reached {

@@ -52,7 +52,7 @@ pub(crate) struct CoveragePoint {
     bit: Option<usize>,
 }
 
-const fn is_equal(a: &[u8], b: &[u8]) -> bool {
+pub(crate) const fn is_equal(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;
     }
