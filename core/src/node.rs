@@ -22,6 +22,7 @@ use crate::protocol::prefix_check::PrefixCheck;
 use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
 use crate::protocol::replica::Replica;
+use crate::protocol::scan::{ScanCoordinator, ScanReplica};
 use crate::protocol::swim::Membership;
 use crate::protocol::ttl::Expiry;
 use crate::protocol::version_gate::VersionGate;
@@ -213,6 +214,8 @@ impl Node {
             version_gate: VersionGate::recover(&shared.cluster),
             prefix_check: PrefixCheck::recover(&shared),
             join_contacts: JoinContacts::default(),
+            scan_coordinator: ScanCoordinator::default(),
+            scan_replica: ScanReplica::default(),
         };
         Self {
             now: Instant::ZERO,
@@ -262,7 +265,10 @@ impl Node {
     pub fn next_deadline(&self) -> Option<Instant> {
         match &self.role {
             Role::Initialized(node) => {
-                node.shared.timers.next_deadline().into_iter().chain(node.protocols.prefix_check.deadline()).min()
+                let Protocols { prefix_check, scan_coordinator, .. } = &node.protocols;
+                let deadlines =
+                    [node.shared.timers.next_deadline(), prefix_check.deadline(), scan_coordinator.deadline()];
+                deadlines.into_iter().flatten().min()
             }
             Role::Fenced { is_reported } => (!is_reported).then_some(self.now),
         }
@@ -488,7 +494,10 @@ impl Node {
     /// Returns the number of client requests in progress.
     pub fn in_flight(&self) -> usize {
         match &self.role {
-            Role::Initialized(node) => node.protocols.coordinator.len() + node.protocols.chain.open_requests(),
+            Role::Initialized(node) => {
+                let Protocols { coordinator, chain, scan_coordinator, .. } = &node.protocols;
+                coordinator.len() + chain.open_requests() + scan_coordinator.len()
+            }
             Role::Fenced { .. } => 0,
         }
     }

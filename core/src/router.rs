@@ -6,6 +6,7 @@
 use crate::cluster::{Change, ClusterState, ClusterVersion, Extension};
 use crate::io::input::Input;
 use crate::io::message::{Body, ForwardMessage, Sender};
+use crate::io::scan::ScanQuery;
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::Timer;
 use crate::protocol::anti_entropy::Repair;
@@ -21,6 +22,7 @@ use crate::protocol::prefix_check::PrefixCheck;
 use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
 use crate::protocol::replica::Replica;
+use crate::protocol::scan::{ScanCoordinator, ScanMessage, ScanReplica};
 use crate::protocol::swim::Membership;
 use crate::protocol::ttl::{ChainSweep, Expiry};
 use crate::protocol::version_gate::VersionGate;
@@ -54,6 +56,10 @@ pub(crate) struct Protocols {
     pub(crate) prefix_check: PrefixCheck,
     #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) join_contacts: JoinContacts,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    pub(crate) scan_coordinator: ScanCoordinator,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    pub(crate) scan_replica: ScanReplica,
 }
 
 /// Connects the TTL sweeper to chain replication. A node that is not serving may have a stale disk, and orders nothing.
@@ -83,6 +89,10 @@ impl ChainSweep for ChainSweeper<'_> {
 impl Protocols {
     pub(crate) fn on_input(&mut self, cx: &mut Context<'_>, input: Input) {
         match input {
+            Input::Client { call, request } if ScanQuery::is_carried_by(&request) => {
+                let allowed = self.identity.admits_clients(cx);
+                self.scan_coordinator.on_client(cx, call, &request, allowed);
+            }
             Input::Client { call, request } => {
                 let allowed = self.identity.admits_clients(cx);
                 match Chain::owns_key(cx.shared, &request.key) {
@@ -95,7 +105,10 @@ impl Protocols {
                 self.configuration.on_committed(cx, EntryId { term: Term(0), epoch }, known, change);
             }
             Input::Propose { change } => self.on_propose(cx, change),
-            Input::ClientGone { call } => self.coordinator.on_client_gone(cx, call),
+            Input::ClientGone { call } => {
+                self.coordinator.on_client_gone(cx, call);
+                self.scan_coordinator.on_client_gone(call);
+            }
             Input::Message { from, message } => {
                 cx.shared.reachability.on_message(from, cx.now.monotonic);
                 if self.identity.admits(cx, from, &message) {
@@ -152,8 +165,11 @@ impl Protocols {
                 if self.prefix_check.deadline().is_some_and(|deadline| deadline <= cx.instant()) {
                     self.check_prefix(cx);
                 }
+                self.scan_coordinator.on_tick(cx, self.identity.status() == IdentityStatus::Member);
             }
         }
+        // Messages, storage completions and timers can all commit chain updates.
+        self.scan_replica.resume(cx, &self.chain);
     }
 
     fn check_prefix(&mut self, cx: &mut Context<'_>) {
@@ -195,6 +211,7 @@ impl Protocols {
             Body::Configuration(message) => {
                 if let Some(configured) = self.configuration.on_message(cx, from, message) {
                     self.coordinator.on_replica_configured(cx, &configured);
+                    self.scan_coordinator.on_replica_configured(cx, &configured);
                 }
             }
             Body::Replica(request) => {
@@ -218,6 +235,12 @@ impl Protocols {
             Body::Forward(message) => self.coordinator.on_forward(cx, from, message),
             Body::Repair(message) => self.repair.on_message(cx, from, message),
             Body::Membership(message) => self.membership.on_message(cx, from, message),
+            Body::Chain(message) if ScanMessage::is_carried_by(&message) => match ScanMessage::open(message) {
+                Some(ScanMessage::Request(request)) => self.scan_replica.on_request(cx, &self.chain, from, request),
+                Some(ScanMessage::Reply(id, reply)) => self.scan_coordinator.on_reply(cx, from, id, reply),
+                // A malformed message is treated as lost.
+                None => {}
+            },
             Body::Chain(message) if !self.version_gate.admits_chain(&message) => {}
             Body::Chain(message) => self.chain.on_message(cx, from, message),
             Body::ConfigLog(message) if !self.version_gate.admits(&message) => {}
@@ -278,6 +301,7 @@ impl Protocols {
                 if self.version_gate.disk_version() > ClusterVersion::INITIAL {
                     self.chain.sweep_as_head(cx, partitions.iter().copied());
                 }
+                self.scan_coordinator.on_reconfigured(cx);
                 self.prefix_check.on_reconfigured(cx);
                 self.config_log.on_applied(cx);
                 self.apply_committed(cx);
@@ -285,6 +309,9 @@ impl Protocols {
             Owner::ConfigLog => {
                 self.config_log.on_stored(cx, token, outcome);
                 self.apply_committed(cx);
+            }
+            Owner::Replica if self.scan_replica.owns(token) => {
+                self.scan_replica.on_stored(cx, &mut self.chain, token, outcome)
             }
             Owner::Replica => self.replica.on_stored(cx, token, outcome),
             Owner::Coordinator => self.coordinator.on_dot_assigned(cx, token, outcome),

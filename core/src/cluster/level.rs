@@ -7,7 +7,7 @@
 use super::ClusterState;
 use super::layout::ClusterVersion;
 use crate::types::id::Key;
-use crate::types::keyspace::{Consistency, Keyspace, Levels, Need};
+use crate::types::keyspace::{Consistency, Keyspace, Levels, Need, Regional};
 use serde::{Deserialize, Serialize};
 
 /// The levels that a forwarded write names by a replica count above any real one, from cluster version 2 on.
@@ -103,10 +103,34 @@ impl Scaling {
 }
 
 impl ClusterState {
+    /// Returns the weakest level at which a scan finds every write that replicas acknowledged at its keyspace's default
+    /// level. That is [`Consistency::Keyspace`] if all keyspaces have intersecting quorums.
+    pub fn complete_scan_level(&self) -> Consistency {
+        const EACH_QUORUM: Consistency = Consistency::Regional(Regional::EachQuorum);
+        let intersects = |level, keyspace: &Keyspace| match (keyspace.rules().levels, keyspace.level, level) {
+            (Levels::Majority, ..) => true,
+            (_, None, Consistency::Keyspace) => keyspace.r + keyspace.w > keyspace.n,
+            // The majorities of all regions add up to a majority.
+            (_, None, _) => keyspace.majority() + keyspace.w > keyspace.n,
+            (_, Some(Regional::EachQuorum), _) => level != Consistency::Quorum,
+            (_, Some(Regional::LocalQuorum), _) => level == EACH_QUORUM,
+            (_, Some(Regional::LocalOne), _) => false,
+        };
+        let is_complete = |level: &Consistency| self.keyspaces().iter().all(|keyspace| intersects(*level, keyspace));
+        [Consistency::Keyspace, Consistency::Quorum, EACH_QUORUM]
+            .into_iter()
+            .find(is_complete)
+            .unwrap_or(Consistency::All)
+    }
+
     /// Returns the scaling of a level that the key's keyspace supports. A request that both reads and writes uses the
     /// larger quorum.
-    pub(crate) fn scaling(&self, key: &Key, consistency: Consistency, (reads, writes): (bool, bool)) -> Scaling {
-        let at = self.keyspace_number(key.bytes()).expect("the caller has located the key");
+    pub(crate) fn scaling(&self, key: &Key, consistency: Consistency, access: (bool, bool)) -> Scaling {
+        self.scaling_of(self.keyspace_number(key.bytes()).expect("the caller has located the key"), consistency, access)
+    }
+
+    /// Like [`Self::scaling`], for the keyspace with this number.
+    pub(crate) fn scaling_of(&self, at: usize, consistency: Consistency, (reads, writes): (bool, bool)) -> Scaling {
         let (declared, _) = &self.layout().keyspaces[at];
         match (declared.rules().levels, consistency, declared.level) {
             (_, Consistency::Own, _) => Scaling::Fixed,

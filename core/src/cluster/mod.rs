@@ -503,6 +503,11 @@ impl ClusterState {
         self.keyspaces().iter().position(|keyspace| keyspace.matches_key(key))
     }
 
+    /// Returns the group of the keyspace with this number.
+    pub(crate) fn group_of_keyspace(&self, at: usize) -> GroupId {
+        self.layout().keyspaces[at].1
+    }
+
     /// Returns Q, the number of partitions that the slot space is divided into.
     pub fn partitions(&self) -> u16 {
         self.base.bootstrap.partitions()

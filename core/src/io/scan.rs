@@ -219,7 +219,15 @@ impl ScanQuery {
     /// Returns the query that a request carries, if it is a scan.
     pub fn of_request(request: &ClientRequest) -> Option<Self> {
         let Command::Attempt(attempt) = &request.command else { return None };
-        Envelope::Scan.open(attempt)
+        let query: Self = Envelope::Scan.open(attempt)?;
+        // The payload may come from a file, so the bounds of the builders are applied again.
+        let (limit, prefix) = (query.limit, query.prefix.clone());
+        Some(query.with_limit(limit).with_prefix(prefix))
+    }
+
+    /// Returns whether a request is a scan, even a malformed one.
+    pub(crate) fn is_carried_by(request: &ClientRequest) -> bool {
+        matches!(&request.command, Command::Attempt(attempt) if Envelope::Scan.is(attempt))
     }
 }
 

@@ -13,6 +13,7 @@
 //! | `replica` | the replica's side of quorum reads and writes |
 //! | `region_relay` | relaying of a write within a remote region |
 //! | `chain` | chain replication |
+//! | `scan` | listing keys through read quorums |
 //! | `hints` | hinted handoff |
 //! | `anti_entropy` | Merkle-tree repair |
 //! | `rebuild` | rebuilding a replica from the other replicas |
@@ -34,6 +35,7 @@ pub(crate) mod raft;
 pub(crate) mod rebuild;
 pub(crate) mod region_relay;
 pub(crate) mod replica;
+pub(crate) mod scan;
 pub(crate) mod swim;
 pub(crate) mod ttl;
 pub(crate) mod version_gate;

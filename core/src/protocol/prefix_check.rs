@@ -10,9 +10,8 @@ use crate::cluster::{Change, Extension};
 use crate::io::storage_op::{Fact, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
 use crate::types::id::{Epoch, Owner, PartitionId, StoreToken};
-use crate::types::row::{RowKind, RowRange};
+use crate::types::row::{RowKind, RowRange, key_before};
 use crate::types::time::Instant;
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Bytes read per scan. The first row usually decides.
@@ -116,14 +115,5 @@ fn next_range(range: RowRange, partitions: u16) -> Option<RowRange> {
     match (range.kind, range.partition.0 + 1) {
         (RowKind::Data, _) => Some(RowRange { kind: RowKind::Hint, ..range }),
         (_, next) => (next < partitions).then(|| RowRange::data(range.group, PartitionId(next))),
-    }
-}
-
-/// Returns a key just below `prefix`, because the start of a scan is exclusive and the prefix itself can be a key.
-fn key_before(prefix: &[u8]) -> Option<Bytes> {
-    match prefix.split_last()? {
-        (0, []) => None,
-        (0, rest) => Some(Bytes::copy_from_slice(rest)),
-        (last, rest) => Some([rest, &[last - 1, u8::MAX]].concat().into()),
     }
 }

@@ -248,6 +248,15 @@ impl fmt::Display for Label {
     }
 }
 
+/// Returns a key just below `prefix`, because the start of a scan is exclusive and the prefix itself can be a key.
+pub(crate) fn key_before(prefix: &[u8]) -> Option<Bytes> {
+    match prefix.split_last()? {
+        (0, []) => None,
+        (0, rest) => Some(Bytes::copy_from_slice(rest)),
+        (last, rest) => Some([rest, &[last - 1, u8::MAX]].concat().into()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,6 +18,7 @@ mod reconfiguration;
 mod recovery;
 mod regions;
 mod replica_reports;
+mod scan;
 mod siblings;
 mod swim;
 mod ttl;

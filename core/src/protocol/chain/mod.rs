@@ -16,6 +16,7 @@
 //! | expiry | TTLs: deletion of overdue values by the head |
 //! | read | reads at any serving member |
 //! | read_queue | reads that wait for a commit or a confirmation |
+//! | scan | a member's part in a quorum scan |
 //! | requests | requests from this node's clients |
 //! | eviction | removal and readmission of members |
 //! | join | catch-up of a returning member |
@@ -39,6 +40,7 @@ mod link;
 mod read;
 mod read_queue;
 mod requests;
+mod scan;
 
 use crate::cluster::ClusterState;
 use crate::io::effect::ChainNotice;

@@ -93,6 +93,17 @@ impl Chain {
                 ChainAnswer::Found { version: Envelope::Transaction.marker(), value: Some(observation.encode()) }
             }
         };
+        self.answer_when_confirmed(cx, partition, reader, answer);
+    }
+
+    /// Sends an answer at once under a lease, and otherwise after a confirmation round.
+    pub(super) fn answer_when_confirmed(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        reader: ReadRequest,
+        answer: ChainAnswer,
+    ) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         self.last_read_at = Some(cx.instant());
         let has_lease = cx.shared.lease.is_valid(cx.instant(), cx.shared.cluster.epoch());

@@ -198,6 +198,18 @@ impl Record {
         }
     }
 
+    /// Replaces every value with an empty one. The record still joins as before, but must never be stored.
+    #[must_use]
+    pub(crate) fn with_empty_values(self) -> Self {
+        match self {
+            Self::Siblings(siblings) => siblings.with_empty_values().into(),
+            Self::Stamped(versioned @ VersionedValue { content: Content::Value(_), .. }) => {
+                Self::Stamped(VersionedValue { content: Content::Value(Bytes::new()), ..versioned })
+            }
+            Self::Stamped(_) => self,
+        }
+    }
+
     /// Returns whether the record has no value, which means that the key is deleted.
     pub fn is_deleted(&self) -> bool {
         match self {

@@ -190,6 +190,12 @@ impl Siblings {
         self
     }
 
+    /// See [`super::Record::with_empty_values`].
+    pub(super) fn with_empty_values(mut self) -> Self {
+        self.values.iter_mut().for_each(|sibling| sibling.value = Bytes::new());
+        self
+    }
+
     /// Returns the earliest expiry time of any value.
     pub fn earliest_expiry(&self) -> Option<Hlc> {
         self.values.iter().filter_map(|value| value.ends).min()
