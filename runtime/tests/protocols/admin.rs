@@ -3,7 +3,7 @@
 use crate::nodes::{SECRET, Setup};
 use crate::openapi::{DOCUMENT, KEY_PATH};
 use crate::wire::{RespClient, http, try_http};
-use crate::{eventually, wait_until};
+use crate::{eventually, scan, wait_until};
 
 const METHODS: [&str; 8] = ["PUT", "GET", "HEAD", "DELETE", "POST", "PATCH", "OPTIONS", "TRACE"];
 
@@ -17,7 +17,7 @@ fn requests() -> impl Iterator<Item = (String, Option<&'static serde_json::Value
 
 #[test]
 fn documented_operations_succeed_and_other_methods_get_405() {
-    let cluster = Setup::THREE.start();
+    let cluster = scan::start(Setup::THREE);
     let port = cluster.first().admin;
     for (line, operation) in requests() {
         let response = http(port, &line, &[], b"");
@@ -52,7 +52,7 @@ fn documented_operations_succeed_and_other_methods_get_405() {
 
 #[test]
 fn documented_security_is_enforced() {
-    let with_token = Setup { settings: &["auth.admin_token_file=secret"], ..Setup::ONE }.start();
+    let with_token = scan::start(Setup { settings: &["auth.admin_token_file=secret"], ..Setup::ONE });
     let without_token = Setup::ONE.start();
     // A request for a host name is not treated as local.
     let (host, bearer) = (("Host", "db.example"), format!("Bearer {SECRET}"));
@@ -75,7 +75,7 @@ fn responses_are_as_documented_before_the_cluster_has_formed() {
     let port = cluster.first().admin;
     eventually("the admin port answers", || try_http(port, "GET /livez", &[], b"").ok());
     for (line, _) in requests().filter(|(_, operation)| operation.is_some()) {
-        let needs_cluster = line.contains("/readyz") || line.contains("/v1/kv/");
+        let needs_cluster = ["/readyz", "/v1/kv/", "/v1/keys"].iter().any(|path| line.contains(path));
         assert_eq!(http(port, &line, &[], b"").status == 503, needs_cluster, "{line}");
     }
 }

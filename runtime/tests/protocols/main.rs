@@ -17,6 +17,7 @@ mod embedding;
 mod failures;
 mod grpc;
 mod http_keys;
+mod scan;
 mod strings;
 mod topology;
 

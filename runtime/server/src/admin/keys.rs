@@ -46,23 +46,16 @@ pub(super) async fn serve(
     (method, uri, headers): (Method, Uri, HeaderMap),
     body: Body,
 ) -> Response {
+    let client = match log_in(&status, &origin, &headers).await {
+        Ok(client) => client,
+        Err(refusal) => return *refusal,
+    };
     let respond = async {
-        let not_serving = || ServiceError::new(ErrorKind::Unavailable, "LOADING", "this node is not serving yet");
-        let service = status.service.get().ok_or_else(not_serving)?;
-        let security = &service.security;
-        // Without users, keys are as private as the status pages.
-        if !security.requires_client_authentication()
-            && let Some(refusal) = auth::check_access(security, status.token.as_ref(), &origin, &headers).await
-        {
-            return Ok(refusal);
-        }
-        let user = security.authenticate(&origin.remote, auth::credentials(&headers)).await?.user;
-        let client = Client { service: Arc::clone(service), api: Api::Http, user, deadline: None };
         // Keys are bytes, so the path need not be UTF-8 once it is decoded.
         let key: Bytes = percent_encoding::percent_decode_str(&uri.path()[PATH.len()..]).collect();
         let (options, preconditions) = (options(&query, &headers)?, Preconditions::parse(&headers)?);
         let value = if method == Method::PUT { Some(read_value(&headers, body).await?) } else { None };
-        let _slot = service.admit()?;
+        let _slot = client.service.admit()?;
         match (method, value) {
             (Method::GET | Method::HEAD, _) => Ok(read_response(client.get(key, options).await?, &preconditions)),
             (_, value) if !preconditions.is_empty() => write_if(&client, key, value, &preconditions).await,
@@ -73,6 +66,26 @@ pub(super) async fn serve(
         }
     };
     respond.await.unwrap_or_else(error_response)
+}
+
+/// Authenticates a request for keys. The error is the response that refuses it.
+pub(super) async fn log_in(
+    status: &Status,
+    origin: &RequestOrigin,
+    headers: &HeaderMap,
+) -> Result<Client, Box<Response>> {
+    let not_serving = || ServiceError::new(ErrorKind::Unavailable, "LOADING", "this node is not serving yet");
+    let service = status.service.get().ok_or_else(|| error_response(not_serving()))?;
+    let security = &service.security;
+    // Without users, keys are as private as the status pages.
+    if !security.requires_client_authentication()
+        && let Some(refusal) = auth::check_access(security, status.token.as_ref(), origin, headers).await
+    {
+        return Err(Box::new(refusal));
+    }
+    let login = security.authenticate(&origin.remote, auth::credentials(headers)).await;
+    let user = login.map_err(|error| error_response(error.into()))?.user;
+    Ok(Client { service: Arc::clone(service), api: Api::Http, user, deadline: None })
 }
 
 fn options<'a>(query: &BTreeMap<String, String>, headers: &'a HeaderMap) -> Result<Options<'a>, ServiceError> {

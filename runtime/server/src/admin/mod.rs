@@ -15,6 +15,7 @@
 //! | `/v1/events` | this node's most recent log lines; `?of=NAME` selects events by name prefix |
 //! | `/ui/` | a status page that works with or without JavaScript |
 //! | `/v1/kv/KEY` | `GET`, `PUT` or `DELETE` one key (`keys`) |
+//! | `/v1/keys` | one page of the cluster's keys (`listing`) |
 //!
 //! `/livez` does not depend on other members, because a network partition would otherwise get every process killed. For
 //! the same reason `/readyz` does not require a quorum: a partition would remove every node from its load balancer. A
@@ -30,6 +31,7 @@ mod auth;
 mod connections;
 mod history;
 mod keys;
+mod listing;
 mod page;
 mod preconditions;
 mod process_stats;
@@ -226,10 +228,11 @@ fn router(status: Arc<Status>) -> Router {
         .route("/metrics", get(metrics))
         .route("/openapi.json", get(|| async { ([(header::CONTENT_TYPE, "application/json")], OPENAPI) }))
         .merge(guarded)
+        .route("/v1/keys", get(listing::serve))
         .route("/v1/kv/{*key}", get(keys::serve).put(keys::serve).delete(keys::serve))
         .fallback(|| async {
             let paths = "/ui/, /livez, /readyz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/metadata, /v1/epochs, \
-                 /v1/events, /openapi.json";
+                 /v1/events, /v1/keys, /openapi.json";
             (StatusCode::NOT_FOUND, format!("not found; the available paths are {paths} and /v1/kv/KEY\n"))
         })
         .layer(from_fn_with_state(Arc::clone(&status), check_connection))

@@ -1,5 +1,6 @@
 //! `quorate.v1.Kv`: converts each call to an operation of the service, and its result to a response.
 
+use quorate_core::io::scan;
 use quorate_core::types::chain_update::{Condition, Edit};
 use quorate_core::types::keyspace::{Consistency, Regional};
 use quorate_core::types::time::Duration;
@@ -10,9 +11,10 @@ use super::proto::kv_server::Kv;
 use super::proto::{
     BatchGetRequest, BatchGetResponse, CompareAndSetRequest, CompareAndSetResponse, DeleteRequest, DeleteResponse,
     ExpireRequest, ExpireResponse, GetRequest, GetResponse, IncrementRequest, IncrementResponse, Level, PutRequest,
-    PutResponse,
+    PutResponse, ScanEntry, ScanRequest, ScanResponse, ScanValue,
 };
-use crate::service::{Client, Entry, Options, ServiceError, Written, checks, level};
+use crate::resp::matches;
+use crate::service::{Client, Entry, Listing, Options, ScanOptions, ServiceError, Written, checks, level};
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -91,6 +93,27 @@ impl Kv for KvAdapter {
             changed: client.expire(key, ttl(ttl_ms), consistency(level, replicas)?).await?,
         }))
     }
+
+    async fn scan(&self, request: Request<ScanRequest>) -> Reply<ScanResponse> {
+        let (client, ScanRequest { cursor, prefix, pattern, limit, values, level, replicas }) = split(request);
+        let options =
+            ScanOptions { cursor, prefix, limit, has_values: values, consistency: consistency(level, replicas)? };
+        let Listing { entries, next } =
+            client.scan(options, |key| pattern.is_empty() || matches(&pattern, key)).await?;
+        Ok(Response::new(ScanResponse {
+            entries: entries.into_iter().map(|entry| scan_entry(entry, values)).collect(),
+            next_cursor: next.map(|next| next.to_string()).unwrap_or_default(),
+        }))
+    }
+}
+
+fn scan_entry(entry: scan::ScanEntry, has_values: bool) -> ScanEntry {
+    let value = |value: scan::ScanValue| ScanValue {
+        expires_at_ms: value.expires_at_millis().unwrap_or(0),
+        value: value.value,
+    };
+    let values = if has_values { entry.values.into_iter().map(value).collect() } else { Vec::new() };
+    ScanEntry { key: entry.key.into_bytes(), version: entry.version.to_string(), values }
 }
 
 fn split<T>(request: Request<T>) -> (Client, T) {

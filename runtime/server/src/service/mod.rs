@@ -18,6 +18,7 @@
 //! | `slots` | the limit on clients, across protocols |
 //! | `queue` | hands requests from other threads to the event loop |
 //! | `client` | typed operations on behalf of one user |
+//! | `scan` | listing keys on behalf of one user |
 //! | `handoff` | finds a node's service through a socket, for the interface of release 0.1.0 |
 
 pub(crate) mod checks;
@@ -27,10 +28,12 @@ pub(crate) mod handoff;
 pub(crate) mod level;
 pub(crate) mod outcome;
 mod queue;
+mod scan;
 mod slots;
 pub mod token;
 
 pub(crate) use client::{Client, Entry, Options, Written};
 pub(crate) use error::{ErrorKind, ServiceError};
 pub(crate) use queue::{Call, Service};
+pub(crate) use scan::{Listing, ScanOptions};
 pub(crate) use slots::ClientSlot;

@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use quorate_core::io::effect::ClientResponse;
 use quorate_core::io::input::{ClientRequest, Command};
+use quorate_core::io::scan::ScanQuery;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
@@ -118,7 +119,7 @@ impl Service {
         if before + bytes > self.bytes_max.load(Ordering::Relaxed) {
             return Err(overloaded());
         }
-        let is_read = matches!(request.command, Command::Get { .. });
+        let is_read = matches!(request.command, Command::Get { .. }) || ScanQuery::of_request(&request).is_some();
         let (reply, response) = oneshot::channel();
         match self.calls.try_send(Call { request, deadline, reply }) {
             Ok(()) => {

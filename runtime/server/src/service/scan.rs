@@ -1,0 +1,101 @@
+//! Listing the cluster's keys for one user: joins the node's pages, which cover one partition each, into a reply.
+
+use bytes::Bytes;
+use quorate_core::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage, ScanQuery};
+use quorate_core::types::id::Key;
+use quorate_core::types::keyspace::Consistency;
+
+use super::client::Client;
+use super::error::{ErrorKind, ServiceError};
+use super::outcome::{self, RequestContext};
+use crate::security::Right;
+
+/// A reply ends with the entry that takes it beyond this size.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+/// A reply ends after this many pages or examined keys, however few keys matched.
+const PAGES_MAX: usize = 512;
+const EXAMINED_KEYS_MAX: usize = 10_000;
+
+/// The arguments of a listing.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ScanOptions {
+    /// The cursor of the previous reply. Empty or `0` at the start.
+    pub(crate) cursor: String,
+    pub(crate) prefix: Bytes,
+    /// The maximum number of keys, or 0 for the default.
+    pub(crate) limit: u32,
+    pub(crate) has_values: bool,
+    pub(crate) consistency: Consistency,
+}
+
+/// One reply of a listing.
+#[derive(Clone, Debug)]
+pub(crate) struct Listing {
+    pub(crate) entries: Vec<ScanEntry>,
+    /// `None` at the end of the scan.
+    pub(crate) next: Option<ScanCursor>,
+}
+
+impl Client {
+    /// Lists the keys that match and that the user may read.
+    pub(crate) async fn scan(
+        &self,
+        options: ScanOptions,
+        is_match: impl Fn(&[u8]) -> bool,
+    ) -> Result<Listing, ServiceError> {
+        let ScanOptions { cursor, prefix, limit, has_values, consistency } = options;
+        let start = if cursor.is_empty() { ScanCursor::START } else { cursor.parse()? };
+        let limit = if limit == 0 { ScanQuery::LIMIT_DEFAULT } else { limit.min(ScanQuery::LIMIT_MAX) } as usize;
+        let mut query = ScanQuery::new(start).with_prefix(prefix).with_values(has_values);
+        let is_readable = |key: &Key| self.user.has(Right::Read(key.bytes()));
+        let (mut entries, mut bytes, mut pages, mut examined) = (Vec::new(), 0, 0, 0);
+        loop {
+            // A cursor holds a key, so the reply must not end at one that the user may not read.
+            let may_end = pages > 0 && query.cursor().after().is_none_or(is_readable);
+            if may_end && (pages >= PAGES_MAX || examined >= EXAMINED_KEYS_MAX) {
+                break;
+            }
+            // Read further ahead as more keys fail to match.
+            let wanted = limit - entries.len() + (examined - entries.len());
+            query = query.with_limit(u32::try_from(wanted).unwrap_or(u32::MAX));
+            let page = match self.read_page(query.clone(), consistency).await {
+                Ok(page) => page,
+                // Keep the progress. The next call starts with this page, and reports the error if it lasts.
+                Err(_) if may_end => break,
+                Err(error) => return Err(error),
+            };
+            (pages, examined) = (pages + 1, examined + page.entries.len());
+            for entry in page.entries.into_iter().filter(|entry| is_readable(&entry.key) && is_match(entry.key.bytes()))
+            {
+                bytes += entry.key.bytes().len() + entry.values.iter().map(|value| value.value.len()).sum::<usize>();
+                let key = entry.key.clone();
+                entries.push(entry);
+                if entries.len() == limit || bytes >= REPLY_BYTES_MAX {
+                    return Ok(Listing { entries, next: Some(query.cursor().clone().with_after(Some(key))) });
+                }
+            }
+            let Some(next) = page.next else { return Ok(Listing { entries, next: None }) };
+            query = query.with_cursor(next);
+        }
+        Ok(Listing { entries, next: Some(query.cursor().clone()) })
+    }
+
+    async fn read_page(&self, query: ScanQuery, consistency: Consistency) -> Result<ScanPage, ServiceError> {
+        let response = self.service.call(query.into_request(consistency, None), 0, self.deadline).await?;
+        ScanPage::from_response(&response).map_err(|error| {
+            let context = RequestContext::new(None, consistency, true);
+            let failure = || outcome::error(&response, &context, || self.service.metrics.health());
+            (error == ScanError::Failed).then(failure).flatten().unwrap_or_else(|| error.into())
+        })
+    }
+}
+
+impl From<ScanError> for ServiceError {
+    fn from(error: ScanError) -> Self {
+        match error {
+            ScanError::NeedsUpgrade => Self::new(ErrorKind::Unsupported, "ERR", error.to_string()),
+            ScanError::InvalidCursor => Self::invalid(error.to_string()),
+            _ => Self::new(ErrorKind::Unavailable, "TRYAGAIN", error.to_string()),
+        }
+    }
+}
