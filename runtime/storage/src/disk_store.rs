@@ -39,6 +39,7 @@ use quorate_core::types::row::RowRange;
 use crate::alarms::{AlarmKind, Alarms};
 use crate::compactor::{Compactor, TreeJob, TreeJobResult};
 use crate::disk::{DirectoryError, DirectoryGuard};
+use crate::expiring::ExpiringKeys;
 use crate::fault::{Fault, FaultKind};
 use crate::lsm::{LsmTree, TreeSnapshot};
 use crate::recovery::{self, DiskOptions, StartError};
@@ -449,6 +450,10 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     /// Returns the number of keys that have a value.
     pub fn keys(&self) -> u64 {
         self.store.tree().keys()
+    }
+
+    pub(crate) fn expiring_keys(&self) -> ExpiringKeys {
+        self.store.tree().expiring_keys()
     }
 
     /// Returns the bytes of writes that are waiting for the next batch.

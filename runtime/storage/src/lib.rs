@@ -26,6 +26,7 @@
 //! | `read_only`        | read-only views of a log and a tree                                        |
 //! | `atomic_file`      | small checksummed files that are replaced atomically                       |
 //! | `descriptors`      | the engine's share of the process's file descriptors                       |
+//! | `expiring`         | the count of keys that have a TTL                                          |
 //! | `memory`           | an in-memory engine without a log, for comparison                          |
 //! | `worker`           | a thread that runs one blocking job at a time                              |
 //!
@@ -39,6 +40,7 @@ mod compat;
 pub mod descriptors;
 pub mod disk;
 mod disk_store;
+mod expiring;
 mod fault;
 mod format_1;
 mod incremental_sync;
@@ -61,6 +63,7 @@ mod worker;
 mod write_stall;
 
 pub use disk_store::{DiskStore, Failure, StorageStats};
+pub use expiring::ExpiringKeys;
 pub use fault::{Fault, is_catching_panics};
 pub use lsm::{LsmOptions, LsmTree};
 pub use memory::MemoryStore;
@@ -177,6 +180,14 @@ impl<D: Disk + Send + 'static> Engine<D> {
         match self {
             Self::Disk(store) => store.keys(),
             Self::Memory(store) => store.keys(),
+        }
+    }
+
+    /// Returns the keys that have a TTL.
+    pub fn expiring_keys(&self) -> ExpiringKeys {
+        match self {
+            Self::Disk(store) => store.expiring_keys(),
+            Self::Memory(store) => store.expiring_keys(),
         }
     }
 

@@ -7,7 +7,8 @@
 //! Rows, in key order:
 //!
 //! ```text
-//! 0 | applied       position u64, number of keys with a value u64 (little-endian; recounted if missing)
+//! 0 | applied       position u64, number of keys with a value u64, number of keys with a TTL u64, sum of their
+//!                   expiry times u128 (little-endian; the counts are recomputed if missing)
 //! 0 | format        number u32 (little-endian)
 //! 0 | lost | number a range of rows that must not be read: a `LostRange`, in postcard encoding
 //! a row's key       as encoded by the core's `Row`; kinds start at 1
@@ -45,6 +46,7 @@ use quorate_core::types::version::Record;
 
 use crate::alarms::{AlarmKind, Alarms};
 use crate::descriptors::open_tables_max;
+use crate::expiring::ExpiringKeys;
 use crate::fault::{Fault, catch_faults};
 use crate::loss::LostRange;
 use crate::metadata_backup::{MetadataBackup, POSITION_MAX};
@@ -107,6 +109,7 @@ pub struct LsmTree {
     lost: Arc<BTreeMap<u32, LostRange>>,
     /// The number of keys that have a value.
     keys: u64,
+    expiring: ExpiringKeys,
     /// The record cache, keyed by encoded row key.
     cache: RefCell<RecordCache<Bytes, Record, RecordWeigher>>,
     /// Scratch buffer for encoding a row key during a lookup.
@@ -135,7 +138,7 @@ impl LsmTree {
         let cache = RecordCache::with_weighter(items, options.record_cache_bytes, RecordWeigher);
         let version_counter = SequenceNumberCounter::default();
         let tree = catch_faults(|| config_with_counter(folder, options, version_counter.clone()).open())?;
-        let (applied, keys) = check_format(&tree)?;
+        let (applied, keys, expiring) = check_format(&tree)?;
         // A tree from a release that did not store the key count needs one full count.
         let is_uncounted = keys.is_none() && applied > LogPosition::ZERO;
         let mut tree = Self {
@@ -145,6 +148,7 @@ impl LsmTree {
             metadata_rows: BTreeMap::new(),
             lost: Arc::default(),
             keys: keys.unwrap_or(0),
+            expiring: expiring.unwrap_or_default(),
             cache: RefCell::new(cache),
             key_buffer: RefCell::default(),
             applied,
@@ -157,6 +161,9 @@ impl LsmTree {
         }
         if is_uncounted {
             tree.keys = tree.count_keys();
+        }
+        if expiring.is_none() {
+            tree.expiring = tree.count_expiring_keys();
         }
         Ok(tree)
     }
@@ -220,12 +227,12 @@ impl LsmTree {
             all.insert(number.ok_or_else(|| Fault::damaged("its record of lost rows has an invalid id"))?, loss);
         }
         self.lost = Arc::new(all);
-        self.keys = self.count_keys();
+        (self.keys, self.expiring) = (self.count_keys(), self.count_expiring_keys());
         catch_faults(|| {
             for (name, value) in self.lost.iter().map(lost_row) {
                 self.tree.insert(name, value, at);
             }
-            self.tree.insert(APPLIED, applied_row(self.applied, self.keys), at);
+            self.tree.insert(APPLIED, applied_row(self.applied, self.keys, self.expiring), at);
             Ok(())
         })
     }
@@ -243,6 +250,25 @@ impl LsmTree {
             Ok(())
         });
         keys
+    }
+
+    /// Like [`Self::count_keys`], for the keys that have a TTL. It reads only the expiry index.
+    fn count_expiring_keys(&self) -> ExpiringKeys {
+        let mut expiring = ExpiringKeys::default();
+        let names = [RowKind::Expiry as u8].as_slice()..[RowKind::Expiry as u8 + 1].as_slice();
+        // The count is only a statistic. A read of the same rows reports the fault.
+        let _ = catch_faults(|| {
+            for row in self.tree.range(names, lsm_tree::SeqNo::MAX, None) {
+                let (name, _) = row.into_inner()?;
+                Row::decode(&Bytes::from(name)).iter().for_each(|row| expiring.update(row, true, || false));
+            }
+            Ok(())
+        });
+        expiring
+    }
+
+    pub(crate) fn expiring_keys(&self) -> ExpiringKeys {
+        self.expiring
     }
 
     /// Returns a snapshot of the tree. Until it is dropped, flushes and compactions must keep all shadowed rows.
@@ -315,8 +341,8 @@ fn config_with_counter(folder: &Path, options: &LsmOptions, versions: SequenceNu
     }
 }
 
-fn applied_row(applied: LogPosition, keys: u64) -> [u8; 16] {
-    (u128::from(applied.0) | u128::from(keys) << 64).to_le_bytes()
+fn applied_row(applied: LogPosition, keys: u64, expiring: ExpiringKeys) -> Vec<u8> {
+    [&applied.0.to_le_bytes()[..], &keys.to_le_bytes(), &expiring.encode()].concat()
 }
 
 fn lost_row((number, loss): (&u32, &LostRange)) -> (Bytes, Bytes) {
@@ -328,8 +354,8 @@ fn lost_row_key(number: u32) -> Bytes {
 }
 
 /// Rejects a tree of another format, and writes the format row into a new one. Returns the applied position and, if
-/// stored, the number of keys that have a value.
-fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>), TreeOpenError> {
+/// stored, the counts of keys that have a value and that have a TTL.
+fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>, Option<ExpiringKeys>), TreeOpenError> {
     let number = |name: &[u8]| -> Result<Option<u128>, Fault> {
         let row = catch_faults(|| tree.get(name, lsm_tree::SeqNo::MAX))?;
         Ok(row.map(|row| row.iter().rev().fold(0, |number, &byte| number << 8 | u128::from(byte))))
@@ -344,13 +370,13 @@ fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>), TreeOpenEr
         None => drop(catch_faults(|| Ok(tree.insert(FORMAT_ROW, FORMAT.to_le_bytes(), 0)))?),
     }
     let Some(row) = catch_faults(|| tree.get(APPLIED, lsm_tree::SeqNo::MAX))? else {
-        return Ok((LogPosition::ZERO, None));
+        return Ok((LogPosition::ZERO, None, None));
     };
     let part =
         |at: usize| Some(u64::from_le_bytes(row.get(at..at + 8)?.try_into().expect("the slice has eight bytes")));
     let applied = part(0).filter(|applied| *applied <= POSITION_MAX.0);
     let applied = applied.ok_or_else(|| Fault::damaged("its applied position cannot be decoded"))?;
-    Ok((LogPosition(applied), part(8)))
+    Ok((LogPosition(applied), part(8), row.get(16..).and_then(ExpiringKeys::decode)))
 }
 
 impl Tree for LsmTree {
@@ -398,6 +424,13 @@ impl Tree for LsmTree {
         let TreeBatch { rows, applied, keys_more } = batch;
         let keys = self.keys.saturating_add_signed(keys_more);
         let (tree, cache, own) = (&self.tree, self.cache.get_mut(), &mut self.metadata_rows);
+        let mut expiring = self.expiring;
+        for (row, value) in &rows {
+            // An unreadable row must not fail the batch. It only makes the count inexact.
+            let is_stored =
+                || catch_faults(|| tree.contains_key(&row.encode()[..], lsm_tree::SeqNo::MAX)).unwrap_or(false);
+            expiring.update(row, value.is_some(), is_stored);
+        }
         let write = || {
             for (row, value) in rows {
                 let name = row.encode();
@@ -425,11 +458,11 @@ impl Tree for LsmTree {
                     }
                 }
             }
-            tree.insert(APPLIED, applied_row(applied, keys), applied.0);
+            tree.insert(APPLIED, applied_row(applied, keys, expiring), applied.0);
             Ok(())
         };
         catch_faults(write).map_err(|_| StoreError::Io)?;
-        (self.applied, self.keys) = (applied, keys);
+        (self.applied, self.keys, self.expiring) = (applied, keys, expiring);
         Ok(())
     }
 

@@ -17,6 +17,8 @@ use quorate_core::types::id::LogPosition;
 use quorate_core::types::row::{Row, RowRange, RowValue};
 use quorate_core::types::version::Content;
 
+use crate::expiring::ExpiringKeys;
+
 /// A longer value has its own read buffer and is stored without copying. A shorter one is copied out of the buffer that
 /// it shares with other requests.
 const COPY_BELOW: usize = 16 * 1024;
@@ -40,6 +42,7 @@ struct Rows {
     applied: LogPosition,
     /// The number of keys that have a value.
     keys: u64,
+    expiring: ExpiringKeys,
 }
 
 impl MemoryStore {
@@ -60,6 +63,10 @@ impl MemoryStore {
     /// The number of keys that have a value.
     pub fn keys(&self) -> u64 {
         self.rows.keys
+    }
+
+    pub(crate) fn expiring_keys(&self) -> ExpiringKeys {
+        self.rows.expiring
     }
 }
 
@@ -92,6 +99,7 @@ impl Tree for Rows {
 
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         for (row, value) in batch.rows {
+            self.expiring.update(&row, value.is_some(), || self.by_key.contains_key(&row));
             match value {
                 Some(value) => match self.by_key.get_mut(&row) {
                     Some(stored) => *stored = value,

@@ -116,6 +116,18 @@ pub(super) fn check_listeners(sections: &Sections, problems: &mut Vec<String>) {
     if !listen.grpc.is_empty() {
         addresses.push(("listen.grpc", &listen.grpc));
     }
+    if !listen.cluster_client.is_empty() {
+        addresses.push(("listen.cluster_client", &listen.cluster_client));
+        if sections.redis.announce == "standalone" {
+            problems.push(
+                "listen.cluster_client is set, but redis.announce = \"standalone\" hides the cluster from its clients; \
+                 remove one of the two"
+                    .to_owned(),
+            );
+        }
+    } else if listen.advertise_cluster_port != 0 {
+        problems.push("listen.advertise_cluster_port is set, but listen.cluster_client is missing".to_owned());
+    }
     for (at, (key, address)) in addresses.iter().enumerate() {
         let Some((host, port)) = split_address(address).filter(|(_, port)| *port != 0) else { continue };
         for (other_key, other) in &addresses[..at] {

@@ -89,10 +89,19 @@ fn inherited_sections(member: &Config, name: &str, host: &str) -> Sections {
     let [client, peer, admin] = PORTS.map(address);
     let Sections { listen, cluster, .. } = &member.sections;
     let grpc = if listen.grpc.is_empty() { String::new() } else { address(PORTS[2] + 1) };
+    let cluster_client = if listen.cluster_client.is_empty() { String::new() } else { address(PORTS[0] + 1) };
     let ClusterSection { partitions, rf, bootstrap, .. } = ClusterSection::default();
     Sections {
         node: NodeSection { id: name.to_owned(), data_dir: format!("{name}.data"), ..NodeSection::default() },
-        listen: ListenSection { client, peer, admin, grpc, tls: listen.tls.clone(), ..ListenSection::default() },
+        listen: ListenSection {
+            client,
+            cluster_client,
+            peer,
+            admin,
+            grpc,
+            tls: listen.tls.clone(),
+            ..ListenSection::default()
+        },
         cluster: ClusterSection { seeds: seeds.join(","), partitions, rf, bootstrap, ..cluster.clone() },
         record: Sections::default().record,
         ..member.sections.clone()

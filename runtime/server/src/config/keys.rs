@@ -134,6 +134,9 @@ sections! {
     listen: ListenSection holds tls: TlsSection {
         /// Address for client connections (Redis protocol).
         client: String = "127.0.0.1:6379".to_owned();
+        /// Address for Redis Cluster clients, announced by `CLUSTER SLOTS` in place of listen.client. Listings on it cover
+        /// only this node's slots. Empty disables it.
+        cluster_client: String = String::new();
         /// Address for connections from other members.
         peer: String = "127.0.0.1:7400".to_owned();
         /// HTTP address for health checks, metrics and cluster status.
@@ -147,6 +150,8 @@ sections! {
         advertise_client: String = String::new();
         /// Address at which tools reach such a node. Defaults to listen.admin, in the same way.
         advertise_admin: String = String::new();
+        /// Port at which clients reach listen.cluster_client, on the advertised client host. 0 means its own port.
+        advertise_cluster_port: u16 = 0;
     }
     /// `[tls]`: TLS on all ports.
     tls: TlsSection {
@@ -300,6 +305,10 @@ sections! {
         /// Whether `MULTI` may span several keys, or keys outside chain keyspaces. Its commands then run in order, but
         /// not atomically: other clients see intermediate states, and a failure can leave some of them unapplied.
         non_atomic_multi: bool = false;
+        /// `SLOWLOG` records the commands that take at least this long, including the wait for replicas.
+        slowlog_threshold: Span = Span::millis(100);
+        /// Number of commands that `SLOWLOG` keeps; 0 disables it; at most 10,000.
+        slowlog_length: usize = 128, 0..=10_000;
     }
     /// `[admin]`: the HTTP endpoint.
     admin: AdminSection {
@@ -366,7 +375,7 @@ pub(super) const RESERVED_KEYS: &[(&str, &str)] = &[
     ("admin.debug", "there are no debug endpoints"),
     ("metrics.", "metrics are always served on listen.admin"),
     ("log.target", "logs always go to standard error"),
-    ("log.slow_request", "slow requests are visible in the metrics"),
+    ("log.slow_request", "slow requests are visible in the metrics and in SLOWLOG"),
     ("log.redact_keys", "keys are never logged"),
     ("trace.", "trace export is not supported"),
     ("record.history", "record.node records all inputs of a node"),

@@ -48,10 +48,11 @@ pub(super) fn check(sections: &Sections, problems: &mut Vec<String>) -> Vec<Stri
         problems.push("cluster.peer_auth is \"require\", but cluster.secret_file is missing".to_owned());
     }
     let is_open = auth.password_file.is_empty() && auth.users_file.is_empty();
-    let addresses =
-        [("client", &listen.client), ("peer", &listen.peer), ("admin", &listen.admin), ("grpc", &listen.grpc)];
+    let addresses = [("client", &listen.client), ("peer", &listen.peer), ("admin", &listen.admin)];
+    let optional = [("grpc", &listen.grpc), ("cluster_client", &listen.cluster_client)];
     let mut warnings = Vec::new();
-    for (port, address) in addresses.into_iter().filter(|(port, address)| *port != "grpc" || !address.is_empty()) {
+    for (port, address) in addresses.into_iter().chain(optional.into_iter().filter(|(_, address)| !address.is_empty()))
+    {
         let setting = format!("listen.{port} is {address:?}");
         let Some((host, _)) = split_address(address) else {
             problems.push(format!("{setting}; expected host:port, such as 127.0.0.1:6379"));
@@ -59,14 +60,14 @@ pub(super) fn check(sections: &Sections, problems: &mut Vec<String>) -> Vec<Stri
         };
         match port {
             _ if is_loopback(&host) => {}
-            "client" | "grpc" if is_open => problems.push(format!(
+            "client" | "cluster_client" | "grpc" if is_open => problems.push(format!(
                 "{setting} without a password, so other machines could read and write all data; set \
                  auth.password_file or auth.users_file, or listen on 127.0.0.1"
             )),
             // Released configurations must keep starting, so only this port can insist on an explicit choice.
             "grpc" if mode == TlsMode::Off && tls.mode != "off" => problems
                 .push(format!("{setting} without TLS; configure [tls], or set tls.mode = \"off\" to allow plaintext")),
-            "client" if mode == TlsMode::Off && tls.mode != "off" => warnings.push(format!(
+            "client" | "cluster_client" if mode == TlsMode::Off && tls.mode != "off" => warnings.push(format!(
                 "{setting} without TLS, so passwords and data cross the network unencrypted; configure [tls]"
             )),
             "peer"

@@ -1,7 +1,6 @@
 //! Accepts client connections, from TCP and from other threads of this process, and spawns one task for each.
 
 use std::future::poll_fn;
-use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use tokio::task::spawn_local;
 
 use super::Host;
 use crate::descriptors::Budget;
-use crate::resp::{Protocol, Writer};
+use crate::resp::{Arrival, Protocol, Writer};
 use crate::security::{Remote, TlsMode};
 use crate::service::{ClientSlot, Service, ServiceError, handoff};
 use crate::stream::Stream;
@@ -34,10 +33,24 @@ const LINGER_IDLE_AT_SHUTDOWN: Duration = Duration::from_millis(100);
 
 /// Accepts TCP clients forever, up to the host's connection limit.
 pub async fn accept_clients(host: Rc<Host>, listener: TcpListener) {
+    accept_tcp(host, listener, false).await;
+}
+
+/// Like [`accept_clients`], for clients that send their listings to every master.
+pub(crate) async fn accept_cluster_clients(host: Rc<Host>, listener: TcpListener) {
+    accept_tcp(host, listener, true).await;
+}
+
+async fn accept_tcp(host: Rc<Host>, listener: TcpListener, is_on_cluster_listener: bool) {
     loop {
         match listener.accept().await {
             Ok((socket, address)) => match host.service.admit() {
-                Ok(slot) => drop(spawn_local(accept(Rc::clone(&host), socket, address, slot))),
+                Ok(slot) => {
+                    // This fails only if the client has already disconnected.
+                    let local = socket.local_addr().map(|local| local.to_string()).unwrap_or_default();
+                    let arrival = Arrival { peer: address.to_string(), local, is_on_cluster_listener };
+                    spawn_local(accept(Rc::clone(&host), socket, arrival, slot));
+                }
                 Err(_) if host.service.slots.is_draining() => {}
                 Err(error) => {
                     spawn_local(refuse_over_limit(Rc::clone(&host), socket, error));
@@ -59,9 +72,9 @@ pub async fn accept_internal(host: Rc<Host>, mut sockets: UnboundedReceiver<Unix
         if handoff::answer(&socket, &host.service) {
             continue;
         }
-        let (host, source) = (Rc::clone(&host), source.to_owned());
+        let (host, arrival) = (Rc::clone(&host), Arrival { peer: source.to_owned(), ..Arrival::default() });
         match (Stream::in_process(socket), host.service.admit()) {
-            (Ok(stream), Ok(slot)) => drop(spawn_local(serve(host, stream, Remote::default(), source, slot))),
+            (Ok(stream), Ok(slot)) => drop(spawn_local(serve(host, stream, Remote::default(), arrival, slot))),
             (Ok(stream), Err(error)) => drop(spawn_local(async move { refuse(&host, stream, &error).await })),
             (Err(error), _) => {
                 warn!(ev = "client.accept", "cannot accept an internal connection for {source}: {error}")
@@ -70,7 +83,7 @@ pub async fn accept_internal(host: Rc<Host>, mut sockets: UnboundedReceiver<Unix
     }
 }
 
-async fn accept(host: Rc<Host>, socket: TcpStream, address: SocketAddr, slot: ClientSlot) {
+async fn accept(host: Rc<Host>, socket: TcpStream, arrival: Arrival, slot: ClientSlot) {
     let Service { security, slots, .. } = &*host.service;
     let accepted = tokio::select! {
         biased;
@@ -80,15 +93,15 @@ async fn accept(host: Rc<Host>, socket: TcpStream, address: SocketAddr, slot: Cl
     let Some((socket, remote)) = accepted else { return };
     let stream = Stream::from_socket(socket);
     let Err(reason) = security.check(&remote, Port::Client) else {
-        return serve(host, stream, remote, address.to_string(), slot).await;
+        return serve(host, stream, remote, arrival, slot).await;
     };
     security.report_refusal(Port::Client, remote.ip(), &reason);
     drop((slot, remote));
     refuse(&host, stream, &ServiceError::refused_connection(&reason)).await;
 }
 
-async fn serve(host: Rc<Host>, stream: Stream, remote: Remote, address: String, slot: ClientSlot) {
-    let id = host.add_client(stream, remote, address);
+async fn serve(host: Rc<Host>, stream: Stream, remote: Remote, arrival: Arrival, slot: ClientSlot) {
+    let id = host.add_client(stream, remote, arrival);
     poll_fn(|cx| host.poll_client(id, cx)).await;
     drop(slot);
     if let Some(stream) = host.remove_client(id) {

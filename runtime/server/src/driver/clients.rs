@@ -22,7 +22,7 @@ use quorate_core::types::time::{Instant, Now};
 use slab::Slab;
 
 use super::callers::ConnectionId;
-use crate::resp::{Close, Endpoint, ListingResult, Session, SessionCall, SessionLimits};
+use crate::resp::{Arrival, Close, Endpoint, ListingResult, Session, SessionCall, SessionLimits, SharedState};
 use crate::security::{Remote, Security};
 use crate::stream::Stream;
 
@@ -33,6 +33,7 @@ const IO_SLICES_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) struct Clients {
     endpoint: Rc<Endpoint>,
+    pub(super) shared: Rc<SharedState>,
     security: Arc<Security>,
     table: Slab<Client>,
     /// Makes connection ids unique although table slots are reused.
@@ -61,7 +62,15 @@ struct Client {
 
 impl Clients {
     pub(super) fn new(endpoint: Rc<Endpoint>, security: Arc<Security>) -> Self {
-        Self { endpoint, security, table: Slab::new(), generation: 0, dirty: Vec::new(), is_draining: false }
+        Self {
+            endpoint,
+            shared: Rc::default(),
+            security,
+            table: Slab::new(),
+            generation: 0,
+            dirty: Vec::new(),
+            is_draining: false,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -99,15 +108,15 @@ impl Clients {
     }
 
     /// Registers a new connection.
-    pub(super) fn add(&mut self, stream: Stream, remote: Remote, peer: String, now: Now) -> ConnectionId {
+    pub(super) fn add(&mut self, stream: Stream, remote: Remote, arrival: Arrival, now: Now) -> ConnectionId {
         self.generation += 1;
         let slot = self.table.vacant_entry();
         let id = ConnectionId::new(self.generation, slot.key());
         let session = Session::with_security(
-            Rc::clone(&self.endpoint),
+            (Rc::clone(&self.endpoint), Rc::clone(&self.shared)),
             (Arc::clone(&self.security), remote),
             id.number(),
-            peer,
+            arrival,
             now,
         );
         slot.insert(Client {
@@ -148,9 +157,16 @@ impl Clients {
     }
 
     /// Passes the result of a key listing to its session.
-    pub(super) fn complete_listing(&mut self, id: ConnectionId, sequence: u64, listed: Result<ListingResult, String>) {
+    pub(super) fn complete_listing(
+        &mut self,
+        now: Now,
+        id: ConnectionId,
+        sequence: u64,
+        listed: Result<ListingResult, String>,
+    ) {
         let Some(slot) = self.slot(id) else { return };
         self.table[slot].session.finish_listing(sequence, listed);
+        self.table[slot].session.record_finished(now);
         self.mark_dirty(slot);
     }
 
@@ -173,6 +189,13 @@ impl Clients {
 
     /// Writes the pending output, with one vectored write for each writable socket.
     pub(super) fn write(&mut self) {
+        if self.shared.registry.take_new_kills() {
+            for (_, client) in &mut self.table {
+                if client.session.close_if_killed() {
+                    client.wake();
+                }
+            }
+        }
         for slot in std::mem::take(&mut self.dirty) {
             let Some(client) = self.table.get_mut(slot) else { continue };
             client.is_dirty = false;
@@ -196,6 +219,7 @@ impl Clients {
 
     /// Checks the timeouts of every connection.
     pub(super) fn on_tick(&mut self, now: Instant) {
+        self.shared.stats.on_tick(now);
         for (slot, client) in &mut self.table {
             client.session.on_tick(now);
             // A session that is closed for its certificate says why.

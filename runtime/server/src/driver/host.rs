@@ -37,7 +37,7 @@ use super::{Driver, LoopProgress, NodeFigures, OwnAddress};
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerHost, Peers};
 use crate::recorder::Recorder;
-use crate::resp::{Endpoint, SessionCall, SessionLimits};
+use crate::resp::{Arrival, Endpoint, SessionCall, SessionLimits};
 use crate::security::{Remote, Security};
 use crate::service::Service;
 use crate::stream::Stream;
@@ -129,6 +129,7 @@ impl Host {
             driver.cluster.set_state(state.clone());
         }
         driver.publish_versions();
+        driver.clients.shared.update_facts(|facts| facts.is_durable = matches!(driver.engine, Engine::Disk(_)));
         Rc::new(Self { driver: RefCell::new(driver), wakeup, service, lingering: Cell::new(0) })
     }
 
@@ -166,6 +167,23 @@ impl Host {
     /// Sets the maximum number of concurrent clients. Existing connections stay open.
     pub fn set_clients_max(&self, clients_max: usize) {
         self.service.slots.set_max(clients_max);
+        self.driver.borrow().clients.shared.update_facts(|facts| facts.clients_max = Some(clients_max));
+    }
+
+    /// Sets the limit that clients are told about. The node enforces its own configuration.
+    pub(crate) fn set_value_bytes_max(&self, bytes_max: usize) {
+        self.driver.borrow().clients.shared.update_facts(|facts| facts.value_bytes_max = bytes_max);
+    }
+
+    pub(crate) fn configure_slowlog(&self, threshold: Duration, entries_max: usize) {
+        self.driver.borrow().clients.shared.slowlog.configure(threshold, entries_max);
+    }
+
+    /// Announces the port of this node's listener for cluster clients. Must be called before the first handshake.
+    pub(crate) fn set_cluster_port(&self, port: Option<u16>) {
+        let driver = &mut *self.driver.borrow_mut();
+        driver.peers.set_cluster_port(port);
+        driver.cluster.set_cluster_port(driver.peers.me(), port);
     }
 
     /// Delay after which a member that lost its disk is readmitted automatically. Zero disables this.
@@ -262,10 +280,10 @@ impl Host {
         Arc::clone(&self.service)
     }
 
-    pub(super) fn add_client(&self, stream: Stream, remote: Remote, peer: String) -> ConnectionId {
+    pub(super) fn add_client(&self, stream: Stream, remote: Remote, arrival: Arrival) -> ConnectionId {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
-        driver.clients.add(stream, remote, peer, driver.now)
+        driver.clients.add(stream, remote, arrival, driver.now)
     }
 
     pub(super) fn poll_client(&self, id: ConnectionId, cx: &mut Context<'_>) -> Poll<()> {
@@ -343,6 +361,7 @@ impl PeerHost for Host {
         driver.begin_iteration(&self.wakeup);
         driver.cluster.set_peers(driver.peers.link_stats());
         driver.cluster.set_supported_version(peer, driver.peers.supported_version_of(peer));
+        driver.cluster.set_cluster_port(peer, driver.peers.cluster_port_of(peer));
         driver.feed(Input::PeerBack { peer });
     }
 

@@ -9,6 +9,7 @@ use quorate_core::types::version::Hlc;
 
 use super::Driver;
 use crate::observe::health::{MemberHealth, ReplicationStatus};
+use crate::observe::process::ProcessUsage;
 use crate::peer::{PeerCounters, PeerState, SILENT_AFTER};
 use crate::view::NodeStats;
 
@@ -89,6 +90,10 @@ impl Driver {
     pub(super) fn run_housekeeping(&mut self) {
         self.next_housekeeping = self.now.monotonic + INTERVAL;
         self.clients.on_tick(self.now.monotonic);
+        self.clients.shared.update_facts(|facts| {
+            facts.process = ProcessUsage::read().or(facts.process);
+            facts.expiring_keys = self.engine.expiring_keys();
+        });
         self.retry_upgrade();
         self.publish_own_address();
         self.watch_peers();

@@ -39,6 +39,7 @@ mod traffic;
 mod turn;
 mod upgrade;
 
+pub(crate) use accept::accept_cluster_clients;
 pub use accept::{accept_clients, accept_internal};
 pub use host::Host;
 pub(crate) use own_address::OwnAddress;

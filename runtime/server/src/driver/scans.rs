@@ -1,17 +1,15 @@
-//! Paged storage scans behind `SCAN` (the keys stored on this node) and `Q.MISSED` (the replicas that missed a write of
-//! a key).
+//! Paged storage scans behind `SCAN LOCAL` (the keys stored on this node) and `Q.MISSED` (the replicas that missed a
+//! write of a key).
 //!
-//! Partitions are read one after another, as they are on disk, by the shared reader thread. A cursor encodes a
-//! partition and a bookmark. This module maps the bookmark to the key after which the next reply continues, until newer
-//! bookmarks evict it. A client that returns with an evicted bookmark restarts the partition. A key may therefore be
-//! returned twice, but a key that existed throughout the scan is never omitted.
+//! Partitions are read one after another, as they are on disk, by the shared reader thread. [`Bookmarks`] describes the
+//! cursor.
 //!
 //! A replica that is not in sync fails the request. One that is in sync may still lack the latest writes. A chain
 //! replica reads its log for a moment after a restart, and the request waits for that.
 //!
 //! State: the requests in progress and the most recent bookmarks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
@@ -23,7 +21,7 @@ use quorate_core::{IdentityStatus, hint_target};
 
 use super::Driver;
 use super::callers::CallOrigin;
-use crate::resp::{ListingResult, ScanRequest, matches};
+use crate::resp::{Bookmarks, ListingResult, Position, ScanRequest, matches, require_serving};
 
 /// Bytes of rows per storage read.
 const PAGE_BYTES: u32 = 256 << 10;
@@ -31,7 +29,6 @@ const PAGE_BYTES: u32 = 256 << 10;
 const REPLY_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of partitions that one request scans.
 const PARTITIONS_MAX: u32 = 256;
-const BOOKMARKS_MAX: usize = 1_024;
 /// How long a request waits for chain replicas to open before it fails.
 const OPENING_WAIT: Duration = Duration::from_secs(2);
 
@@ -42,8 +39,7 @@ pub(super) struct Listings {
     /// The requests that wait for a chain replica to open.
     waiting: Vec<Listing>,
     searches: BTreeMap<u64, HintSearch>,
-    bookmarks: VecDeque<(u32, Bytes)>,
-    last_bookmark: u32,
+    bookmarks: Bookmarks,
 }
 
 /// A `SCAN` request in progress.
@@ -83,9 +79,7 @@ pub(super) enum ScanProgress {
 
 impl Listings {
     pub(super) fn begin(&mut self, call: CallId, wanted: ScanRequest) -> Listing {
-        let (partition_index, bookmark) = ((wanted.cursor >> 32) as u32, wanted.cursor as u32);
-        let after = self.bookmarks.iter().find(|(known, _)| *known == bookmark).map(|(_, key)| key.clone());
-        let partition_index = partition_index.saturating_sub(1);
+        let Position { partition_index, after } = self.bookmarks.position(wanted.cursor);
         Listing {
             call,
             wanted,
@@ -170,14 +164,7 @@ impl Listings {
     /// Builds the reply: the keys found so far and the cursor from which to continue.
     fn build_reply(&mut self, listing: Listing) -> (CallId, ListingResult) {
         let Listing { call, partition_index, after, keys, .. } = listing;
-        let mut bookmark = 0;
-        if let Some(key) = after {
-            self.last_bookmark = self.last_bookmark.checked_add(1).unwrap_or(1);
-            bookmark = self.last_bookmark;
-            self.bookmarks.push_front((bookmark, key));
-            self.bookmarks.truncate(BOOKMARKS_MAX);
-        }
-        (call, ListingResult::Keys { cursor: (u64::from(partition_index) + 1) << 32 | u64::from(bookmark), keys })
+        (call, ListingResult::Keys { cursor: self.bookmarks.save(&Position { partition_index, after }), keys })
     }
 }
 
@@ -198,7 +185,10 @@ impl Driver {
     pub(super) fn continue_listing(&mut self, mut listing: Listing) {
         let me = self.peers.me();
         let Some(cluster) = self.node.cluster().filter(|_| self.node.standing() == IdentityStatus::Member) else {
-            return self.refuse_listing(listing.call, "this node is not serving");
+            return match require_serving(&self.cluster) {
+                Err(error) => self.complete_listing(listing.call, Err(error)),
+                Ok(()) => self.refuse_listing(listing.call, "this node is not serving"),
+            };
         };
         let is_reachable = |replica: &NodeId| *replica == me || self.cluster.is_reachable(*replica);
         let next = cluster.all_partitions().enumerate().skip(listing.partition_index as usize).find(
@@ -246,7 +236,7 @@ impl Driver {
 
     fn complete_listing(&mut self, call: CallId, listed: Result<ListingResult, String>) {
         match CallOrigin::from_call_id(call) {
-            CallOrigin::Resp(id) => self.clients.complete_listing(id, call.sequence, listed),
+            CallOrigin::Resp(id) => self.clients.complete_listing(self.now, id, call.sequence, listed),
             CallOrigin::Service => unreachable!("only RESP sessions request listings"),
         }
     }

@@ -114,8 +114,8 @@ impl Driver {
 
     /// Delivers storage completions and follow-up calls until no new ones are produced.
     fn drain_queues(&mut self) {
-        if !self.completions.is_empty() {
-            self.cluster.set_keys(self.engine.keys());
+        if !self.completions.is_empty() || !self.immediate_completions.is_empty() {
+            self.publish_key_counts();
         }
         loop {
             for (token, outcome) in std::mem::take(&mut self.completions) {
@@ -133,6 +133,11 @@ impl Driver {
                 return;
             }
         }
+    }
+
+    fn publish_key_counts(&self) {
+        self.cluster.set_keys(self.engine.keys());
+        self.clients.shared.update_facts(|facts| facts.expiring_keys = self.engine.expiring_keys());
     }
 
     pub(super) fn submit_call(&mut self, call: CallId, request: CallRequest) {

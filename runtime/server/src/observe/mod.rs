@@ -6,3 +6,4 @@ pub mod health;
 pub mod load;
 pub mod log_tail;
 pub mod metrics;
+pub(crate) mod process;

@@ -1,4 +1,4 @@
-//! The versions and the changed address that a node announces in its hello.
+//! The versions, the changed address and the port for cluster clients that a node announces in its hello.
 
 use quorate_core::cluster::ClusterVersion;
 
@@ -10,13 +10,23 @@ pub(super) struct Announcement {
     pub(super) disk_version: ClusterVersion,
     /// Its peer address, if it has ever changed an address.
     pub(super) moved_to: Option<String>,
+    /// The port of its listener for cluster clients, if it has one.
+    pub(super) cluster_port: Option<u16>,
 }
 
 impl Announcement {
     /// The meaning of a hello that announces nothing.
-    pub(super) const ABSENT: Self =
-        Self { supported_version: ClusterVersion::INITIAL, disk_version: ClusterVersion::INITIAL, moved_to: None };
+    pub(super) const ABSENT: Self = Self {
+        supported_version: ClusterVersion::INITIAL,
+        disk_version: ClusterVersion::INITIAL,
+        moved_to: None,
+        cluster_port: None,
+    };
     /// The announcement of this release on an empty data directory.
-    pub(super) const EMPTY_NODE: Self =
-        Self { supported_version: ClusterVersion::LATEST, disk_version: ClusterVersion::INITIAL, moved_to: None };
+    pub(super) const EMPTY_NODE: Self = Self {
+        supported_version: ClusterVersion::LATEST,
+        disk_version: ClusterVersion::INITIAL,
+        moved_to: None,
+        cluster_port: None,
+    };
 }

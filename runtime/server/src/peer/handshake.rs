@@ -54,6 +54,8 @@ struct Offer {
     disk_version: u32,
     #[prost(string, optional, tag = "7")]
     moved_to: Option<String>,
+    #[prost(uint32, optional, tag = "8")]
+    cluster_port: Option<u32>,
 }
 
 /// A message after the hellos. On the wire, it follows its length as two little-endian bytes.
@@ -135,6 +137,7 @@ impl Greeting {
             supported_version: version(offer.supported_version),
             disk_version: version(offer.disk_version),
             moved_to: offer.moved_to.clone(),
+            cluster_port: offer.cluster_port.and_then(|port| port.try_into().ok()),
         })
     }
 }
@@ -187,6 +190,7 @@ impl Handshake {
             supported_version: self.announcement.supported_version.0,
             disk_version: self.announcement.disk_version.0,
             moved_to: self.announcement.moved_to.clone(),
+            cluster_port: self.announcement.cluster_port.map(u32::from),
         };
         self.sent_hello = hello.encode_with_extension(names, offer.encode_to_vec());
         self.write(&self.sent_hello).await

@@ -70,6 +70,8 @@ pub struct Peers {
     is_leaving: bool,
     versions: versions::Versions,
     relocation: relocation::Relocation,
+    /// The port of this node's listener for cluster clients.
+    cluster_port: Option<u16>,
     outbox_bytes_max: usize,
     links: BTreeMap<NodeId, Link>,
     /// Peers with newly queued output.
@@ -137,6 +139,16 @@ struct Connection {
 }
 
 impl Peers {
+    /// Announces the port for cluster clients in all later hellos.
+    pub(crate) fn set_cluster_port(&mut self, port: Option<u16>) {
+        self.cluster_port = port;
+    }
+
+    /// Returns the port for cluster clients that a connected peer has announced.
+    pub(crate) fn cluster_port_of(&self, peer: NodeId) -> Option<u16> {
+        self.credentials(peer)?.announcement.cluster_port
+    }
+
     /// Creates an empty set of links. Each link will queue at most `outbox_bytes_max` bytes.
     pub fn new(me: NodeId, bootstrap: BootstrapConfig, outbox_bytes_max: usize) -> Self {
         Self {
@@ -149,6 +161,7 @@ impl Peers {
             is_leaving: false,
             versions: versions::Versions::default(),
             relocation: relocation::Relocation::default(),
+            cluster_port: None,
             outbox_bytes_max,
             links: BTreeMap::new(),
             dirty: Vec::new(),

@@ -55,7 +55,7 @@ use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
 use crate::config::{EngineSettings, Settings};
 use crate::descriptors::{self, Budget};
-use crate::driver::{Host, accept_clients};
+use crate::driver::{Host, accept_clients, accept_cluster_clients};
 use crate::grpc::GrpcServer;
 use crate::observe::metrics::Metrics;
 use crate::peer::{PeerHost, Peers, call, listen};
@@ -269,6 +269,7 @@ async fn serve_local<T>(
     let (peer_listener, peer) = bind("peers", &listen.peer).await?;
     let grpc = if listen.grpc.is_empty() { None } else { Some(bind("gRPC clients", &listen.grpc).await?) };
     let (grpc_listener, grpc_address) = grpc.unzip();
+    let (cluster_listener, cluster_port) = bind_for_cluster_clients(&settings).await?.unzip();
     spawn_local(Arc::clone(&security).watch_files());
     let awaits_proofs = peer_auth::restore(&settings, &security);
     let wakeup = Arc::new(Notify::new());
@@ -292,6 +293,7 @@ async fn serve_local<T>(
     let timeouts = &settings.sections.timeouts;
     let cluster = Rc::new(Cluster::new(settings.view(), metrics));
     let host = create_host(&settings, (node, engine, was_member), &cluster, wakeup, &security);
+    host.set_cluster_port(cluster_port);
     let keyspaces = cluster.view().keyspaces();
     let peer_task = spawn_local(run_peer_connections(
         Rc::clone(&host),
@@ -311,6 +313,7 @@ async fn serve_local<T>(
         .transpose()
         .map_err(|source| ServeError::System { what: "cannot start the gRPC thread", source })?;
     let accept_task = spawn_local(accept_clients(Rc::clone(&host), client_listener));
+    let cluster_task = cluster_listener.map(|listener| spawn_local(accept_cluster_clients(Rc::clone(&host), listener)));
     started(
         &Serving { client, peer, took: started_at.elapsed(), replayed, keyspaces, host: Rc::clone(&host) },
         grpc_address,
@@ -324,7 +327,7 @@ async fn serve_local<T>(
         () = cluster.until_rejoin_requested() => quarantine::request(settings.data_dir()).map(|()| Stopped::ToRejoin)?,
         () = join::until_id_is_taken(&settings, &security, &cluster) => Stopped::ToRejoin,
     };
-    accept_task.abort();
+    cluster_task.iter().chain([&accept_task]).for_each(JoinHandle::abort);
     drain(&host, &mut driver_task, timeouts.drain.to_std()).await?;
     peer_task.abort();
     driver_task.abort();
@@ -364,6 +367,8 @@ fn create_host(
         host.set_own_address(address_record::update(settings, was_member));
     }
     limit_clients(&host, settings.sections.limits.max_clients);
+    host.set_value_bytes_max(settings.node.value_bytes_max);
+    host.configure_slowlog(settings.sections.redis.slowlog_threshold.0, settings.sections.redis.slowlog_length);
     host.set_replace_after(settings.sections.cluster.replace_after.0);
     host
 }
@@ -460,6 +465,17 @@ async fn bind(what: &'static str, address: &str) -> Result<(TcpListener, SocketA
     let bound = TcpListener::bind(address).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
     let (local, listener) = bound.map_err(|source| ServeError::Bind { what, address: address.to_owned(), source })?;
     Ok((listener, local))
+}
+
+/// Returns the listener for cluster clients and the port to announce, if one is configured.
+async fn bind_for_cluster_clients(settings: &Settings) -> Result<Option<(TcpListener, u16)>, ServeError> {
+    let listen = &settings.sections.listen;
+    if listen.cluster_client.is_empty() {
+        return Ok(None);
+    }
+    let (listener, address) = bind("cluster clients", &listen.cluster_client).await?;
+    let advertised = listen.advertise_cluster_port;
+    Ok(Some((listener, if advertised == 0 { address.port() } else { advertised })))
 }
 
 /// Limits the clients to `wanted`, or to the file descriptors that are left for them.

@@ -1,6 +1,6 @@
 //! Configuration reload: applies changes to `[log]`, `[tls]`, most of `[limits]`, `timeouts.idle_client`,
-//! `auth.users_file` and `cluster.peer_auth` to a running node. Any other change is logged and takes effect at the next
-//! restart.
+//! `redis.slowlog_*`, `auth.users_file` and `cluster.peer_auth` to a running node. Any other change is logged and takes
+//! effect at the next restart.
 
 use quorate_console::{info, warn};
 
@@ -13,7 +13,7 @@ use crate::security::Security;
 /// need a restart. `host` is `None` while the node is still starting.
 pub(super) fn apply(running: &mut Settings, new: Settings, host: Option<&Host>, security: &Security) {
     let before = running.sections.clone();
-    let Sections { log, limits, listen, auth, cluster, timeouts, .. } = new.sections.clone();
+    let Sections { log, limits, listen, auth, cluster, timeouts, redis, .. } = new.sections.clone();
     if let Some(host) = host {
         limit_clients(host, limits.max_clients);
         host.set_limits(new.session, limits.waiting.bytes(), limits.peer_buffer.bytes());
@@ -22,6 +22,9 @@ pub(super) fn apply(running: &mut Settings, new: Settings, host: Option<&Host>, 
         (applied.max_batch, applied.client_buffers) = (limits.max_batch, limits.client_buffers);
         (applied.waiting, applied.peer_buffer) = (limits.waiting, limits.peer_buffer);
         running.sections.timeouts.idle_client = timeouts.idle_client;
+        host.configure_slowlog(redis.slowlog_threshold.0, redis.slowlog_length);
+        let applied = &mut running.sections.redis;
+        (applied.slowlog_threshold, applied.slowlog_length) = (redis.slowlog_threshold, redis.slowlog_length);
     }
     logging::reconfigure(&log);
     (running.sections.log, running.sections.listen.tls) = (log, listen.tls);

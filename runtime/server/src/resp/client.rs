@@ -3,7 +3,6 @@
 use super::reply::Protocol;
 use super::transaction::TransactionState;
 use quorate_core::types::keyspace::Consistency;
-use quorate_core::types::time::{Instant, Now};
 
 /// A connection's default consistency levels, for requests that specify none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,13 +25,13 @@ pub(super) struct Client {
     /// Whether to suppress the reply to the next request.
     pub(super) skips_next: bool,
     pub(super) transaction: TransactionState,
-    peer: String,
-    connected_at: Instant,
+    /// Whether the client has asked for the slot map, and so is taken to send its listings to every master.
+    pub(super) has_slot_map: bool,
     skips_this: bool,
 }
 
 impl Client {
-    pub(super) fn new(id: u64, peer: String, connected_at: Instant) -> Self {
+    pub(super) fn new(id: u64) -> Self {
         Self {
             protocol: Protocol::Resp2,
             id,
@@ -43,8 +42,7 @@ impl Client {
             levels: ConnectionLevels::default(),
             skips_next: false,
             transaction: TransactionState::default(),
-            peer,
-            connected_at,
+            has_slot_map: false,
             skips_this: false,
         }
     }
@@ -66,18 +64,6 @@ impl Client {
 
     /// Resets the connection to its initial state.
     pub(super) fn reset(&mut self) {
-        let peer = std::mem::take(&mut self.peer);
-        *self = Self::new(self.id, peer, self.connected_at);
-    }
-
-    /// Returns the `CLIENT INFO` line.
-    pub(super) fn info_line(&self, now: Now, user: &str) -> String {
-        let Self { id, peer, name, lib_name, lib_version, .. } = self;
-        let age = now.monotonic.since(self.connected_at).as_micros() / 1_000_000;
-        let resp = self.protocol.number();
-        format!(
-            "id={id} addr={peer} name={name} age={age} idle=0 flags=N db=0 user={user} \
-             lib-name={lib_name} lib-ver={lib_version} resp={resp}\n"
-        )
+        *self = Self::new(self.id);
     }
 }

@@ -21,7 +21,7 @@ pub struct Bounds {
     /// Maximum number of arguments, including the command name.
     pub args_max: usize,
     /// A request that declares more than `frame_bytes_max` but at most this size is skipped without buffering and
-    /// rejected. The connection stays open.
+    /// rejected. The connection stays open. So is one with more than `args_max` arguments, if they can fit in this size.
     pub skip_bytes_max: usize,
 }
 
@@ -112,6 +112,8 @@ impl std::error::Error for Malformed {}
 
 /// Maximum size of a length line, including CR LF. A sign and 19 digits would fit in 24 bytes.
 const LENGTH_LINE_BYTES_MAX: usize = 32;
+/// Size of an empty argument, with its length line.
+const ARG_BYTES_MIN: usize = 6;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
@@ -143,6 +145,7 @@ pub struct Decoder {
     at: usize,
     /// Bytes of this request that were skipped.
     skipped: usize,
+    has_too_many_args: bool,
     /// The range of each argument, within the request's bytes or within `inline`.
     args: Vec<Range<u32>>,
     is_inline: bool,
@@ -167,7 +170,8 @@ impl Decoder {
                         };
                         // Redis treats an empty or null array as no request.
                         let count = usize::try_from(count).unwrap_or(0);
-                        if count > bounds.args_max {
+                        self.has_too_many_args = count > bounds.args_max;
+                        if self.has_too_many_args && count > bounds.skip_bytes_max / ARG_BYTES_MIN {
                             return Err(Malformed::TooManyArgs { args_max: bounds.args_max });
                         }
                         self.at = next;
@@ -194,7 +198,7 @@ impl Decoder {
                     if total_bytes > bounds.frame_bytes_max.max(bounds.skip_bytes_max) {
                         return Err(Malformed::FrameTooLong { bytes_max: bounds.frame_bytes_max });
                     }
-                    if self.skipped > 0 || total_bytes > bounds.frame_bytes_max {
+                    if self.skipped > 0 || self.has_too_many_args || total_bytes > bounds.frame_bytes_max {
                         self.args.clear();
                         self.stage = Stage::Skip { bytes_left: end - 2, args_left };
                     } else {
@@ -255,6 +259,11 @@ impl Decoder {
     /// Returns how many bytes of the current request were skipped.
     pub fn skipped(&self) -> usize {
         self.skipped
+    }
+
+    /// Returns whether the current request is skipped for its number of arguments.
+    pub(super) fn has_too_many_args(&self) -> bool {
+        self.has_too_many_args
     }
 
     /// Returns the complete request. `frame` is its bytes, still in the read buffer.

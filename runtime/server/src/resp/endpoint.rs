@@ -46,7 +46,8 @@ impl Default for SessionLimits {
     fn default() -> Self {
         Self {
             frame_bytes_max: (1 << 20) + (64 << 10),
-            args_max: 2_048,
+            // Enough for an `MSET` at the highest `limits.max_batch`.
+            args_max: 4_096,
             batch_max: 1_000,
             in_flight_max: 1_024,
             in_flight_bytes_max: 8 << 20,

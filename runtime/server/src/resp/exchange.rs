@@ -11,13 +11,15 @@ use super::client::{Client, ConnectionLevels};
 use super::contexts::ContextCache;
 use super::decode::Request;
 use super::endpoint::{Endpoint, SessionLimits};
+use super::listing_command::ListingCommand;
 use super::login::Authentication;
 use super::output::Output;
 use super::pipeline::{self, Join, JoinKind, KeyMarks, Part, ReplyShape, Slot, State};
+use super::registry::Connection;
 use super::render;
 use super::reply::Writer;
+use super::shared::SharedState;
 use crate::observe::metrics::Op;
-use crate::security::Right;
 use crate::service::outcome::{self, RequestContext};
 use bytes::Bytes;
 use bytes::BytesMut;
@@ -34,6 +36,10 @@ use std::rc::Rc;
 
 /// Allowance for the header and line endings of a reply, in addition to its value.
 const REPLY_OVERHEAD: usize = 64;
+
+/// The error for [`ListingResult::Unreadable`].
+pub(super) const UNREADABLE: &str =
+    "ERR some keys on this node cannot be read; use another node, and see quorate cluster status";
 
 /// One call from a session to the node or the host.
 #[derive(Debug, PartialEq, Eq)]
@@ -141,6 +147,10 @@ pub(super) struct PendingReply {
 #[derive(Debug)]
 pub(super) struct Exchange {
     pub(super) endpoint: Rc<Endpoint>,
+    pub(super) shared: Rc<SharedState>,
+    pub(super) connection: Rc<Connection>,
+    /// Set by a handler, and taken by the session at once.
+    pub(super) requested_listing: Option<ListingCommand>,
     pub(super) client: Client,
     pub(super) auth: Authentication,
     pub(super) output: Output,
@@ -148,7 +158,7 @@ pub(super) struct Exchange {
     pub(super) contexts: ContextCache,
     slots: VecDeque<Slot>,
     /// Sequence number of the first slot.
-    first_slot: u64,
+    pub(super) first_slot: u64,
     pub(super) marks: KeyMarks,
     /// The key marks of the request being accepted.
     new_marks: Vec<u32>,
@@ -175,10 +185,18 @@ impl Drop for Exchange {
 }
 
 impl Exchange {
-    pub(super) fn new(endpoint: Rc<Endpoint>, auth: Authentication, client: Client) -> Self {
+    pub(super) fn new(
+        endpoint: Rc<Endpoint>,
+        shared: Rc<SharedState>,
+        connection: Rc<Connection>,
+        auth: Authentication,
+    ) -> Self {
         Self {
             endpoint,
-            client,
+            shared,
+            client: Client::new(connection.id),
+            connection,
+            requested_listing: None,
             auth,
             output: Output::default(),
             close: Close::No,
@@ -199,6 +217,24 @@ impl Exchange {
     /// Returns whether every accepted request has been answered.
     pub(super) fn is_idle(&self) -> bool {
         self.slots.is_empty() && !self.auth.is_pending()
+    }
+
+    /// Returns whether listings cover only the slots of which this node is master.
+    pub(super) fn is_cluster_client(&self) -> bool {
+        self.client.has_slot_map || self.connection.arrival.is_on_cluster_listener
+    }
+
+    /// Returns the number that the next slot will get.
+    pub(super) fn next_slot(&self) -> u64 {
+        self.first_slot + self.slots.len() as u64
+    }
+
+    /// Returns the sequence number for a call of a listing, which runs while no slot is open.
+    pub(super) fn call_without_slot(&mut self) -> u64 {
+        assert!(self.slots.is_empty(), "open slots have consecutive numbers");
+        self.endpoint.room.set(self.endpoint.room.get().saturating_sub(1));
+        self.first_slot += 1;
+        pipeline::sequence(self.first_slot - 1, 0)
     }
 
     /// Returns the sequence numbers of the in-flight calls.
@@ -358,7 +394,7 @@ impl Exchange {
     }
 
     fn open_slot(&mut self, now: Now, state: State, reply: PendingReply) -> u64 {
-        let number = self.first_slot + self.slots.len() as u64;
+        let number = self.next_slot();
         let marks = self.new_marks.len();
         self.marks.extend(self.new_marks.drain(..));
         self.in_flight_bytes += reply.charge;
@@ -442,21 +478,14 @@ impl Exchange {
         let (mut written, protocol) = (BytesMut::new(), self.client.protocol);
         let mut writer = Writer::new(&mut written, protocol);
         match listed {
-            Ok(ListingResult::Keys { cursor, mut keys }) => {
-                keys.retain(|key| self.auth.user().is_some_and(|user| user.has(Right::Read(key))));
-                writer.array(2);
-                writer.bulk(cursor.to_string().as_bytes());
-                writer.array(keys.len());
-                keys.iter().for_each(|key| writer.bulk(key));
-            }
+            Ok(ListingResult::Keys { .. }) => panic!("only a listing asks the host for keys"),
             Ok(ListingResult::Missed(replicas)) => {
                 let view = self.endpoint.cluster.view();
                 writer.array(replicas.len());
                 replicas.iter().for_each(|replica| writer.bulk(view.name_of(*replica).as_bytes()));
             }
             Err(error) => writer.error(&error),
-            Ok(ListingResult::Unreadable) => writer
-                .error("ERR some keys on this node cannot be read; use another node, and see quorate cluster status"),
+            Ok(ListingResult::Unreadable) => writer.error(UNREADABLE),
         }
         self.calls_in_flight -= 1;
         self.held_bytes += written.len();

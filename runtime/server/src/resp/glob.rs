@@ -1,5 +1,7 @@
 //! Redis-style glob patterns: `*`, `?`, `[abc]`, `[^a-z]`, and `\` to escape the next character.
 
+use bytes::Bytes;
+
 /// Returns whether `name` matches `pattern`.
 pub(crate) fn matches(pattern: &[u8], name: &[u8]) -> bool {
     let (mut pattern_at, mut name_at) = (0, 0);
@@ -22,6 +24,11 @@ pub(crate) fn matches(pattern: &[u8], name: &[u8]) -> bool {
     pattern[pattern_at..].iter().all(|&byte| byte == b'*')
 }
 
+/// Returns the bytes with which every name that matches `pattern` starts.
+pub(crate) fn literal_prefix(pattern: &Bytes) -> Bytes {
+    pattern.slice(..pattern.iter().position(|byte| b"*?[\\".contains(byte)).unwrap_or(pattern.len()))
+}
+
 /// Matches one byte against the start of `pattern`. Returns the number of pattern bytes consumed, or `None` on a
 /// mismatch.
 fn match_one(pattern: &[u8], byte: u8) -> Option<usize> {
@@ -31,26 +38,27 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<usize> {
         [b'\\', escaped, ..] => (*escaped == byte).then_some(2),
         [b'[', set @ ..] => {
             let (is_negated, set) = set.strip_prefix(b"^").map_or((false, set), |set| (true, set));
-            // An unterminated set extends to the end of the pattern.
-            let end = set.iter().position(|&byte| byte == b']').unwrap_or(set.len());
-            let consumed = (1 + usize::from(is_negated) + end + 1).min(pattern.len());
-            (set_contains(&set[..end], byte) != is_negated).then_some(consumed)
+            let (is_member, rest) = match_set(set, byte);
+            (is_member != is_negated).then_some(pattern.len() - rest.len())
         }
         [literal, ..] => (*literal == byte).then_some(1),
     }
 }
 
-fn set_contains(mut set: &[u8], byte: u8) -> bool {
+/// Returns whether a set contains `byte`, and the pattern after the set. As in Redis, `]` can be the end of a range, and
+/// an unterminated set extends to the end of the pattern.
+fn match_set(mut set: &[u8], byte: u8) -> (bool, &[u8]) {
+    let mut is_member = false;
     loop {
-        set = match set {
-            [] => return false,
-            [from, b'-', to, rest @ ..] if (*from.min(to)..=*from.max(to)).contains(&byte) => {
-                return rest.len() < set.len();
-            }
-            [_, b'-', _, rest @ ..] => rest,
-            [b'\\', literal, rest @ ..] | [literal, rest @ ..] if *literal == byte => return rest.len() < set.len(),
-            [_, rest @ ..] => rest,
-        }
+        let (from, to, rest) = match set {
+            [] => return (is_member, set),
+            [b']', rest @ ..] => return (is_member, rest),
+            [b'\\', escaped, rest @ ..] => (escaped, escaped, rest),
+            [from, b'-', to, rest @ ..] => (from.min(to), from.max(to), rest),
+            [literal, rest @ ..] => (literal, literal, rest),
+        };
+        is_member |= (from..=to).contains(&&byte);
+        set = rest;
     }
 }
 

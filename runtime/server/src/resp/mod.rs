@@ -17,11 +17,13 @@
 //! |-------------|------------------------------------------------------------------------------------------|
 //! | bytes       | `decode`, `reply`, `output`: request parsing and reply encoding                          |
 //! | one request | `pipeline`, `render`, `options`: the state of a request, and its reply                   |
+//! | whole node  | `shared`, with `registry`, `stats`, `slowlog` and `bookmarks`: state of all connections  |
 //! | connection  | `exchange`, using `client`, `endpoint` and `login`: in-flight requests, reply ordering   |
 //! | helpers     | `step`, `projection`: replies of string commands; `contexts`: causal contexts; `glob`    |
 //! | commands    | `commands/`: one file of handlers per kind of command; `transaction`: `MULTI` state      |
 //! | dispatch    | `commands`: the table of `command` rows; `unsupported`: errors for all other commands    |
-//! | session     | `session`: the interface for the host                                                    |
+//! | listings    | `listing/`: runs a `listing_command`, such as `SCAN` or `KEYS`, as rounds of calls       |
+//! | session     | `session`: the interface for the host; `tracker`: times and counts its commands          |
 //!
 //! The complete sequence for a host:
 //!
@@ -36,6 +38,7 @@
 //! on a lost connection: the host sends the node `ClientGone` for each of session.waiting_calls(), then drops it
 //! ```
 
+mod bookmarks;
 mod client;
 mod command;
 mod commands;
@@ -44,23 +47,34 @@ mod decode;
 mod endpoint;
 mod exchange;
 mod glob;
+mod listing;
+mod listing_command;
 mod login;
 mod options;
 mod output;
 mod pipeline;
 mod projection;
+mod registry;
 mod render;
 mod reply;
 mod session;
+mod shared;
+mod slowlog;
+mod stats;
 mod step;
+mod tracker;
 mod transaction;
 mod unsupported;
 
 pub use crate::service::token;
+pub(crate) use bookmarks::{Bookmarks, Position};
 pub use decode::{Bounds, Decoder, Malformed, Progress, Request};
 pub use endpoint::{Endpoint, SessionLimits};
 pub use exchange::{CallRequest, Close, CloseReason, ListingResult, ScanRequest, SessionCall};
 pub(crate) use glob::matches;
+pub(crate) use listing::require_serving;
 pub use output::Output;
+pub(crate) use registry::Arrival;
 pub use reply::{Protocol, Writer};
 pub use session::Session;
+pub(crate) use shared::SharedState;

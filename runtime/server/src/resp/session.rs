@@ -9,16 +9,20 @@
 //! A client that does not read its replies is disconnected when they exceed [`SessionLimits::output_bytes_max`], or
 //! half of that for longer than the client timeout.
 //!
-//! State: the request being received and when it started. Accepted requests belong to the `Exchange`.
+//! State: the request being received and when it started. Accepted requests belong to the `Exchange`, except for a
+//! `Listing`, which runs alone.
 
-use super::client::Client;
 use super::command::{Action, Command};
 use super::commands;
 use super::decode::{Bounds, Decoder, Malformed, Progress, Request, SLICE_SHARE};
 use super::endpoint::{Endpoint, SessionLimits};
 use super::exchange::{CallContext, Close, CloseReason, Exchange, ListingResult, SessionCall};
+use super::listing::{Answer, Listing};
 use super::login::Authentication;
 use super::output::Output;
+use super::registry::Arrival;
+use super::shared::SharedState;
+use super::tracker::Tracker;
 use super::unsupported;
 use crate::security::{Remote, Right, Security};
 use crate::service::ServiceError;
@@ -43,9 +47,13 @@ const FREE_BUFFER_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Session {
     exchange: Exchange,
+    listing: Option<Box<Listing>>,
+    tracker: Tracker,
     input: BytesMut,
     /// The size of the allocation behind `input`.
     input_allocated: usize,
+    /// Bytes at the start of `input` that the statistics already include.
+    input_counted: usize,
     /// Lower bound on the bytes that the current request still needs.
     bytes_wanted: usize,
     decoder: Decoder,
@@ -63,23 +71,28 @@ impl Session {
     /// address as text.
     pub fn new(endpoint: Rc<Endpoint>, connection: u64, peer: String, now: Now) -> Self {
         let security = Security::with_password(endpoint.password.clone());
-        Self::with_security(endpoint, (security, Remote::default()), connection, peer, now)
+        let arrival = Arrival { peer, ..Arrival::default() };
+        Self::with_security((endpoint, Rc::default()), (security, Remote::default()), connection, arrival, now)
     }
 
     /// Like [`Self::new`], with the node's users in place of the endpoint's password. The host must also call
     /// [`Self::poll_login`].
     pub(crate) fn with_security(
-        endpoint: Rc<Endpoint>,
+        (endpoint, shared): (Rc<Endpoint>, Rc<SharedState>),
         (security, remote): (Arc<Security>, Remote),
         connection: u64,
-        peer: String,
+        arrival: Arrival,
         now: Now,
     ) -> Self {
-        let (auth, client) = (Authentication::new(security, remote), Client::new(connection, peer, now.monotonic));
+        let connection = shared.registry.add(connection, arrival, now.monotonic);
+        let exchange = Exchange::new(endpoint, shared, connection, Authentication::new(security, remote));
         Self {
-            exchange: Exchange::new(endpoint, auth, client),
+            tracker: Tracker::new(&exchange),
+            exchange,
+            listing: None,
             input: BytesMut::new(),
             input_allocated: 0,
+            input_counted: 0,
             bytes_wanted: 1,
             decoder: Decoder::default(),
             is_blocked: false,
@@ -125,6 +138,7 @@ impl Session {
     /// Tells the session that some output has been written.
     pub fn wrote(&mut self) {
         self.exchange.update_buffer_usage();
+        self.tracker.on_output(&self.exchange);
     }
 
     /// Returns the output that is waiting to be written.
@@ -135,7 +149,9 @@ impl Session {
     /// Returns the sequence numbers of the in-flight calls, which the host must cancel at the node if the connection is
     /// lost.
     pub fn waiting_calls(&self) -> Vec<u64> {
-        self.exchange.waiting_calls()
+        let mut calls = self.exchange.waiting_calls();
+        calls.extend(self.listing.iter().flat_map(|listing| listing.waiting_calls()));
+        calls
     }
 
     /// Executes every complete request that the limits allow, and appends the resulting calls to `calls`.
@@ -148,12 +164,13 @@ impl Session {
         let mut decoder = mem::take(&mut self.decoder);
         let mut turn = CallContext { now, calls };
         let mut consumed = 0;
+        let received = input.len() - self.input_counted;
         let mut has_accepted = false;
         self.is_blocked = false;
         self.exchange.auth.refresh();
-        while self.exchange.close == Close::No {
+        while self.exchange.close == Close::No && !self.close_if_killed() {
             // The result of a login determines the limits of the next request, so do not even parse it yet.
-            if self.exchange.auth.is_pending() {
+            if self.exchange.auth.is_pending() || !self.advance_listing(&mut turn) {
                 (self.is_blocked, self.bytes_wanted) = (true, 1);
                 break;
             }
@@ -174,7 +191,7 @@ impl Session {
                         self.bytes_wanted = 1;
                         break;
                     }
-                    self.reject_oversized();
+                    self.reject_oversized(decoder.has_too_many_args());
                     (self.last_request_at, has_accepted) = (now.monotonic, true);
                     consumed += bytes;
                     decoder.take();
@@ -196,14 +213,14 @@ impl Session {
             self.last_request_at = now.monotonic;
             has_accepted = true;
             if frame_bytes * SLICE_SHARE < self.input_allocated {
-                execute(&mut self.exchange, &mut turn, command, &request);
+                self.execute_tracked(&mut turn, command, &request);
                 consumed += frame_bytes;
             } else {
                 input.advance(consumed);
                 consumed = 0;
                 let frame = input.split_to(frame_bytes).freeze();
                 let request = decoder.shared_request(&frame, self.input_allocated);
-                execute(&mut self.exchange, &mut turn, command, &request);
+                self.execute_tracked(&mut turn, command, &request);
             }
             decoder.take();
             if let Some(mut requests) = self.exchange.client.transaction.replay.take() {
@@ -220,8 +237,46 @@ impl Session {
         let has_begun = !self.is_blocked && (!input.is_empty() || decoder.is_within_request());
         let began = self.request_since.filter(|_| !has_accepted).unwrap_or(now.monotonic);
         self.request_since = has_begun.then_some(began);
+        self.tracker.on_input(&self.exchange, received, input.len());
+        self.input_counted = input.len();
         self.input = input;
         self.decoder = decoder;
+    }
+
+    fn execute_tracked(
+        &mut self,
+        turn: &mut CallContext<'_>,
+        command: Option<&'static Command>,
+        request: &Request<'_>,
+    ) {
+        let (slot, calls_before) = (self.exchange.next_slot(), turn.calls.len());
+        if let Some(command) = command {
+            self.exchange.connection.last_command.set((command.name, turn.now.monotonic));
+        }
+        let has_run = execute(&mut self.exchange, turn, command, request);
+        self.listing = self.exchange.requested_listing.take().map(|command| Box::new(Listing::new(command)));
+        if let Some(command) = command.filter(|_| has_run) {
+            let is_in_flight = self.listing.is_some() || turn.calls.len() > calls_before;
+            self.tracker.on_executed(&self.exchange, turn.now, (command, request), is_in_flight.then_some(slot));
+        }
+    }
+
+    /// Continues the listing, if there is one. Returns whether the next request may start.
+    fn advance_listing(&mut self, turn: &mut CallContext<'_>) -> bool {
+        if self.listing.take_if(|listing| listing.advance(&mut self.exchange, turn.calls)).is_some() {
+            self.last_request_at = turn.now.monotonic;
+            self.tracker.finish_before(turn.now, u64::MAX);
+        }
+        self.listing.is_none()
+    }
+
+    /// Starts to close the connection if `CLIENT KILL` has named it, and returns whether it has.
+    pub(crate) fn close_if_killed(&mut self) -> bool {
+        let is_killed = self.exchange.connection.is_killed.get();
+        if is_killed && self.exchange.close == Close::No {
+            self.exchange.close = Close::AfterOutput;
+        }
+        is_killed
     }
 
     /// Returns whether a login is waiting for [`Self::poll_login`].
@@ -232,12 +287,21 @@ impl Session {
     /// Makes progress on a pending login. Returns true once it has been answered, so that [`Self::advance`] can go on.
     pub(crate) fn poll_login(&mut self, cx: &mut Context<'_>) -> bool {
         let result = self.exchange.auth.poll(cx);
-        result.map(|result| commands::finish_login(&mut self.exchange, result)).is_some()
+        let Some(result) = result else { return false };
+        commands::finish_login(&mut self.exchange, result);
+        self.tracker.publish_identity(&self.exchange);
+        true
     }
 
     /// Completes a call with the node's response, and may append follow-up calls. Must be called once per call.
     pub fn complete(&mut self, now: Now, sequence: u64, response: ClientResponse, calls: &mut Vec<SessionCall>) {
+        if let Some(answer) = self.listing.as_mut().and_then(|listing| listing.claim(sequence)) {
+            *answer = Some(Answer::Node(response));
+            return;
+        }
+        self.tracker.on_outcome(sequence, &response.outcome);
         self.exchange.complete(&mut CallContext { now, calls }, sequence, response);
+        self.tracker.finish_before(now, self.exchange.first_slot);
     }
 
     /// Completes a call to the host with its result.
@@ -247,7 +311,17 @@ impl Session {
 
     /// Like [`Self::listed`], but can also complete the call with an error reply.
     pub(crate) fn finish_listing(&mut self, sequence: u64, listed: Result<ListingResult, String>) {
-        self.exchange.complete_listing(sequence, listed);
+        match self.listing.as_mut().and_then(|listing| listing.claim(sequence)) {
+            Some(answer) => *answer = Some(Answer::Host(listed)),
+            None => self.exchange.complete_listing(sequence, listed),
+        }
+    }
+
+    /// Records the duration of the commands that [`Self::finish_listing`] has completed.
+    pub(crate) fn record_finished(&mut self, now: Now) {
+        if self.listing.is_none() {
+            self.tracker.finish_before(now, self.exchange.first_slot);
+        }
     }
 
     /// Checks the timeouts, which may close the connection. Must be called about once per second.
@@ -282,6 +356,7 @@ impl Session {
             CloseReason::RequestTimeout
         } else if limits.idle > Duration::ZERO
             && self.exchange.is_idle()
+            && self.listing.is_none()
             && now.since(self.last_request_at) > limits.idle
         {
             CloseReason::Idle
@@ -315,7 +390,9 @@ impl Session {
 
     /// Returns whether every accepted request has been answered and all output has been written.
     pub fn owes_nothing(&self) -> bool {
-        self.exchange.is_idle() && self.exchange.output.is_empty()
+        // A listing is abandoned when its connection closes.
+        let is_listing = self.listing.is_some() && self.exchange.close == Close::No;
+        self.exchange.is_idle() && !is_listing && self.exchange.output.is_empty()
     }
 
     fn bounds(&self) -> Bounds {
@@ -331,10 +408,16 @@ impl Session {
     }
 
     /// Replies to an oversized request that was skipped.
-    fn reject_oversized(&mut self) {
+    fn reject_oversized(&mut self, has_too_many_args: bool) {
         self.exchange.client.begin_request();
         self.exchange.client.transaction.on_refusal();
-        let bytes_max = self.exchange.limits().frame_bytes_max;
+        let SessionLimits { frame_bytes_max: bytes_max, args_max, batch_max, .. } = self.exchange.limits();
+        if has_too_many_args {
+            return self.exchange.error(format_args!(
+                "ERR at most {batch_max} keys per command (limits.max_batch), and at most {args_max} arguments; \
+                 nothing was executed"
+            ));
+        }
         self.exchange
             .error(format_args!("ERR the request exceeds the limit of {bytes_max} bytes; nothing was executed"));
     }
@@ -367,29 +450,32 @@ impl Session {
     }
 }
 
+/// Returns whether the command's handler has run.
 fn execute(
     exchange: &mut Exchange,
     turn: &mut CallContext<'_>,
     command: Option<&'static Command>,
     request: &Request<'_>,
-) {
+) -> bool {
     if request.is_empty() {
-        return;
+        return false;
     }
     exchange.client.begin_request();
     let is_handshake = command.is_some_and(|command| matches!(command.action, Action::Handshake(_)));
     if exchange.auth.user().is_none() && !is_handshake {
-        return exchange.error(exchange.auth.missing_login());
+        exchange.error(exchange.auth.missing_login());
+        return false;
     }
     let command = match check(exchange, command, request) {
         Ok(command) => command,
         Err(error) => {
             exchange.client.transaction.on_refusal();
-            return exchange.error(error);
+            exchange.error(error);
+            return false;
         }
     };
     if commands::queue(exchange, turn, command, request) {
-        return;
+        return false;
     }
     match command.action {
         Action::Read(handle) | Action::Write(handle) | Action::ReadThenWrite(handle) => {
@@ -401,6 +487,7 @@ fn execute(
             handle(exchange, turn, request);
         }
     }
+    true
 }
 
 /// Returns the command if it exists, has a valid number of arguments and is allowed.

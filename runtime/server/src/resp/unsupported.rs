@@ -10,7 +10,7 @@ pub(super) fn alternative_to(name: &[u8]) -> Option<&'static str> {
             "no command is atomic across keys; read with GET and write with SET",
         ),
         (&["bitfield", "bitfield_ro"], "use GETBIT, SETBIT, GETRANGE and SETRANGE"),
-        (&["keys", "randomkey"], "use SCAN to list keys a page at a time"),
+        (&["randomkey"], "use SCAN to list keys a page at a time"),
         (
             &["dump", "restore", "migrate", "object"],
             "read and write values with GET and SET; data moves between members automatically",
@@ -34,10 +34,7 @@ pub(super) fn alternative_to(name: &[u8]) -> Option<&'static str> {
             ],
             "there is no publish/subscribe",
         ),
-        (
-            &["flushall", "flushdb", "swapdb", "move"],
-            "no command empties the whole store; stop the nodes and remove their data directories",
-        ),
+        (&["swapdb", "move"], "only database 0 exists"),
         (
             &["wait", "waitaof", "save", "bgsave", "bgrewriteaof", "lastsave"],
             "each write specifies how many replicas must store it durably before the reply; see Q.PUT LEVEL",

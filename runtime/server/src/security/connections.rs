@@ -26,7 +26,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection stays open after a failed handshake. Closing it at once would discard the TLS alert.
 const ALERT_LINGER: Duration = Duration::from_secs(1);
 /// Idle time after which the kernel probes a client, to free the connection of a machine that has vanished.
-const CLIENT_KEEPALIVE: Duration = Duration::from_secs(300);
+pub(crate) const CLIENT_KEEPALIVE: Duration = Duration::from_secs(300);
 
 /// What is known about the other side of a connection. The default describes a connection within this process.
 #[derive(Debug, Default)]

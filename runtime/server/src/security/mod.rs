@@ -25,7 +25,7 @@ mod throttle;
 mod users;
 mod users_file;
 
-pub(crate) use connections::Remote;
+pub(crate) use connections::{CLIENT_KEEPALIVE, Remote};
 pub(crate) use login::{LoginError, LoginProgress, PendingLogin};
 pub(crate) use metrics::SecurityMetrics;
 pub(crate) use password::Credentials;

@@ -4,6 +4,7 @@
 //! [`Cluster::set_stats`]. Endpoints read it to find a key's replicas, the reachable members and the state of this
 //! node. It lives in an `Rc` on the node's thread, contains no protocol code and makes no decisions.
 
+mod cluster_clients;
 mod host_names;
 mod member_changes;
 mod node_state;
@@ -60,6 +61,8 @@ pub struct Cluster {
     resolved: RefCell<BTreeMap<String, IpAddr>>,
     /// The highest cluster version that each connected node supports.
     supported_versions: RefCell<BTreeMap<NodeId, ClusterVersion>>,
+    /// The port for cluster clients that each node announced when it last connected.
+    cluster_ports: RefCell<BTreeMap<NodeId, Option<u16>>>,
     requested_disk_version: Cell<ClusterVersion>,
     partitions: Cell<PartitionHealth>,
     stats: Cell<NodeStats>,
@@ -86,6 +89,7 @@ impl Cluster {
             rejoin_requested: Notify::new(),
             resolved: RefCell::default(),
             supported_versions: RefCell::default(),
+            cluster_ports: RefCell::default(),
             requested_disk_version: Cell::new(ClusterVersion::INITIAL),
             partitions: Cell::default(),
             stats: Cell::default(),

@@ -9,6 +9,7 @@
 //! new one.
 
 use quorate_core::IdentityStatus;
+use quorate_core::io::effect::Unavailable;
 use quorate_core::operator::{Condition, Instruction};
 
 use super::Cluster;
@@ -23,6 +24,17 @@ impl Cluster {
 
     pub(crate) fn standing(&self) -> IdentityStatus {
         *self.standing.borrow()
+    }
+
+    /// Returns the reason for which the node refuses all client requests, if it does.
+    pub(crate) fn unavailability(&self) -> Option<Unavailable> {
+        match self.standing() {
+            IdentityStatus::Member => None,
+            IdentityStatus::Starting | IdentityStatus::Founding | IdentityStatus::Returning => {
+                Some(Unavailable::Starting)
+            }
+            IdentityStatus::Joining | IdentityStatus::Blank(_) => Some(Unavailable::Blank),
+        }
     }
 
     /// Resolves once this node has been refused.

@@ -86,6 +86,7 @@ impl Peers {
         Announcement {
             disk_version: self.versions.disk,
             moved_to: self.own_moved_to().cloned(),
+            cluster_port: self.cluster_port,
             ..Announcement::EMPTY_NODE
         }
     }

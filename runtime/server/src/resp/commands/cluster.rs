@@ -9,10 +9,11 @@
 
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
-use crate::resp::options::number;
+use crate::resp::listing_command::ListingCommand;
 use crate::resp::reply::Writer;
 use crate::view::Cluster;
 use quorate_core::cluster::placement::{SLOTS, slot};
+use quorate_core::types::chain_update::parse_integer;
 use std::fmt::Write;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -24,6 +25,7 @@ pub(super) fn cluster(exchange: &mut Exchange, _: &mut CallContext<'_>, request:
     }
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let subcommand = request.arg(1).to_ascii_lowercase();
+    exchange.client.has_slot_map |= matches!((&subcommand[..], request.len()), (b"slots" | b"shards" | b"nodes", 2));
     match (&subcommand[..], request.len()) {
         (b"slots", 2) => exchange.reply(|writer| write_slots(writer, &cluster)),
         (b"shards", 2) => exchange.reply(|writer| write_shards(writer, &cluster)),
@@ -43,12 +45,12 @@ pub(super) fn cluster(exchange: &mut Exchange, _: &mut CallContext<'_>, request:
             let slot = slot(request.arg(2));
             exchange.reply(|writer| writer.integer(i64::from(slot)));
         }
-        (b"countkeysinslot", 3) => match number(request.arg(2)).filter(|&slot| slot < u64::from(SLOTS)) {
-            Some(slot) => {
-                let keys = keys_in_slot(&cluster, slot as u16);
-                exchange.reply(|writer| writer.integer(i64::try_from(keys).unwrap_or(i64::MAX)));
+        (b"countkeysinslot", 3) => match parse_integer(request.arg(2)).map(u16::try_from) {
+            Some(Ok(slot)) if slot < SLOTS => {
+                exchange.requested_listing = Some(ListingCommand::Count { slot: Some(slot) })
             }
-            None => exchange.error("ERR Invalid slot"),
+            Some(_) => exchange.error("ERR Invalid slot"),
+            None => exchange.error("ERR value is not an integer or out of range"),
         },
         (
             b"meet" | b"forget" | b"failover" | b"setslot" | b"replicate" | b"addslots" | b"addslotsrange"
@@ -69,30 +71,15 @@ pub(super) fn cluster(exchange: &mut Exchange, _: &mut CallContext<'_>, request:
     }
 }
 
-/// Returns the runs of slots that have the same master, each with that member's index.
-fn ranges(cluster: &Cluster) -> Vec<(u16, u16, usize)> {
-    let mut ranges: Vec<(u16, u16, usize)> = Vec::new();
-    let view = cluster.view();
-    for (first, last, replicas) in view.slot_ranges() {
-        let reachable = replicas.iter().find(|&&replica| cluster.is_reachable(view.members()[replica].id));
-        let master = *reachable.unwrap_or(&replicas[0]);
-        match ranges.last_mut() {
-            Some(before) if before.2 == master => before.1 = last,
-            Some(_) | None => ranges.push((first, last, master)),
-        }
-    }
-    ranges
-}
-
 /// Returns the runs of slots of each member.
 fn ranges_by_member(cluster: &Cluster) -> Vec<Vec<(u16, u16)>> {
     let mut mastered = vec![Vec::new(); cluster.view().members().len()];
-    ranges(cluster).into_iter().for_each(|(first, last, master)| mastered[master].push((first, last)));
+    cluster.master_ranges().into_iter().for_each(|(first, last, master)| mastered[master].push((first, last)));
     mastered
 }
 
 fn write_slots(writer: &mut Writer<'_>, cluster: &Cluster) {
-    let (view, ranges) = (cluster.view(), ranges(cluster));
+    let (view, ranges) = (cluster.view(), cluster.master_ranges());
     writer.array(ranges.len());
     for (first, last, master) in ranges {
         let member = &view.members()[master];
@@ -101,7 +88,7 @@ fn write_slots(writer: &mut Writer<'_>, cluster: &Cluster) {
         writer.integer(i64::from(last));
         writer.array(3);
         writer.bulk(member.host.as_bytes());
-        writer.integer(i64::from(member.port));
+        writer.integer(i64::from(cluster.port_for_cluster_clients(member)));
         writer.bulk(view.hex_id(master).as_bytes());
     }
 }
@@ -125,7 +112,7 @@ fn write_shards(writer: &mut Writer<'_>, cluster: &Cluster) {
         writer.bulk(b"id");
         writer.bulk(view.hex_id(index).as_bytes());
         writer.bulk(b"port");
-        writer.integer(i64::from(member.port));
+        writer.integer(i64::from(cluster.port_for_cluster_clients(member)));
         let names = [("ip", ip.as_str()), ("endpoint", &member.host)].into_iter();
         for (field, value) in names.chain(is_name.then_some(("hostname", &*member.host))).chain([("role", "master")]) {
             writer.bulk(field.as_bytes());
@@ -150,7 +137,8 @@ fn nodes(cluster: &Cluster) -> String {
             (false, false) => "master,fail",
         };
         let link = if cluster.is_reachable(member.id) { "connected" } else { "disconnected" };
-        let (id, host, port, bus) = (view.hex_id(index), &member.host, member.port, member.peer_port);
+        let (id, host, port, bus) =
+            (view.hex_id(index), &member.host, cluster.port_for_cluster_clients(member), member.peer_port);
         let epoch = index + 1;
         write!(text, "{id} {host}:{port}@{bus} {flags} - 0 0 {epoch} {link}").expect(STRING_WRITE_CANNOT_FAIL);
         for &(first, last) in &mastered[index] {
@@ -183,19 +171,4 @@ fn info(cluster: &Cluster) -> String {
          cluster_current_epoch:{epoch}\r\n\
          cluster_my_epoch:{epoch}\r\n"
     )
-}
-
-/// Estimates how many keys of a slot this node holds, assuming its keys are spread evenly over the slots it replicates.
-fn keys_in_slot(cluster: &Cluster, slot: u16) -> u64 {
-    let view = cluster.view();
-    let me = view.me();
-    let mut replicated_slots = 0;
-    let mut is_replica = false;
-    for (first, last, replicas) in view.slot_ranges() {
-        if replicas.contains(&me) {
-            replicated_slots += u64::from(last - first) + 1;
-            is_replica |= (first..=last).contains(&slot);
-        }
-    }
-    if is_replica { cluster.stats().keys.div_ceil(replicated_slots) } else { 0 }
 }

@@ -1,5 +1,6 @@
 //! Connection commands: authentication, client identity, protocol version, default levels and sessions.
 
+use super::client_list;
 use crate::resp::client::ConnectionLevels;
 use crate::resp::contexts::ContextCache;
 use crate::resp::decode::Request;
@@ -7,22 +8,24 @@ use crate::resp::exchange::{CallContext, Close, Exchange};
 use crate::resp::login::{LoginCommand, LoginResult};
 use crate::resp::options;
 use crate::resp::reply::{Protocol, REDIS_VERSION};
-use crate::security::Credentials;
+use crate::security::{Credentials, LoginError};
 use crate::service::level;
+use quorate_core::types::chain_update::parse_integer;
 
 /// Handles `HELLO`.
 pub(super) fn hello(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    let protocol = match request.arg_if(1) {
+    let protocol = match request.arg_if(1).map(parse_integer) {
         None => exchange.client.protocol,
-        Some(b"2") => Protocol::Resp2,
-        Some(b"3") => Protocol::Resp3,
+        Some(Some(2)) => Protocol::Resp2,
+        Some(Some(3)) => Protocol::Resp3,
+        Some(None) => return exchange.error("ERR Protocol version is not an integer or out of range"),
         Some(_) => return exchange.error("NOPROTO unsupported protocol version"),
     };
     let (mut at, mut name, mut credentials) = (2, None, None);
     while let Some(option) = request.arg_if(at) {
         match (&option.to_ascii_lowercase()[..], request.arg_if(at + 1), request.arg_if(at + 2)) {
             (b"auth", Some(user), Some(password)) => {
-                credentials = Some(Credentials::new(user, password));
+                credentials = Some((user, password));
                 at += 3;
             }
             (b"setname", Some(requested_name), _) => {
@@ -74,18 +77,21 @@ fn finish_hello(exchange: &mut Exchange, protocol: Protocol, name: Option<String
 /// Handles `AUTH`.
 pub(super) fn auth(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     match request.len() {
-        2 => log_in(exchange, LoginCommand::Auth, Credentials::new(b"default", request.arg(1))),
-        3 => log_in(exchange, LoginCommand::Auth, Credentials::new(request.arg(1), request.arg(2))),
+        2 if exchange.auth.is_open() => exchange
+            .error("ERR AUTH called without any password configured for the default user: see auth.password_file"),
+        2 => log_in(exchange, LoginCommand::Auth, (b"default", request.arg(1))),
+        3 => log_in(exchange, LoginCommand::Auth, (request.arg(1), request.arg(2))),
         _ => exchange.error("ERR wrong number of arguments for 'auth' command"),
     }
 }
 
-fn log_in(exchange: &mut Exchange, command: LoginCommand, credentials: Credentials) {
+fn log_in(exchange: &mut Exchange, command: LoginCommand, (user, password): (&[u8], &[u8])) {
     if exchange.auth.is_open() {
-        return exchange
-            .error("ERR AUTH called without any password configured for the default user: see auth.password_file");
+        // As in Redis, a user without a password accepts any.
+        let result = if user == b"default" { Ok(()) } else { Err(LoginError::Wrong.into()) };
+        return finish_login(exchange, (command, result));
     }
-    if let Some(result) = exchange.auth.start(command, credentials) {
+    if let Some(result) = exchange.auth.start(command, Credentials::new(user, password)) {
         finish_login(exchange, result);
     }
 }
@@ -128,7 +134,7 @@ pub(super) fn reset(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Reques
 
 /// Handles `CLIENT`.
 pub(super) fn client(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) {
-    let subcommand = request.arg(1).to_ascii_lowercase();
+    let (subcommand, now) = (request.arg(1).to_ascii_lowercase(), turn.now.monotonic);
     match (&subcommand[..], request.len()) {
         (b"id", 2) => {
             let id = i64::try_from(exchange.client.id).unwrap_or(i64::MAX);
@@ -146,18 +152,19 @@ pub(super) fn client(exchange: &mut Exchange, turn: &mut CallContext<'_>, reques
             None => exchange.error(BAD_NAME),
         },
         (b"setinfo", 4) => set_info(exchange, request),
-        (b"info", 2) | (b"list", _) => {
-            // A session knows nothing about other connections, so the list has one line.
-            let line = exchange.client.info_line(turn.now, &user_name(exchange));
+        (b"info", 2) => {
+            let line = exchange.connection.line(now);
             exchange.reply(|writer| writer.text(&line));
         }
+        (b"list", _) => client_list::list(exchange, now, request).unwrap_or_else(|error| exchange.error(error)),
+        (b"kill", 3..) => client_list::kill(exchange, now, request).unwrap_or_else(|error| exchange.error(error)),
         (b"no-evict" | b"no-touch", 3) => exchange.reply(|writer| writer.ok()),
         (b"reply", 3) => set_reply_mode(exchange, request),
         _ => {
             let shown = subcommand.escape_ascii();
             exchange.error(format_args!(
                 "ERR unknown subcommand or wrong number of arguments for 'client|{shown}'; supported: ID, SETNAME, \
-                 GETNAME, SETINFO, INFO, LIST, NO-EVICT, NO-TOUCH, REPLY"
+                 GETNAME, SETINFO, INFO, LIST, KILL, NO-EVICT, NO-TOUCH, REPLY"
             ));
         }
     }

@@ -3,14 +3,18 @@
 //! To add a command, add a row here and its handler in the file for that kind of command. Names are matched bytewise
 //! after conversion to lower case.
 
+mod client_list;
 mod cluster;
 mod connection;
 mod data;
 mod explain;
+mod info;
+mod listing;
 mod operator;
 mod overview;
 mod server;
 mod single_key;
+mod slowlog;
 mod steps;
 mod strings;
 mod transaction;
@@ -470,7 +474,14 @@ pub(super) static COMMANDS: &[Command] = &[
     row("acl", -2, Immediate(connection::acl), NO_KEY, "connection", "ACL WHOAMI returns the connection's user."),
     row("quit", -1, Handshake(connection::quit), NO_KEY, "connection", "Closes the connection."),
     row("reset", 1, Handshake(connection::reset), NO_KEY, "connection", "Resets the connection to its initial state."),
-    row("client", -2, Connection(connection::client), NO_KEY, "connection", "Inspects and configures this connection."),
+    row(
+        "client",
+        -2,
+        Connection(connection::client),
+        NO_KEY,
+        "connection",
+        "Configures this connection, and lists or kills others.",
+    ),
     row("select", 2, Immediate(server::select), NO_KEY, "connection", "Accepts only 0, the only database."),
     row(
         "readonly",
@@ -496,7 +507,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "cluster",
         "Accepted and ignored: every node serves every key.",
     ),
-    row("info", -1, Immediate(server::info), NO_KEY, "server", "Returns information and statistics about this node."),
+    row("info", -1, Immediate(info::info), NO_KEY, "server", "Returns information and statistics about this node."),
     row(
         "command",
         -1,
@@ -516,21 +527,25 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "scan",
         -2,
-        Immediate(server::scan),
+        Immediate(listing::scan),
         NO_KEY,
         "generic",
-        "Lists the keys in this node's replicas, a page at a time: cursor [MATCH pattern] [COUNT count] [TYPE \
-         type]. With OWN, each key is listed by only one node of the cluster. Returns TRYAGAIN while a replica is \
-         not in sync.",
+        "Lists keys a page at a time: cursor [MATCH pattern] [COUNT n] [TYPE type] [OWN | LOCAL].",
     ),
+    row("keys", 2, Immediate(listing::keys), NO_KEY, "generic", "Lists the keys that match a pattern, up to 16 MiB."),
     row(
-        "dbsize",
-        1,
-        Immediate(server::dbsize),
+        "q.scan",
+        -2,
+        Immediate(listing::q_scan),
         NO_KEY,
-        "server",
-        "Returns the number of keys with a value stored on this node.",
+        "quorate",
+        "Lists keys with a cursor that is valid on any node: cursor [MATCH pattern] [COUNT n] [LEVEL l] [TIMEOUT ms] \
+         [PARTITION p] [VALUES].",
     ),
+    row("dbsize", 1, Immediate(listing::dbsize), NO_KEY, "server", "Counts the keys by listing them."),
+    row("flushdb", -1, Admin(listing::flush), NO_KEY, "server", "Deletes all keys, one by one: [ASYNC | SYNC]."),
+    row("flushall", -1, Admin(listing::flush), NO_KEY, "server", "Alias of FLUSHDB."),
+    row("slowlog", -2, Admin(slowlog::slowlog), NO_KEY, "server", "Shows slow commands: GET [n] | LEN | RESET."),
     row("time", 1, Immediate(server::time), NO_KEY, "server", "Returns this node's wall-clock time."),
     row(
         "cluster",
@@ -553,6 +568,11 @@ pub(super) fn lookup(name: &[u8]) -> Option<&'static Command> {
         *to = from.to_ascii_lowercase();
     }
     COMMANDS.iter().find(|command| command.name.as_bytes() == lower)
+}
+
+/// Returns the index of a command in the table.
+pub(super) fn row_of(command: &'static Command) -> usize {
+    (std::ptr::from_ref(command).addr() - COMMANDS.as_ptr().addr()) / size_of::<Command>()
 }
 
 /// Handles `COMMAND`, which describes the entries of the table.
@@ -644,7 +664,9 @@ mod tests {
              The commands that a node accepts on its client port, using the Redis protocol. `COMMAND DOCS` returns \
              the same descriptions.\n\
              For consistency levels, sessions, regions and siblings, see [Consistency](consistency.md).\n\
-             For the rights that they need, see [Security](security.md#users).\n",
+             For the rights that they need, see [Security](security.md#users).\n\
+             [Listing keys](listing.md) and [Redis tools](redis-tools.md) have details. A key has 1 to 4,096 bytes: \
+             unlike in Redis, it cannot be empty.\n",
         );
         for group in ["string", "generic", "transactions", "quorate", "connection", "cluster", "server"] {
             page.push_str(&format!("\n## {group}\n\n| command | description |\n|---|---|\n"));

@@ -6,7 +6,9 @@ use crate::peer::PeerState;
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::reply::Writer;
+use crate::security::Right;
 use crate::view::{ClusterView, MemberView};
+use quorate_core::types::keyspace::Keyspace;
 use std::rc::Rc;
 
 /// Handles `Q.CLUSTER`.
@@ -15,8 +17,16 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
     let (view, health, leader) = (cluster.view(), cluster.metrics.health(), cluster.metrics.copies().leader);
     let (verdict, summary) = cluster.metrics.summary(view.own_name(), &health);
     let PartitionHealth { ok, quorum, lost, failures_tolerated, weakest } = health.partitions;
+    let incarnation = exchange.endpoint.last_client.get().map(|id| id.incarnation.to_string()).unwrap_or_default();
+    let has = |right| u64::from(exchange.auth.user().is_some_and(|user| user.has(right)));
+    let limits = [
+        ("partition_count", view.bootstrap().partitions().into()),
+        ("max_value", exchange.shared.facts.get().value_bytes_max as u64),
+        ("reads_all_keys", has(Right::Read(b""))),
+        ("writes_all_keys", has(Right::Write(b""))),
+    ];
     exchange.reply(|writer| {
-        writer.map(9);
+        writer.map(17);
         write_text_fields(
             writer,
             &[
@@ -47,7 +57,23 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
         writer.array(view.members().len());
         view.members().iter().for_each(|member| write_member(writer, member, &view, &health));
         write_number_fields(writer, &[("write_quorum_min", view.state().write_quorum_min().into())]);
+        let bootstrap = view.bootstrap();
+        let (id, fingerprint) =
+            (format!("{:016x}", bootstrap.cluster().0), format!("{:016x}", bootstrap.fingerprint()));
+        write_text_fields(writer, &[("id", &id), ("fingerprint", &fingerprint), ("incarnation", &incarnation)]);
+        write_number_fields(writer, &limits);
+        writer.bulk(b"keyspaces");
+        writer.array(view.state().keyspaces().len());
+        view.state().keyspaces().iter().for_each(|keyspace| write_keyspace(writer, keyspace));
     });
+}
+
+fn write_keyspace(writer: &mut Writer<'_>, keyspace: &Keyspace) {
+    writer.map(4);
+    writer.bulk(b"prefix");
+    writer.bulk(&keyspace.prefix);
+    write_text_fields(writer, &[("mode", keyspace.rules().name)]);
+    write_number_fields(writer, &[("n", keyspace.n.into()), ("sloppy", keyspace.sloppy.into())]);
 }
 
 fn write_member(writer: &mut Writer<'_>, member: &MemberView, view: &ClusterView, health: &Health) {

@@ -1,0 +1,69 @@
+//! Listings of the replicas on this node, which the host reads from its storage.
+
+use super::full::Tally;
+use super::round::{Answer, Entries, Job, Reply, Step};
+use crate::resp::exchange::{CallRequest, Exchange, ListingResult, ScanRequest, UNREADABLE};
+use crate::resp::listing_command::{LocalScope, PageOptions};
+use crate::security::{Right, User};
+use bytes::Bytes;
+
+/// Keys per call of a full pass.
+const PASS_PAGE_KEYS: usize = 10_000;
+
+/// One reply of `SCAN`.
+#[derive(Debug)]
+pub(super) struct LocalPage(ScanRequest);
+
+/// `KEYS` or `DBSIZE`.
+#[derive(Debug)]
+pub(super) struct LocalPass {
+    request: ScanRequest,
+    tally: Tally,
+}
+
+impl LocalPage {
+    pub(super) fn new(cursor: u64, PageOptions { pattern, count, .. }: PageOptions, scope: LocalScope) -> Self {
+        Self(ScanRequest { cursor, count, pattern, own: scope == LocalScope::Own })
+    }
+}
+
+impl Job for LocalPage {
+    fn step(&mut self, _: &Exchange, user: &User, mut answers: Vec<Answer>) -> Result<Step, String> {
+        let Some(answer) = answers.pop() else {
+            return Ok(Step::Calls { requests: vec![CallRequest::Keys(self.0.clone())], held_bytes: 0 });
+        };
+        let ((cursor, keys), mut entries) = (keys_of(answer)?, Entries::default());
+        keys.iter().filter(|key| user.has(Right::Read(key))).for_each(|key| entries.push().bulk(key));
+        Ok(Step::Done(Reply::Page { cursor: cursor.to_string(), entries }))
+    }
+}
+
+impl LocalPass {
+    pub(super) fn new(scope: LocalScope, tally: Tally) -> Self {
+        let (pattern, own) = (Bytes::from_static(b"*"), scope == LocalScope::Own);
+        Self { request: ScanRequest { cursor: 0, count: PASS_PAGE_KEYS, pattern, own }, tally }
+    }
+}
+
+impl Job for LocalPass {
+    fn step(&mut self, exchange: &Exchange, user: &User, mut answers: Vec<Answer>) -> Result<Step, String> {
+        if let Some(answer) = answers.pop() {
+            let (cursor, keys) = keys_of(answer)?;
+            keys.iter().try_for_each(|key| self.tally.add(user, key))?;
+            if cursor == 0 {
+                return self.tally.proceed(exchange, Vec::new());
+            }
+            self.request.cursor = cursor;
+        }
+        self.tally.proceed(exchange, vec![CallRequest::Keys(self.request.clone())])
+    }
+}
+
+fn keys_of(answer: Answer) -> Result<(u64, Vec<Bytes>), String> {
+    match answer {
+        Answer::Host(Ok(ListingResult::Keys { cursor, keys })) => Ok((cursor, keys)),
+        Answer::Host(Ok(ListingResult::Unreadable)) => Err(UNREADABLE.to_owned()),
+        Answer::Host(Err(error)) => Err(error),
+        Answer::Host(Ok(ListingResult::Missed(_))) | Answer::Node(_) => panic!("the host answers a scan with keys"),
+    }
+}

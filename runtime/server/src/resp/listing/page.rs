@@ -1,0 +1,152 @@
+//! One reply of `SCAN` or `Q.SCAN`, from a quorum.
+//!
+//! The first round reads one partition. While partitions have few keys, later rounds read more of them at once. Their
+//! pages are used in order, and those beyond the end of the reply are dropped.
+
+use super::round::{Answer, Entries, Job, PAGES_MAX, Reply, Step, round_size};
+use super::scope::Partitions;
+use crate::resp::bookmarks::Position;
+use crate::resp::exchange::{CallRequest, Exchange};
+use crate::resp::glob;
+use crate::resp::listing_command::PageOptions;
+use crate::security::{Right, User};
+use quorate_core::io::scan::{ScanEntry, ScanPage, ScanQuery};
+use std::{iter, mem};
+
+/// A reply ends with the entry that takes it beyond this size.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+/// A reply ends after the round that exceeds one of these, however few keys matched.
+const READS_MAX: usize = 2_048;
+const EXAMINED_KEYS_MAX: usize = 10_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CursorForm {
+    /// The opaque cursor of `Q.SCAN`.
+    Text,
+    /// The cursor of `SCAN`. `is_restarted` means that its bookmark was unknown.
+    Number { is_restarted: bool },
+}
+
+#[derive(Debug)]
+pub(super) struct Page {
+    partitions: Partitions,
+    options: PageOptions,
+    form: CursorForm,
+    /// The first position that the reply does not cover yet; `None` at the end of the scan.
+    position: Option<Position>,
+    /// A partition that is listed to its end regardless of `COUNT`. A client whose calls alternate between nodes would
+    /// otherwise get its first keys forever.
+    restarted_partition: Option<u32>,
+    entries: Entries,
+    reads: usize,
+    examined_keys: usize,
+}
+
+impl Page {
+    pub(super) fn new(partitions: Partitions, start: Position, options: PageOptions, form: CursorForm) -> Self {
+        Self {
+            restarted_partition: (form == CursorForm::Number { is_restarted: true }).then_some(start.partition_index),
+            position: partitions.seek(start),
+            partitions,
+            options,
+            form,
+            entries: Entries::default(),
+            reads: 0,
+            examined_keys: 0,
+        }
+    }
+
+    fn is_restarted(&self, position: &Position) -> bool {
+        self.restarted_partition == Some(position.partition_index)
+    }
+
+    fn is_full(&self, at: &Position) -> bool {
+        self.entries.encoded.len() >= REPLY_BYTES_MAX
+            || self.entries.count >= self.options.count && !self.is_restarted(at)
+    }
+
+    /// Adds the page that was read at `start`. Returns the position after the keys that it used.
+    fn add(&mut self, user: &User, start: &Position, page: ScanPage) -> Option<Position> {
+        let after = |key: &bytes::Bytes| Position { partition_index: start.partition_index, after: Some(key.clone()) };
+        self.reads += 1;
+        for (at, entry) in page.entries.iter().enumerate() {
+            self.examined_keys += 1;
+            let key = entry.key.bytes();
+            if glob::matches(&self.options.pattern, key) && user.has(Right::Read(key)) {
+                self.write(entry);
+                if self.is_full(start) && (at + 1 < page.entries.len() || page.next.is_some()) {
+                    return Some(after(key));
+                }
+            }
+        }
+        match page.next {
+            Some(next) => Some(next.after().map_or_else(|| start.clone(), |key| after(key.bytes()))),
+            None => self.partitions.next(start),
+        }
+    }
+
+    fn write(&mut self, ScanEntry { key, values, .. }: &ScanEntry) {
+        let mut writer = self.entries.push();
+        if !self.options.has_values {
+            return writer.bulk(key.bytes());
+        }
+        writer.array(1 + values.len());
+        writer.bulk(key.bytes());
+        for value in values {
+            writer.array(2);
+            writer.bulk(&value.value);
+            writer.integer(value.expires_at_millis().map_or(-1, |millis| i64::try_from(millis).unwrap_or(i64::MAX)));
+        }
+    }
+
+    fn next_round(&self, exchange: &Exchange, start: &Position) -> Vec<CallRequest> {
+        let PageOptions { pattern, count, has_values, consistency, timeout } = &self.options;
+        let missing = count.saturating_sub(self.entries.count);
+        // The pages needed at the density seen so far, but at most four times as many as have been read.
+        let estimate = (missing * self.reads).div_ceil(self.entries.count.max(1)).min(4 * self.reads);
+        let pages = if start.after.is_some() { 1 } else { round_size(exchange, estimate.min(PAGES_MAX)) };
+        // Read further ahead as more keys fail to match.
+        let unmatched = self.examined_keys - self.entries.count;
+        let limit = if self.is_restarted(start) { EXAMINED_KEYS_MAX } else { missing + 4 * unmatched };
+        let query = |position: Position| {
+            ScanQuery::new(self.partitions.cursor_at(&position))
+                .with_limit(limit.min(EXAMINED_KEYS_MAX) as u32)
+                .with_values(*has_values)
+                .with_prefix(glob::literal_prefix(pattern))
+        };
+        let positions = iter::successors(Some(start.clone()), |position| self.partitions.next(position));
+        positions.take(pages).map(|at| CallRequest::Node(query(at).into_request(*consistency, *timeout))).collect()
+    }
+
+    /// Returns whether the cursor would reveal a key that the user may not read.
+    fn would_reveal_key(&self, user: &User, position: &Position) -> bool {
+        self.form == CursorForm::Text && position.after.as_ref().is_some_and(|key| !user.has(Right::Read(key)))
+    }
+}
+
+impl Job for Page {
+    fn step(&mut self, exchange: &Exchange, user: &User, answers: Vec<Answer>) -> Result<Step, String> {
+        for answer in answers {
+            let start = self.position.take().expect("no page is read beyond the last partition");
+            let page = answer.into_page(exchange, &self.partitions.cursor_at(&start))?;
+            self.position = self.add(user, &start, page);
+            // The remaining pages follow only if this one has ended its partition.
+            if self.position.as_ref().is_none_or(|at| at.partition_index == start.partition_index || self.is_full(at)) {
+                break;
+            }
+        }
+        let has_read_enough = self.reads >= READS_MAX || self.examined_keys >= EXAMINED_KEYS_MAX;
+        let cursor = match (&self.position, self.form) {
+            (None, _) => "0".to_owned(),
+            (Some(at), _) if !self.is_full(at) && (!has_read_enough || self.would_reveal_key(user, at)) => {
+                return Ok(Step::Calls {
+                    requests: self.next_round(exchange, at),
+                    held_bytes: self.entries.encoded.len(),
+                });
+            }
+            (Some(at), CursorForm::Text) => self.partitions.cursor_at(at).to_string(),
+            (Some(at), CursorForm::Number { .. }) => exchange.shared.bookmarks.borrow_mut().save(at).to_string(),
+        };
+        Ok(Step::Done(Reply::Page { cursor, entries: mem::take(&mut self.entries) }))
+    }
+}

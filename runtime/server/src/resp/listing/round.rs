@@ -1,0 +1,91 @@
+//! The interface between a listing and its job: the calls of a round, their answers, and the reply.
+
+use crate::resp::exchange::{CallRequest, Exchange, ListingResult};
+use crate::resp::reply::{Protocol, Writer};
+use crate::security::User;
+use crate::service::outcome::{self, RequestContext};
+use bytes::BytesMut;
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::io::scan::{ScanCursor, ScanError, ScanPage};
+use quorate_core::types::keyspace::Consistency;
+use std::fmt::Debug;
+
+/// Maximum number of pages that one listing reads at once.
+pub(super) const PAGES_MAX: usize = 32;
+
+/// The work of one command.
+pub(super) trait Job: Debug {
+    /// Takes the answers to the previous round in the order of its calls, or none at the start.
+    fn step(&mut self, exchange: &Exchange, user: &User, answers: Vec<Answer>) -> Result<Step, String>;
+}
+
+#[derive(Debug)]
+pub(super) enum Step {
+    /// `held_bytes` is the size of the result so far.
+    Calls {
+        requests: Vec<CallRequest>,
+        held_bytes: usize,
+    },
+    Done(Reply),
+}
+
+#[derive(Debug)]
+pub(in crate::resp) enum Answer {
+    Node(ClientResponse),
+    Host(Result<ListingResult, String>),
+}
+
+#[derive(Debug)]
+pub(super) enum Reply {
+    Ok,
+    Count(usize),
+    Keys(Entries),
+    Page { cursor: String, entries: Entries },
+}
+
+/// The elements of an array reply. They are encoded at once, so that they keep no page alive.
+#[derive(Debug, Default)]
+pub(super) struct Entries {
+    pub(super) count: usize,
+    pub(super) encoded: BytesMut,
+}
+
+impl Entries {
+    /// Starts an element, which must have the same encoding in RESP2 and RESP3.
+    pub(super) fn push(&mut self) -> Writer<'_> {
+        self.count += 1;
+        Writer::new(&mut self.encoded, Protocol::Resp2)
+    }
+}
+
+impl Answer {
+    /// Returns the node's response, or its error.
+    pub(super) fn into_success(self, exchange: &Exchange, context: RequestContext) -> Result<ClientResponse, String> {
+        let Self::Node(response) = self else { panic!("the node answers the calls that it was given") };
+        match outcome::error(&response, &context, || exchange.endpoint.cluster.metrics.health()) {
+            Some(error) => Err(error.into()),
+            None => Ok(response),
+        }
+    }
+
+    /// Returns the page that was read at `cursor`. Its `next` is `None` at the end of that partition.
+    pub(super) fn into_page(self, exchange: &Exchange, cursor: &ScanCursor) -> Result<ScanPage, String> {
+        let Self::Node(response) = &self else { panic!("the node answers the calls that it was given") };
+        match ScanPage::from_response(response) {
+            Ok(mut page) => {
+                page.next.take_if(|next| (next.group(), next.partition()) != (cursor.group(), cursor.partition()));
+                Ok(page)
+            }
+            Err(ScanError::Failed) => {
+                self.into_success(exchange, RequestContext::new(None, Consistency::Keyspace, true))?;
+                Err(format!("TRYAGAIN {}", ScanError::Failed))
+            }
+            Err(error) => Err(format!("ERR {error}")),
+        }
+    }
+}
+
+/// Returns how many of `wanted` calls to make at once. One is always allowed, so that no listing starves.
+pub(super) fn round_size(exchange: &Exchange, wanted: usize) -> usize {
+    wanted.min(exchange.endpoint.room.get()).min(exchange.limits().in_flight_max).max(1)
+}

@@ -1,0 +1,52 @@
+//! The state that the sessions of one node share besides the `Endpoint`, which is a released type and cannot grow.
+
+use super::bookmarks::Bookmarks;
+use super::registry::Registry;
+use super::slowlog::Slowlog;
+use super::stats::Stats;
+use crate::observe::process::ProcessUsage;
+use quorate_core::types::config::Config;
+use quorate_storage::ExpiringKeys;
+use std::cell::{Cell, RefCell};
+
+#[derive(Debug, Default)]
+pub(crate) struct SharedState {
+    pub(crate) facts: Cell<HostFacts>,
+    pub(crate) stats: Stats,
+    pub(crate) slowlog: Slowlog,
+    pub(crate) registry: Registry,
+    pub(super) bookmarks: RefCell<Bookmarks>,
+}
+
+/// The facts that only the host knows and that clients can query. The host keeps them up to date.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HostFacts {
+    /// The limit on clients that is in effect, if there is one.
+    pub(crate) clients_max: Option<usize>,
+    pub(crate) value_bytes_max: usize,
+    /// Whether writes go to a write-ahead log.
+    pub(crate) is_durable: bool,
+    pub(crate) expiring_keys: ExpiringKeys,
+    /// `None` where the operating system does not report it.
+    pub(crate) process: Option<ProcessUsage>,
+}
+
+impl Default for HostFacts {
+    fn default() -> Self {
+        Self {
+            clients_max: None,
+            value_bytes_max: Config::VALUE_BYTES_LIMIT,
+            is_durable: true,
+            expiring_keys: ExpiringKeys::default(),
+            process: None,
+        }
+    }
+}
+
+impl SharedState {
+    pub(crate) fn update_facts(&self, change: impl FnOnce(&mut HostFacts)) {
+        let mut facts = self.facts.get();
+        change(&mut facts);
+        self.facts.set(facts);
+    }
+}
