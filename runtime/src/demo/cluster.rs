@@ -86,6 +86,7 @@ struct Ports {
     peer: u16,
     admin: u16,
     grpc: u16,
+    cluster_client: u16,
 }
 
 impl Cluster {
@@ -401,14 +402,19 @@ async fn cluster_version(Endpoint { access, admin, .. }: &Endpoint) -> Option<u6
 /// Finds unused ports by binding them all at once. Also returns the listeners, which reserve the ports until they are
 /// dropped.
 fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
-    let listeners: Vec<TcpListener> = (0..4 * nodes)
+    let listeners: Vec<TcpListener> = (0..5 * nodes)
         .map(|_| TcpListener::bind("127.0.0.1:0"))
         .collect::<Result<_, _>>()
         .context("cannot find free ports")?;
     let ports = listeners.iter().map(|listener| Ok(listener.local_addr()?.port()));
     let ports: Vec<u16> = ports.collect::<std::io::Result<_>>()?;
-    let ports =
-        ports.chunks(4).map(|ports| Ports { client: ports[0], peer: ports[1], admin: ports[2], grpc: ports[3] });
+    let ports = ports.chunks(5).map(|ports| Ports {
+        client: ports[0],
+        peer: ports[1],
+        admin: ports[2],
+        grpc: ports[3],
+        cluster_client: ports[4],
+    });
     Ok((ports.collect(), listeners))
 }
 
@@ -418,7 +424,7 @@ fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
 /// exposed to disk faults.
 fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, folder: &Path) -> String {
     use std::fmt::Write;
-    let Ports { client, peer, admin, grpc } = ports[me];
+    let Ports { client, peer, admin, grpc, cluster_client } = ports[me];
     let Layout { rf, r, w, keyspaces, non_atomic_multi, .. } = *layout;
     let data = folder.join("data");
     let mut text = format!(
@@ -427,6 +433,7 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
          data_dir = {data:?}\n\n\
          [listen]\n\
          client = \"127.0.0.1:{client}\"\n\
+         cluster_client = \"127.0.0.1:{cluster_client}\"\n\
          peer = \"127.0.0.1:{peer}\"\n\
          admin = \"127.0.0.1:{admin}\"\n\
          grpc = \"127.0.0.1:{grpc}\"\n\n\

@@ -29,6 +29,7 @@ pub struct NewCluster {
     uses_tls: bool,
     default_mode: Mode,
     allows_non_atomic_multi: bool,
+    has_cluster_clients: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -65,6 +66,7 @@ impl NewCluster {
             uses_tls: false,
             default_mode: Mode::Lww,
             allows_non_atomic_multi: false,
+            has_cluster_clients: false,
         };
         cluster.check()?;
         Ok(cluster)
@@ -86,6 +88,12 @@ impl NewCluster {
     #[must_use]
     pub fn with_non_atomic_multi(self) -> Self {
         Self { allows_non_atomic_multi: true, ..self }
+    }
+
+    /// Sets `listen.cluster_client` to the port after each member's client port.
+    #[must_use]
+    pub fn with_cluster_clients(self) -> Self {
+        Self { has_cluster_clients: true, ..self }
     }
 
     /// Runs the validation that a node runs at startup, except for the checks on files that have not been written yet.
@@ -154,6 +162,8 @@ impl NewCluster {
             ("{id}", format!("{name:?}")),
             ("{me}", name.clone()),
             ("{client}", format!("{listen}:{client}")),
+            ("{cluster_client}", format!("{listen}:{}", client.saturating_add(1))),
+            ("{unless_cluster_clients}", if self.has_cluster_clients { "" } else { "# " }.to_owned()),
             ("{peer}", format!("{listen}:{peer}")),
             ("{admin}", format!("{listen}:{admin}")),
             ("{grpc}", format!("{listen}:{}", admin.saturating_add(1))),
@@ -209,6 +219,8 @@ data_dir = "{me}.data"
 [listen]
 # Client connections (Redis protocol).
 client = "{client}"
+# Redis cluster clients, which list each node's share of the keys; off unless set. They find this port by themselves.
+{unless_cluster_clients}cluster_client = "{cluster_client}"
 # Connections from other members. {peer_authentication}
 peer = "{peer}"
 # Health checks, metrics and the status page, {scheme}://{admin}/ui/.
