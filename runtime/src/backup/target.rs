@@ -66,7 +66,7 @@ pub(super) fn incompatibility(layout: &Layout, entry: &Entry) -> Option<String> 
     let total_max = limits.record_bytes_max as usize / (2 * usize::from(keyspace.replicas));
     if count > 1 && keyspace.mode != Mode::Siblings {
         describe(format!("it has {count} siblings, but its keyspace has mode {}", rules.name))
-    } else if !rules.expires && entry.values.iter().any(|value| value.expires_ms.is_some()) {
+    } else if keyspace.mode == Mode::Register && entry.values.iter().any(|value| value.expires_ms.is_some()) {
         describe(format!("it has a TTL, but its keyspace has mode {}", rules.name))
     } else if let Some(size) = sizes().find(|size| *size > layout.value_bytes_max) {
         describe(format!("a value has {size} bytes, but storage.max_value is {}", layout.value_bytes_max))

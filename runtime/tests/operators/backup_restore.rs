@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, mpsc};
@@ -120,7 +121,8 @@ fn start_behind_proxy(decide: impl FnMut(&str, &[u8]) -> Action + Send + 'static
     let mut cluster = ProcessCluster::start_with(&["n1"], |file| file);
     cluster.kill(0);
     let advertise = format!("listen.advertise_client={proxy}");
-    let at = cluster.start_on_free_ports("proxied", &["--set", "node.data_dir=proxied", "--set", &advertise]);
+    let arguments = ["--set", "node.data_dir=proxied", "--set", "cluster.bootstrap=true", "--set", &advertise];
+    let at = cluster.start_on_free_ports("proxied", &arguments);
     cluster.clients.swap(0, at);
     wait_until("the node listens", || TcpStream::connect(&cluster.clients[0]).is_ok());
     eventually(&cluster, &[b"Q.SCAN", b"0"]);
@@ -132,13 +134,14 @@ fn start_behind_proxy(decide: impl FnMut(&str, &[u8]) -> Action + Send + 'static
             thread::spawn(move || relay(client?, &node, |bytes| decide.lock().unwrap()(&node, bytes)));
         }
     });
+    cluster.clients[0] = proxy.to_string();
     cluster
 }
 
 fn relay(mut client: TcpStream, node: &str, decide: impl Fn(&[u8]) -> Action) -> io::Result<()> {
     let (mut server, mut buffer) = (TcpStream::connect(node)?, vec![0; 1 << 20]);
     let (mut replies, mut receiver) = (server.try_clone()?, client.try_clone()?);
-    thread::spawn(move || io::copy(&mut replies, &mut receiver));
+    thread::spawn(move || io::copy(&mut replies, &mut receiver).and(receiver.shutdown(Shutdown::Both)));
     while let length @ 1.. = client.read(&mut buffer)? {
         let requests = &buffer[..length];
         match decide(requests) {
@@ -255,6 +258,7 @@ fn user_who_cannot_read_all_keys_gets_no_partial_backup() {
     let user =
         |name, read| format!("[[user]]\nname = {name:?}\npassword_hash = {:?}\nread = [{read:?}]\n", hash.trim());
     fs::write(folder.join("users.toml"), user("app", "app:") + &user("reader", "")).unwrap();
+    fs::set_permissions(folder.join("users.toml"), fs::Permissions::from_mode(0o600)).unwrap();
     put(&source, b"k", b"v", &[]);
     source.kill(0);
     source.serve_with(0, "n1", &["--set", "auth.users_file=users.toml"]);
@@ -269,14 +273,14 @@ fn user_who_cannot_read_all_keys_gets_no_partial_backup() {
 #[test]
 fn lost_replies_and_late_writes_add_no_siblings() {
     let source = source_with_siblings();
-    let (mut batches, mut delayed, (delivered, deliveries)) = (0, None, mpsc::channel());
+    let (mut batches, mut delayed, (delivered, deliveries)) = (0, None::<Vec<u8>>, mpsc::channel());
     let target = start_behind_proxy(move |node, bytes| {
         // The last progress of a restore follows all its retries.
         if contains(bytes, "quorate-restore:")
             && contains(bytes, "\r\n16\r\n")
             && let Some(requests) = delayed.take()
         {
-            deliver(node, Vec::as_slice(&requests));
+            deliver(node, &requests);
             delivered.send(()).unwrap();
         }
         batches += u32::from(writes_siblings(bytes));

@@ -31,6 +31,7 @@ impl Store {
         let (folder, ports) = (TempDir::new().unwrap(), [(); 3].map(|()| reserve_port()));
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.args(["serve", "--set", "node.data_dir=data", "--set", "cluster.partitions=16"]);
+        command.args(["--set", "cluster.bootstrap=true"]);
         for (key, port) in ["client", "peer", "admin"].iter().zip(&ports) {
             command.args(["--set", &format!("listen.{key}=127.0.0.1:{}", local_port(port))]);
         }
