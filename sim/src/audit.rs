@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The simulator's own coverage points: machine lifecycle events and rare notices.
-pub(crate) const SIM_COVERAGE_POINTS: [&str; 18] = [
+/// The simulator's own coverage points: machine lifecycle events, rare notices, and the scans that were checked.
+pub(crate) const SIM_COVERAGE_POINTS: [&str; 23] = [
     UNDETECTED_DISK_LOSS,
     "host: bit rot truncated a WAL without detection",
     "notice: ready",
@@ -37,6 +37,11 @@ pub(crate) const SIM_COVERAGE_POINTS: [&str; 18] = [
     "service: a replacement is complete",
     "service: a move was aborted",
     "service: a fenced node is given an empty disk",
+    "scan client: a page ends inside a partition",
+    "scan client: a scan gives up",
+    "scan client: a scan completes",
+    "scan client: a complete scan has listed a key that it had to",
+    "scan client: a complete scan has omitted a deleted key",
 ];
 
 /// The counts for one fault kind.

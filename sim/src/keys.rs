@@ -8,7 +8,7 @@ use quorate_core::types::keyspace::{Keyspace, Levels, Versions};
 use quorate_core::types::row::Row;
 use quorate_core::types::shared::Shared;
 use quorate_core::types::version::{Summary, Version};
-use quorate_traces::Plan;
+use quorate_traces::{Op, OpKind, Plan, WorkloadStep};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Index;
@@ -30,7 +30,8 @@ pub(crate) struct KeyInfo {
     pub(crate) is_register: bool,
     /// How versions are assigned to writes of the key.
     pub(crate) versions: Versions,
-    /// Whether the key's history must be linearizable.
+    /// Whether the history checker must find the key's history linearizable. A chain key with TTLs or transactions is
+    /// checked against the chain's log instead.
     pub(crate) linearizable: bool,
     /// The key's keyspace, which defines how many replicas each consistency level requires.
     pub(crate) keyspace: Keyspace,
@@ -125,6 +126,8 @@ fn collect_key_info(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyInfo>,
     let mut keys: Vec<&Bytes> = plan.ops.iter().map(|op| &op.key.0).collect();
     keys.sort_unstable();
     keys.dedup();
+    let op_of = |step| if let WorkloadStep::Transaction(transaction) = step { Some(transaction.of) } else { None };
+    let transactions: BTreeSet<u32> = plan.workload_steps().filter_map(op_of).collect();
     let info = keys.into_iter().map(|bytes| {
         let key = Key::new(bytes.clone()).map_err(|error| format!("invalid key in an operation: {error}"))?;
         let partition = cluster.locate(&key).ok_or_else(|| format!("key {key} does not belong to any keyspace"))?;
@@ -143,7 +146,10 @@ fn collect_key_info(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyInfo>,
             .position(matches)
             .expect("the cluster's keyspaces were built from the plan");
         let is_register = keyspace.rules().levels == Levels::Majority;
-        let linearizable = is_register || plan.shape.cluster.keyspaces[number].linearizable;
+        let has_ttl = |op: &Op| op.lasts.is_some() || op.what == OpKind::Expire || transactions.contains(&op.op);
+        let needs_log =
+            keyspace.rules().versions == Versions::Head && plan.ops.iter().any(|op| op.key.0 == *bytes && has_ttl(op));
+        let linearizable = !needs_log && (is_register || plan.shape.cluster.keyspaces[number].linearizable);
         if let Some(op) = plan.ops.iter().find(|op| linearizable && op.key.0 == *bytes && op.lasts.is_some()) {
             // No ordering of the writes could explain why an expired value disappeared.
             return Err(format!("op {}: a value with a TTL cannot be checked for linearizability", op.op));

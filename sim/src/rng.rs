@@ -63,6 +63,8 @@ pub(crate) enum Purpose {
     NodeSettings = 23,
     /// Operator steps.
     Operations = 24,
+    /// Plan generation: the workloads of cluster version 2.
+    Version2 = 25,
 }
 
 /// An independent stream of random numbers.

@@ -3,7 +3,7 @@
 //! [`Plan`] is a released type and cannot gain a list. A step is therefore held as a [`Directive`] for a message from
 //! node 0, which no run sends. In a trace file it has a line of its own.
 
-use crate::directive::{Act, Directive, MessageName};
+use crate::directive::Directive;
 use crate::names;
 use crate::plan::{KeyspacePlan, Plan};
 use quorate_core::types::id::NodeId;
@@ -108,16 +108,14 @@ impl std::fmt::Display for OperatorStep {
 
 impl From<OperatorStep> for Directive {
     fn from(step: OperatorStep) -> Self {
-        // In the text form of a message's name, `#` ends the kind.
-        let kind = serde_json::to_string(&step).expect("a step always serializes").replace('#', "\\u0023");
-        Self { message: MessageName { from: NodeId(0), to: NodeId(0), kind, count: 0 }, act: Act::Deliver, by: None }
+        Self::holding(&step)
     }
 }
 
 impl Directive {
-    /// Returns the operator step that this directive holds, if it is not about a message.
+    /// Returns the operator step that this directive holds, if it holds one.
     pub fn operator_step(&self) -> Option<OperatorStep> {
-        (self.message.from == NodeId(0)).then(|| serde_json::from_str(&self.message.kind).ok()).flatten()
+        self.held()
     }
 }
 

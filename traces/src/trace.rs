@@ -7,6 +7,7 @@
 //! {"at":1201000,"fault":"partition","a":["n1"],"b":["n3"],"until":1699000}              faults
 //! {"m":"n4>n3/Query#7","act":"drop"}                                                    message directives
 //! {"at":900000,"operator":{"remove":"n3"}}                                              operator steps
+//! {"scan":{"at":950000,"via":["n1","n2"],"limit":2}}                                    workload steps
 //! {"step":800,"digest":"q:…"}                                                           checkpoint digests
 //! {"end":1311,"digest":"q:…"}                                                           optional last line
 //! ```
@@ -22,6 +23,7 @@ use crate::lines::{Line, LineError, TraceError, lines, push_line, read_file};
 use crate::op::Op;
 use crate::operator::OperatorStep;
 use crate::plan::{Plan, Shape};
+use crate::workload::WorkloadStep;
 use crate::{FaultRecord, names};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -156,9 +158,10 @@ impl PlanTrace {
         plan.ops.iter().for_each(|op| push_line(&mut text, op));
         plan.faults.iter().for_each(|fault| push_line(&mut text, fault));
         for directive in &plan.directives {
-            match directive.operator_step() {
-                Some(step) => push_line(&mut text, &step),
-                None => push_line(&mut text, directive),
+            match (directive.operator_step(), directive.workload_step()) {
+                (Some(step), _) => push_line(&mut text, &step),
+                (None, Some(step)) => push_line(&mut text, &step),
+                (None, None) => push_line(&mut text, directive),
             }
         }
         checkpoints.iter().for_each(|checkpoint| push_line(&mut text, checkpoint));
@@ -226,6 +229,14 @@ impl PlanTrace {
         } else if has("operator") {
             let step: OperatorStep = line.parse()?;
             step.action.nodes().into_iter().try_for_each(|node| check_node(line, plan, node.0))?;
+            check_record_limit(line, plan.directives.len())?;
+            plan.directives.push(step.into());
+        } else if WorkloadStep::FIELDS.into_iter().any(has) {
+            let step: WorkloadStep = line.parse()?;
+            if let WorkloadStep::Scan(scan) = &step {
+                let cluster = &plan.shape.cluster;
+                scan.check(cluster.machines(), cluster.partitions).map_err(|problem| line.error(problem))?;
+            }
             check_record_limit(line, plan.directives.len())?;
             plan.directives.push(step.into());
         } else if has("step") {

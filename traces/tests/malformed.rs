@@ -49,6 +49,21 @@ fn operator_steps_round_trip_and_are_validated() {
 }
 
 #[test]
+fn workload_steps_round_trip_and_are_validated() {
+    let finalize = r#"{"finalize":{"at":0}}"#;
+    let scan = r#"{"scan":{"at":7,"via":["n3","n1"],"limit":2,"values":true,"level":"all","partition":15}}"#;
+    let transaction = r#"{"transaction":{"of":1,"steps":[{"set":["absent","a#",{"for":5}]},"persist"],"watch":true}}"#;
+    let text = file(&[HEADER, CFG, finalize, scan, transaction]);
+    let trace = PlanTrace::read(&text).expect("the trace is valid");
+    assert_eq!((trace.plan.workload_steps().count(), trace.write().trim_end()), (3, &*text));
+    assert_eq!((trace.plan.operator_steps().len(), trace.plan.message_directives().count()), (0, 0));
+    for (from, to) in [("n3", "n4"), (r#""n3","n1""#, ""), (r#""limit":2"#, r#""limit":0"#), ("15", "16")] {
+        let error = PlanTrace::read(&file(&[HEADER, CFG, &scan.replace(from, to)])).expect_err("the scan is invalid");
+        assert!(error.to_string().starts_with("line 3: scan."), "{error}");
+    }
+}
+
+#[test]
 fn malformed_trace_error_names_line() {
     let long = format!("{{\"x-note\":\"{}\"}}", "y".repeat(5 << 20));
     for (lines, expected) in [

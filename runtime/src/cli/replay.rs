@@ -207,11 +207,10 @@ fn text(
         VerdictWord::Unknown if stopped_early => "not checked: the run was stopped early",
         VerdictWord::Unknown => "unknown",
     };
-    let directives =
-        trace.map_or(String::new(), |trace| match trace.plan.directives.len() - trace.plan.operator_steps().len() {
-            0 => String::new(),
-            count => format!(", {} of {count} directives matched", report.directives_matched),
-        });
+    let directives = trace.map_or(String::new(), |trace| match trace.plan.message_directives().count() {
+        0 => String::new(),
+        count => format!(", {} of {count} directives matched", report.directives_matched),
+    });
     line(format!(
         "seed {:#x}: {verdict}, {} events, {} s of virtual time, digest q:{:016x}{directives}",
         report.seed,

@@ -92,10 +92,12 @@ pub(super) fn describe_causes(why: &causality::CausalAnalysis, totals: (usize, u
     let faults = why.faults.iter().map(|record| format!("{}  {}", seconds(record.at), record.fault));
     section(format!("necessary faults, {} of {}", why.faults.len(), totals.1), faults.collect());
     if !why.directives.is_empty() {
-        let lines = why.directives.iter().map(|directive| match directive.operator_step() {
-            Some(step) => step.to_string(),
-            None => format!("{}  {:?}", directive.message, directive.act),
-        });
+        let lines =
+            why.directives.iter().map(|directive| match (directive.operator_step(), directive.workload_step()) {
+                (Some(step), _) => step.to_string(),
+                (None, Some(step)) => step.to_string(),
+                (None, None) => format!("{}  {:?}", directive.message, directive.act),
+            });
         section("necessary message directives".to_string(), lines.collect());
     }
     let messages =

@@ -7,7 +7,7 @@
 
 use crate::action::{describe_fields, request_of};
 use crate::world::network::KINDS;
-use crate::world::{Event, World};
+use crate::world::{Event, ScanStep, World};
 use quorate_core::io::wire;
 use quorate_core::types::id::NodeId;
 use quorate_traces::{FaultKind, MessageName};
@@ -131,9 +131,20 @@ impl EventInfo {
                 set("answer", node_of(call.node), description);
                 (info.op, info.is_at_client) = (Some(op), !matches!(event, Event::ClientGone { .. }));
             }
+            Event::Scan { scan, request, step, .. } => {
+                let request = format!("request {} of scan {}", request + 1, scan + 1);
+                match step {
+                    ScanStep::Send => set("op", None, format!("{request} is sent")),
+                    ScanStep::Arrive { node } => {
+                        set("ask", node_of(*node), format!("{request} arrives at n{}", node + 1))
+                    }
+                    ScanStep::Timeout => set("answer", None, format!("the timeout of {request} passes")),
+                }
+            }
             Event::ServiceStep => {
                 set("serve", None, "the configuration service checks whether it can proceed".to_owned())
             }
+            Event::Finalize => set("serve", None, "the cluster tries to finalize its version".to_owned()),
             Event::Notify { node } => {
                 set("tell", node_of(*node), format!("the configuration service notifies n{} of a change", node + 1));
             }

@@ -15,7 +15,7 @@ use crate::oracle::Property;
 use crate::report::Report;
 use crate::run::{record_directives, run};
 use quorate_traces::names::Blob;
-use quorate_traces::{ClockPlan, FaultKind, Latency, Level, Plan, Scheduler};
+use quorate_traces::{ClockPlan, FaultKind, Latency, Level, Plan, Scheduler, WorkloadStep};
 
 /// Values of up to this many bytes are not shortened.
 const SHORT_BYTES_MAX: usize = 12;
@@ -92,7 +92,7 @@ impl Shrinker<'_> {
         }
         let mut plan = self.best.clone();
         change(&mut plan);
-        if plan == self.best || !keeps_operator(&self.best, &plan) {
+        if plan == self.best || !keeps_operator(&self.best, &plan) || !has_valid_scans(&plan) {
             return false;
         }
         self.runs += 1;
@@ -273,6 +273,14 @@ fn keeps_operator(before: &Plan, after: &Plan) -> bool {
     let steps = after.operator_steps();
     let mut nodes = steps.iter().flat_map(|step| step.action.nodes());
     nodes.all(|node| node.0 <= after.shape.cluster.machines()) && steps.is_empty() == before.operator_steps().is_empty()
+}
+
+fn has_valid_scans(plan: &Plan) -> bool {
+    let cluster = &plan.shape.cluster;
+    plan.workload_steps().all(|step| match step {
+        WorkloadStep::Scan(scan) => scan.check(cluster.machines(), cluster.partitions).is_ok(),
+        _ => true,
+    })
 }
 
 /// Returns a short key in the same keyspace, if the key of operation `at` is long.

@@ -110,7 +110,7 @@ fn vary_leases(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
     }
 }
 
-fn is_chained(op: &Op) -> bool {
+pub(super) fn is_chained(op: &Op) -> bool {
     op.key.0.starts_with(b"cas/")
 }
 

@@ -13,6 +13,7 @@
 //! The plan format is [`quorate_traces::Plan`]. It is independent of the generator, so a saved plan stays valid when
 //! the generator changes.
 
+mod chain_ttl;
 mod chains;
 mod clock_ahead;
 mod compound_faults;
@@ -25,16 +26,19 @@ mod large_counters;
 mod load;
 mod operations;
 mod regions;
+mod scans;
 mod service;
 mod sessions;
 mod siblings;
 mod split;
 mod topology;
 mod ttl;
+mod version2;
 mod workload;
 
 use crate::rng::{Purpose, Stream};
 use quorate_traces::{FaultKind, Plan};
+use version2::Features;
 
 /// The kind of run to generate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -272,8 +276,10 @@ pub fn generate_with_operator(seed: u64, options: &GenerateOptions) -> Plan {
     let faults = options.faults.iter().copied().filter(|kind| !chains::is_permanent_damage(*kind)).collect();
     let options = &GenerateOptions { scenario: Scenario::Default, faults, ..options.clone() };
     let rng = &mut Stream::new(seed, Purpose::Operations, 1);
-    let mut plan = fill_shape(seed, options, operations::shape(seed, options, rng));
+    let features = Features::choose(seed, options);
+    let mut plan = fill_shape(seed, options, features, operations::shape(seed, options, rng));
     operations::add_steps(&mut plan, rng);
+    features.add_steps(options, &mut plan);
     plan
 }
 
@@ -293,11 +299,20 @@ fn generate_scenario(seed: u64, options: &GenerateOptions) -> Plan {
     let mut rng = Stream::new(seed, Purpose::Shape, 0);
     let mut generated = topology::generate(seed, options, &mut rng);
     service::generate(options, &mut generated, &mut Stream::new(seed, Purpose::Service, 0));
-    fill_shape(seed, options, generated)
+    let features = Features::choose(seed, options);
+    let mut plan = fill_shape(seed, options, features, generated);
+    features.add_steps(options, &mut plan);
+    plan
 }
 
 /// Generates the workload and the faults for a shape.
-fn fill_shape(seed: u64, options: &GenerateOptions, generated: topology::GeneratedShape) -> Plan {
+fn fill_shape(
+    seed: u64,
+    options: &GenerateOptions,
+    features: Features,
+    mut generated: topology::GeneratedShape,
+) -> Plan {
+    features.delay_workload(&mut generated);
     let ops = workload::generate(options, &generated, &mut Stream::new(seed, Purpose::Ops, 0));
     let mut plan = Plan {
         scenario: options.scenario.name().to_owned(),
@@ -306,6 +321,7 @@ fn fill_shape(seed: u64, options: &GenerateOptions, generated: topology::Generat
         faults: Vec::new(),
         directives: Vec::new(),
     };
+    features.choose_keys(&mut plan);
     let partitions = match options.scenario {
         Scenario::Hints => hints::choose_outages(&mut plan, &mut Stream::new(seed, Purpose::Hints, 1)),
         _ => Vec::new(),
@@ -387,7 +403,7 @@ mod tests {
     #[test]
     fn every_workload_feature_is_generated_often() {
         use quorate_core::cluster::placement::{SLOTS, slot};
-        use quorate_traces::{Op, OpKind};
+        use quorate_traces::{Op, OpKind, WorkloadStep};
         use std::collections::BTreeMap;
         let mut seeds_with: BTreeMap<&str, u32> = BTreeMap::new();
         for seed in 0..1_000 {
@@ -416,6 +432,8 @@ mod tests {
                 ("retries", plan.ops.iter().any(|op| op.retry.is_some())),
                 ("values with a TTL", plan.ops.iter().any(|op| op.what == OpKind::Put && op.lasts.is_some())),
                 ("concurrent writers", plan.ops.iter().any(|op| concurrent_writers(op) >= 3)),
+                ("scans", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Scan(_)))),
+                ("transactions", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Transaction(_)))),
                 ("TTL changes", plan.ops.iter().any(|op| op.what == OpKind::Expire)),
             ] {
                 *seeds_with.entry(what).or_default() += u32::from(holds);
@@ -425,7 +443,7 @@ mod tests {
             // A one-byte key needs a keyspace with an empty prefix, which leaves no prefix for other keyspaces.
             let minimum = match what {
                 "shortest key" => 1,
-                "1 MiB" => 30,
+                "1 MiB" | "transactions" => 30,
                 _ => 50,
             };
             assert!(seeds >= minimum, "{what}: only {seeds} of 1,000 seeds");

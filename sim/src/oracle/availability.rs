@@ -150,7 +150,7 @@ impl AvailabilityOracle {
 fn has_no_other_faults(plan: &Plan) -> bool {
     let shape = &plan.shape;
     shape.service.is_none()
-        && plan.directives.is_empty()
+        && plan.workload_steps().count() == plan.directives.len()
         && shape.clocks.iter().all(|clock| (clock.skew, clock.drift_ppm, clock.tick) == (0, 0, 1))
         && matches!((shape.net.latency, &shape.scheduler), (Latency::Uniform { .. }, Scheduler::Latency))
         && shape.patience.in_flight_max >= 1_024

@@ -157,7 +157,7 @@ impl ClockOracle {
     }
 
     /// Returns whether a majority may have agreed with the node's wall clock since its last jump.
-    fn may_be_trusted(&self, node: usize) -> bool {
+    pub(super) fn may_be_trusted(&self, node: usize) -> bool {
         let own = &self.nodes[node];
         // Allow a quarter of the drift bound each for agreement and for changes too small to be a jump, plus two units
         // for rounding.

@@ -133,7 +133,7 @@ fn has_low_latency(plan: &Plan) -> bool {
         && shape.clocks.iter().all(|clock| clock.drift_ppm == 0)
         && shape.cluster.nodes >= 3
         && shape.service.is_none()
-        && plan.directives.is_empty()
+        && plan.workload_steps().count() == plan.directives.len()
 }
 
 /// Computes the spans of a plan, up to the first fault whose effect on the members' views cannot be predicted.

@@ -74,5 +74,5 @@ fn has_low_latency(plan: &Plan) -> bool {
         && shape.cluster.nodes >= 3
         && shape.cluster.joins.is_empty()
         && shape.service.as_ref().is_none_or(|service| service.leaves == 0)
-        && plan.directives.is_empty()
+        && plan.workload_steps().count() == plan.directives.len()
 }

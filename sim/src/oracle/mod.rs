@@ -5,7 +5,7 @@
 //! that it touched; the others run at the end. The first violation ends the run.
 //!
 //! All input arrives as an [`Observation`] (observation.rs). routing.rs dispatches it to the oracles, and operations.rs
-//! does so for the steps of a client operation. property.rs lists the properties.
+//! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties.
 //!
 //! | file | property |
 //! |---|---|
@@ -20,6 +20,8 @@
 //! | replies.rs | each operation takes effect at most once, and each call is answered exactly once |
 //! | epochs.rs | no client sees a stale epoch |
 //! | chains.rs | every chain member holds the committed updates; only members serve local reads |
+//! | chain_log.rs | chain keys with TTLs or transactions are linearizable, and their values expire on time |
+//! | scans.rs | a scan lists each key that is present throughout exactly once, and none that was deleted before it |
 //! | load.rs | the bytes of writes in flight at a node are bounded |
 //! | hints.rs | hint storage is bounded |
 //! | repair_rate.rs | missed writes are sent no faster than the receiver allows |
@@ -38,6 +40,9 @@
 
 mod acked_writes;
 mod availability;
+mod chain_log;
+mod chain_model;
+mod chain_routing;
 mod chains;
 mod clocks;
 pub(crate) mod detection;
@@ -60,6 +65,7 @@ mod regions;
 mod repair_rate;
 mod replies;
 mod routing;
+mod scans;
 mod siblings;
 mod traffic;
 mod ttl;
@@ -67,6 +73,9 @@ mod values;
 mod votes;
 mod wal_loss;
 
+pub(crate) use chain_log::Sequenced;
+pub(crate) use chain_model::{ChainRequest, Head};
+pub(crate) use chain_routing::ChainEvent;
 pub(crate) use epochs::is_epoch_mismatch;
 pub(crate) use garbage::Leftover;
 pub(crate) use hints::HintBytes;
@@ -74,6 +83,7 @@ pub(crate) use linearizable::check_keys as check_linearizable;
 pub(crate) use observation::{KeyWrite, Observation};
 pub(crate) use property::{PendingViolation, node_id_at};
 pub use property::{Property, UNDETECTED_DISK_LOSS, Violation};
+pub(crate) use scans::AnsweredPage;
 pub(crate) use traffic::MessageCounts;
 
 use crate::history::{Ending, OpRecord};
@@ -81,6 +91,7 @@ use crate::keys::Keys;
 use crate::table::Table;
 use acked_writes::AckedWriteOracle;
 use availability::AvailabilityOracle;
+use chain_log::ChainLogOracle;
 use chains::ChainOracle;
 use clocks::ClockOracle;
 use detection::DetectionOracle;
@@ -101,6 +112,7 @@ use rebuild::NewReplicaOracle;
 use regions::RegionOracle;
 use repair_rate::FlowControlOracle;
 use replies::ResponseOracle;
+use scans::ScanOracle;
 use serde::{Deserialize, Serialize};
 use siblings::SiblingOracle;
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,6 +156,10 @@ pub(crate) struct Oracles {
     linear: LinearizabilityOracle,
     order: RaftSafetyOracle,
     pub(crate) chains: ChainOracle,
+    /// Whether the plan has chain keys that need `chain_log`, for their own checks or for those of scans.
+    has_chain_logs: bool,
+    pub(crate) chain_log: ChainLogOracle,
+    pub(crate) scans: ScanOracle,
 }
 
 /// The oracles' record of an operation that has started.
@@ -203,8 +219,11 @@ impl ViolationSink {
 }
 
 impl Oracles {
-    /// Creates the oracles for a run of `plan` that uses `keys` keys.
-    pub(crate) fn new(plan: &Plan, keys: usize) -> Self {
+    /// Creates the oracles for a run of `plan` that uses these keys.
+    pub(crate) fn new(plan: &Plan, keys: &Keys) -> Self {
+        let has_steps = plan.workload_steps().next().is_some();
+        let has_chain_logs = keys.iter().any(|info| info.is_chained() && (has_steps || !info.linearizable));
+        let keys = keys.len();
         let Shape { cluster, patience: timeout, .. } = &plan.shape;
         let (bootstrap_nodes, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
@@ -235,6 +254,9 @@ impl Oracles {
             linear: LinearizabilityOracle::new(keys),
             order: RaftSafetyOracle::default(),
             chains: ChainOracle::default(),
+            has_chain_logs,
+            scans: ScanOracle::default(),
+            chain_log: ChainLogOracle::new(plan, keys),
         }
     }
 
@@ -271,6 +293,7 @@ impl Oracles {
             if replicas.contains(&(node as u32)) {
                 let lost = replicas.iter().filter(|&&replica| self.wal_loss.is_damaged(replica as usize)).count();
                 self.monotonic.on_replicas_lost(key, lost);
+                self.scans.on_replica_lost(key);
                 let floors = (0..self.ops.len()).filter(|&op| self.ops[op].key as usize == key);
                 let open: Vec<usize> = floors.filter(|&op| self.ops[op].outcome.is_none()).collect();
                 for op in open {
@@ -319,6 +342,7 @@ impl Oracles {
         self.detection.on_node_started(node);
         self.quorums.on_node_started(node);
         self.clocks.on_node_started(node);
+        self.chain_log.on_trust_changed(node, false);
         if self.wal_loss.is_damaged(node) {
             self.values.on_new_incarnation(node);
             self.clocks.on_new_incarnation(node);

@@ -1,8 +1,10 @@
 //! Observations: the events from which the oracles learn about a run. They see nothing else.
 
+use super::chain_routing::ChainEvent;
 use super::garbage::Leftover;
 use super::hints::HintBytes;
 use super::property::Property;
+use super::scans::AnsweredPage;
 use super::traffic::MessageCounts;
 use crate::history::OpRecord;
 use bytes::Bytes;
@@ -15,7 +17,7 @@ use quorate_core::types::keyspace::Need;
 use quorate_core::types::member_state::Rumour;
 use quorate_core::types::time::{Instant, Now};
 use quorate_core::types::version::{Actor, Hlc, Record, Summary, Version};
-use quorate_traces::Ttl;
+use quorate_traces::{Level, Ttl};
 use serde::{Deserialize, Serialize};
 
 /// The effect of a storage step on a key.
@@ -48,6 +50,10 @@ pub(crate) enum Observation<'a> {
     CallAbandoned { call: usize },
     /// An operation has ended for its client, with the context that it received, if any, and all values that it read.
     OpEnded { op: u32, record: &'a OpRecord, seen: Option<Summary>, values: &'a [Bytes] },
+    /// The client of a scan requests a page.
+    PageRequested { scan: u32, level: Level },
+    /// A coordinator answers the current request of a scan with a page.
+    PageAnswered { scan: u32, answer: AnsweredPage<'a> },
 
     /// A coordinator started request number `counter` for a call.
     RequestAccepted { node: usize, call: usize, counter: u64 },
@@ -131,6 +137,8 @@ pub(crate) enum Observation<'a> {
     ChainUpdateMissing { node: usize, member: usize, place: u64 },
     /// A node serves a chain-replicated key in the latest epoch, and holds its updates up to position `held`.
     ServingChain { node: usize, key: usize, held: u64 },
+    /// A step of a chain request or of its update.
+    Chain(ChainEvent<'a>),
     /// A process was elected Raft leader.
     Elected { node: usize, generation: u32, term: Term },
     /// The last entry that a node has applied, and the last entry of its Raft log.

@@ -97,6 +97,8 @@ impl Oracles {
                     self.siblings.on_op_ended(op, record, values);
                 }
             }
+            Observation::PageRequested { scan, level } => self.on_page_requested(keys, scan, level),
+            Observation::PageAnswered { scan, answer } => self.on_page_answered(keys, scan, &answer, violations),
 
             Observation::RequestAccepted { node, call, counter } => {
                 self.answers.accepted(node, call);
@@ -231,6 +233,7 @@ impl Oracles {
                 let (result, op) = self.chains.check_serving(node, key, held);
                 violations.record(key, op, result);
             }
+            Observation::Chain(event) => self.on_chain_event(keys, event, violations),
             Observation::Elected { node, generation, term } => {
                 violations.record(None, None, self.order.check_leader(node, generation, term))
             }

@@ -64,6 +64,16 @@ impl SiblingOracle {
         self.puts_by_value.get(&(key, value_hash(value))).copied()
     }
 
+    /// Returns whether a write that has started may replace the value of `put`.
+    pub(super) fn is_superseded(&self, put: u32) -> bool {
+        self.seen_by_write.iter().chain(&self.blindly_replaced).any(|(by, seen)| *by != put && seen.contains(&put))
+    }
+
+    /// Returns the writes whose clients had seen the value of `put`.
+    pub(super) fn writes_that_saw(&self, put: u32) -> impl Iterator<Item = u32> + '_ {
+        self.seen_by_write.iter().filter(move |(by, seen)| **by != put && seen.contains(&put)).map(|(by, _)| *by)
+    }
+
     /// Records the end of an operation, with the values that it read, if any.
     pub(crate) fn on_op_ended(&mut self, op: u32, record: &OpRecord, values: &[Bytes]) {
         if record.ending != Ending::Ok {
@@ -92,15 +102,12 @@ impl SiblingOracle {
         versions_of: impl Fn(u32) -> V,
         may_have_expired: impl Fn(u32) -> bool,
     ) -> (CheckResult, Option<u32>) {
-        let is_superseded = |put: u32| {
-            self.seen_by_write.iter().chain(&self.blindly_replaced).any(|(by, seen)| *by != put && seen.contains(&put))
-        };
         for (op, version) in survivors {
             let is_put = self.puts_by_value.values().any(|&put| put == op);
             for &(node, record) in held {
                 let values = values_of(record);
                 let is_present = |version: Version| values.iter().any(|value| value.version == version);
-                if is_put && !is_present(version) && !is_superseded(op) && !may_have_expired(op) {
+                if is_put && !is_present(version) && !self.is_superseded(op) && !may_have_expired(op) {
                     let (name, version, held) = (node_id_at(node), describe_versions(version), describe_values(values));
                     let message = format!(
                         "{version} was acknowledged and no later write saw it, but at the end of the run {name} \

@@ -13,7 +13,8 @@ use crate::keys::Keys;
 use crate::oracle::{Observation, Oracles, PendingViolation, UNDETECTED_DISK_LOSS, Violation, check_linearizable};
 use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_core::cluster::ClusterState;
-use quorate_core::types::id::{Epoch, Incarnation, NodeId};
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::types::id::{CallId, Epoch, Incarnation, NodeId};
 use quorate_traces::{FaultKind, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -48,6 +49,8 @@ pub(crate) struct Context {
 pub(crate) enum NodeOutput {
     /// The reply to a call, which is identified by its index in the call table.
     Reply { call: u32, reply: CallResult },
+    /// The reply to a request of a scan.
+    ScanReply { call: CallId, response: Box<ClientResponse> },
     /// All connections to the node were reset.
     Reset { node: u32 },
     /// A member received a join request from this node and incarnation.
@@ -70,6 +73,9 @@ struct TieBreaker {
 }
 
 impl Context {
+    /// The calls of scans are numbered from here, above those of operations.
+    pub(crate) const FIRST_SCAN_CALL: u64 = 1 << 31;
+
     pub(crate) fn new(plan: &Arc<Plan>, keys: Keys) -> Self {
         let shape = &plan.shape;
         let nodes = shape.cluster.machines();
@@ -81,7 +87,7 @@ impl Context {
             now: 0,
             queue: Queue::default(),
             tie_breaker: TieBreaker { tie_seed, priorities, changes: 0 },
-            oracles: Oracles::new(plan, keys.len()),
+            oracles: Oracles::new(plan, &keys),
             keys,
             violations: Vec::new(),
             audit: Audit::of(plan),

@@ -47,8 +47,12 @@ pub(crate) enum Event {
     ClientGone { call: Call },
     /// A client retries an operation.
     Retry { op: OpId },
+    /// A step of one request of a scan. `planned_at` identifies the scan even if others are removed from the plan.
+    Scan { scan: u32, planned_at: u64, request: u32, step: ScanStep },
     /// The configuration service checks whether it can proceed.
     ServiceStep,
+    /// The cluster tries to finalize its version.
+    Finalize,
     /// The configuration service notifies a node of a change.
     Notify { node: u32 },
     /// The transports check which peers are reachable. `count` numbers these checks.
@@ -57,6 +61,17 @@ pub(crate) enum Event {
     Heal,
     /// The simulator checks whether the run is complete.
     CheckDone,
+}
+
+/// A step of a request for one page of a scan.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum ScanStep {
+    /// The client sends the request.
+    Send,
+    /// The request arrives at its coordinator.
+    Arrive { node: u32 },
+    /// The client stops waiting, unless it has its response.
+    Timeout,
 }
 
 /// Identifies an operation by its index in the table and its number in the plan.
@@ -141,6 +156,15 @@ impl Event {
             Self::ServiceStep => encode(23, 0, 0),
             Self::Notify { node } => encode(24, u64::from(*node), 0),
             Self::CheckReachability { count } => encode(25, 0, u64::from(*count)),
+            Self::Finalize => encode(26, 0, 0),
+            Self::Scan { planned_at, request, step, .. } => {
+                let kind = match step {
+                    ScanStep::Send => 27,
+                    ScanStep::Arrive { .. } => 28,
+                    ScanStep::Timeout => 29,
+                };
+                encode(kind, u64::from(*request), *planned_at)
+            }
         }
     }
 
@@ -169,6 +193,8 @@ impl Event {
             | Self::Notify { .. }
             | Self::CheckReachability { .. }
             | Self::Heal
+            | Self::Finalize
+            | Self::Scan { .. }
             | Self::CheckDone => 0,
         }
     }
@@ -184,7 +210,7 @@ impl Event {
             | Self::Prepared { node, generation }
             | Self::Flushed { node, generation, .. } => Some((*node as usize, Some(*generation))),
             Self::CallArrives { call } | Self::ClientGone { call } => Some((call.node as usize, None)),
-            Self::Notify { node } => Some((*node as usize, None)),
+            Self::Notify { node } | Self::Scan { step: ScanStep::Arrive { node }, .. } => Some((*node as usize, None)),
             Self::Restart { .. }
             | Self::Resume { .. }
             | Self::FaultBegins { .. }
@@ -198,6 +224,8 @@ impl Event {
             | Self::ServiceStep
             | Self::CheckReachability { .. }
             | Self::Heal
+            | Self::Finalize
+            | Self::Scan { .. }
             | Self::CheckDone => None,
         }
     }

@@ -27,6 +27,7 @@
 //! | operator.rs | the simulated operator, who repairs members with damaged disks |
 //! | operations/ | the operator of a plan with operator steps, who gives `quorate cluster` commands |
 //! | service.rs | the configuration service: admits nodes, replaces replicas and notifies nodes |
+//! | finalization.rs | the step to cluster version 2, in plans without operator steps |
 //! | probes/ | inspections of the nodes' state, such as data that an idle cluster must clean up |
 //! | phases.rs | the phases of a run: faults, then healing, then quiescence |
 //! | mod.rs | the event loop |
@@ -37,6 +38,7 @@ mod context;
 mod delivery;
 mod event;
 mod faults;
+mod finalization;
 mod heartbeats;
 mod links;
 pub(crate) mod machine;
@@ -52,7 +54,7 @@ mod step;
 
 pub(crate) use clients::Clients;
 pub(crate) use context::Context;
-pub(crate) use event::Event;
+pub(crate) use event::{Event, ScanStep};
 pub(crate) use machine::hosts::Hosts;
 pub(crate) use phases::Phase;
 
@@ -121,6 +123,8 @@ impl World {
             cx,
         };
         world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts)?;
+        world.clients.scans.check(plan)?;
+        finalization::prepare(&mut world.cx, &mut world.hosts);
         world.schedule_plan();
         world.hosts.start_all(&mut world.cx);
         world.route_outputs();
@@ -231,7 +235,13 @@ impl World {
                 }
             }
             Event::Retry { op } => clients.retry(cx, hosts, op.index),
+            Event::Scan { scan, request, step, .. } => {
+                if let Some((node, input)) = clients.scans.on_step(cx, hosts, scan, request, step) {
+                    hosts.feed_input(cx, node, input);
+                }
+            }
             Event::ServiceStep => service.step(cx, clients, hosts),
+            Event::Finalize => finalization::attempt(cx, hosts, service),
             Event::Notify { node } => {
                 if let Some(input) = service.notify(cx, hosts, node as usize) {
                     hosts.feed_input(cx, node as usize, input);
@@ -251,7 +261,7 @@ impl World {
         let mut outputs = std::mem::take(&mut self.cx.outputs);
         for output in outputs.drain(..) {
             match output {
-                NodeOutput::Reply { .. } | NodeOutput::Reset { .. } => {
+                NodeOutput::Reply { .. } | NodeOutput::ScanReply { .. } | NodeOutput::Reset { .. } => {
                     self.clients.on_node_output(&mut self.cx, output)
                 }
                 NodeOutput::JoinRequest { .. } | NodeOutput::Configured { .. } | NodeOutput::Started { .. } => {

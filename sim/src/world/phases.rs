@@ -1,7 +1,8 @@
 //! The phases of a run: faults, then healing, after which the cluster must converge and become quiescent.
 //!
 //! At [`quorate_traces::Phases::heal_at`] all faults end, all machines start and frozen clocks resume. The run waits
-//! until every operation has ended, every node that can be a member is one, and no messages are in flight. Then:
+//! until every operation has ended, every node that can be a member is one, and no messages are in flight. With
+//! accurate clocks, it also waits until the heads of chains have deleted all overdue values. Then:
 //!
 //! 1. If anti-entropy is enabled, it alone must make the replicas equal.
 //! 2. Each key that holds a far-future version is written through every node. The clocks are correct again, so writes
@@ -12,6 +13,7 @@
 //!    writes. All replicas also run anti-entropy once more, which must find no difference and transfer nothing.
 //! 5. After all checks of stored data, each key is written once more, and the write must be acknowledged. Nothing else
 //!    would expose a cluster that answers every write with an unknown outcome.
+//! 6. In a run with scans, one more scan must complete.
 //!
 //! Reads at ALL repair earlier losses and so can hide them. In some runs a single node therefore reads first, at the
 //! level that clients use: two such reads must repair every replica that answers in time. They may miss a version that
@@ -27,17 +29,18 @@ use super::event::Event;
 use super::faults::Faults;
 use super::machine::clock::WALL_CLOCK_START;
 use super::machine::hosts::Hosts;
-use super::probes::garbage;
+use super::probes::{chain_log, garbage};
 use super::service::ConfigService;
 use crate::history::Ending;
 use crate::oracle::{MessageCounts, Observation, node_id_at};
 use quorate_core::IdentityStatus;
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::id::{Epoch, NodeId};
 use quorate_core::types::keyspace::{Levels, Versions};
 use quorate_core::types::row::RowRange;
 use quorate_core::types::time::{Duration, WallTime};
 use quorate_core::types::version::{Hlc, Record};
-use quorate_traces::{FaultKind, LastReads, Latency, Level, Scheduler, Shape};
+use quorate_traces::{FaultKind, LastReads, Latency, Level, ScanPlan, Scheduler, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -59,6 +62,9 @@ const SMALL_RECORD_BYTES: usize = 512;
 /// One in this many runs measures the traffic of the idle cluster, for `IDLE_DURATION` microseconds.
 const IDLE_CHECK_ONE_IN: u64 = 4;
 const IDLE_DURATION: u64 = 1_000_000;
+
+/// The final scan covers all partitions in one of this many runs, and otherwise one partition that holds a key.
+const WHOLE_SCAN_ONE_IN: u64 = 3;
 
 /// The faults after which a replica may be rebuilt, at whatever time the loss is detected.
 const FAULTS_CAUSING_REBUILD: [FaultKind; 6] =
@@ -91,6 +97,8 @@ pub(crate) enum Phase {
     CleaningUp { deadline: u64, since: u64 },
     /// The stored data has been checked, and each key is written once by the operations in `writes`.
     ClosingWrites { deadline: u64, writes: Vec<u32> },
+    /// The keys are scanned once more.
+    FinalScan { deadline: u64 },
     /// The run has ended.
     Over { complete: bool },
 }
@@ -127,18 +135,19 @@ impl Phase {
                 let client_deadline =
                     cx.plan.shape.phases.live_within.map(|within| clients.last_planned_end.saturating_add(within));
                 let deadline = deadline.max(client_deadline.unwrap_or(0));
-                if is_ready(cx, clients, hosts) && service.is_done(hosts) {
+                let awaited_expiry = chain_log::awaited_expiry(cx);
+                let is_settled = is_ready(cx, clients, hosts) && service.is_done(hosts);
+                if is_settled && awaited_expiry.is_none() {
                     check_hinted_handoff(cx, hosts, service);
                     *self = Self::Repairing { deadline };
                 } else {
                     *self = Self::Healed { deadline };
                 }
-                self.check_deadline(
-                    cx,
-                    (clients, hosts, service),
-                    deadline,
-                    "all operations ended and all nodes were serving",
-                );
+                let what = match awaited_expiry.filter(|_| is_settled) {
+                    Some(key) => &format!("the overdue value of {} was deleted", cx.keys[key].name),
+                    None => "all operations ended and all nodes were serving",
+                };
+                self.check_deadline(cx, (clients, hosts, service), deadline, what);
             }
             Self::Repairing { deadline } => {
                 if !is_repaired(cx, hosts, service) {
@@ -208,9 +217,10 @@ impl Phase {
             }
             Self::Idle { deadline, until, before, epoch } if cx.now >= until => {
                 let (span, sent) = (cx.now + IDLE_DURATION - until, hosts.sent.since(before));
-                // The cluster is not idle while partitions move, or while messages delayed by a fault still arrive.
+                // The cluster is not idle while partitions move, values expire, or messages delayed by a fault arrive.
+                let has_expired = cx.oracles.chain_log.has_expired_since(until - IDLE_DURATION);
                 let healed = (until - IDLE_DURATION).checked_sub(hosts.healed.0.max(hosts.last_delayed_arrival));
-                if let Some(healed) = healed.filter(|_| latest_epoch(hosts) == epoch) {
+                if let Some(healed) = healed.filter(|_| latest_epoch(hosts) == epoch && !has_expired) {
                     // The last node to join may have been admitted only just now.
                     let has_joined = !cx.plan.shape.cluster.joins.is_empty() || service.operations.is_some();
                     let was_rebuilt =
@@ -225,10 +235,14 @@ impl Phase {
             Self::ClosingWrites { deadline, mut writes } => {
                 let retry = |clients: &mut Clients, key, at| start_closing_write(cx, clients, hosts, service, key, at);
                 *self = match retry_until_acknowledged(clients, &mut writes, retry) {
-                    true => Self::Over { complete: true },
+                    true => start_final_scan(cx, clients, hosts, service, deadline),
                     false => Self::ClosingWrites { deadline, writes },
                 };
                 self.check_deadline(cx, (clients, hosts, service), deadline, "every key could be written");
+            }
+            Self::FinalScan { deadline } => {
+                *self = if clients.are_done() { Self::Over { complete: true } } else { Self::FinalScan { deadline } };
+                self.check_deadline(cx, (clients, hosts, service), deadline, "a scan completed");
             }
             phase @ (Self::Faults | Self::Idle { .. } | Self::Over { .. }) => *self = phase,
         }
@@ -371,7 +385,9 @@ fn check_final_records(cx: &mut Context, hosts: &Hosts, service: &ConfigService)
         let held = final_records(cx, hosts, service, key);
         let must_be_equal = must_be_equal
             && !(service.is_moving(&cx.keys[key].key) && cx.plan.shape.phases.last_reads == LastReads::Nobody);
-        let must_be_equal = must_be_equal && !may_propagate_late(cx, hosts, service, key);
+        let must_be_equal = must_be_equal
+            && !may_propagate_late(cx, hosts, service, key)
+            && !chain_log::may_be_expiring(cx, hosts, key);
         cx.observe(if unread {
             Observation::FinalUnread { key, held: &held }
         } else {
@@ -433,6 +449,32 @@ fn start_closing_write(
     let usual = if uses_each_quorum { Level::EachQuorum } else { Level::Keyspace };
     let level = achievable_level(cx, hosts, service, key, usual);
     clients.add_op(cx, hosts, key as u32, via, level, Some(value))
+}
+
+/// Starts a scan that must complete, if the plan has scans and the cluster has version 2 and all its replicas.
+fn start_final_scan(
+    cx: &mut Context,
+    clients: &mut Clients,
+    hosts: &Hosts,
+    service: &ConfigService,
+    deadline: u64,
+) -> Phase {
+    let cluster = &service.cluster;
+    let is_complete = |(group, partition)| {
+        let mut replicas = cluster.replicas(group, partition).replicas();
+        replicas.all(|replica| replica.counted && hosts.is_intact_member(replica.node.0 as usize - 1))
+    };
+    let is_required = !clients.scans.is_empty() && cluster.version() > ClusterVersion::INITIAL;
+    if !is_required || cx.oracles.has_undetected_rollback() || !cluster.all_partitions().all(is_complete) {
+        return Phase::Over { complete: true };
+    }
+    let members = (0..hosts.len()).filter(|&node| hosts.is_member(node)).map(node_id_at).collect();
+    let mut scan = ScanPlan::new(cx.now, members, 2);
+    (scan.values, scan.level) = (true, Level::Quorum);
+    let is_whole = cx.plan.shape.seed.is_multiple_of(WHOLE_SCAN_ONE_IN);
+    scan.partition = cx.keys.partitions(0).next().filter(|_| !is_whole).map(|(_, partition)| partition.0);
+    clients.scans.add(cx, scan);
+    Phase::FinalScan { deadline }
 }
 
 /// Returns a level that the available replicas of `key` can satisfy: `usual` if all of them are available.
@@ -499,7 +541,7 @@ fn finish_reads(
     deadline: u64,
 ) -> Phase {
     let (healed, before) = hosts.healed;
-    let (span, ops) = (cx.now - healed, clients.count() as u64);
+    let (span, ops) = (cx.now - healed, clients.count() as u64 + clients.scans.request_count());
     cx.observe(Observation::Quiesced { span, ops, sent: hosts.sent.since(before) });
     if !requires_anti_entropy(cx) || (0..cx.keys.len()).any(|key| may_propagate_late(cx, hosts, service, key)) {
         return enter_idle(cx, clients, hosts, service, deadline);

@@ -240,7 +240,7 @@ impl ConfigService {
     }
 
     /// Returns whether changes are committed by the cluster itself rather than by this service.
-    fn is_committed_by_cluster(&self) -> bool {
+    pub(super) fn is_committed_by_cluster(&self) -> bool {
         self.plan.as_ref().is_none_or(|plan| plan.proposes)
     }
 
@@ -299,7 +299,7 @@ impl ConfigService {
                 self.is_notifying[node as usize] = false;
                 self.schedule_notification(cx, node as usize);
             }
-            NodeOutput::Reply { .. } | NodeOutput::Reset { .. } => {
+            NodeOutput::Reply { .. } | NodeOutput::ScanReply { .. } | NodeOutput::Reset { .. } => {
                 unreachable!("these outputs are routed to the clients")
             }
         }
@@ -350,7 +350,7 @@ impl ConfigService {
     }
 
     /// Commits a change. The oracles learn of it immediately, and each node when it is notified.
-    fn commit(&mut self, cx: &mut Context, change: Change) {
+    pub(super) fn commit(&mut self, cx: &mut Context, change: Change) {
         let epoch = Epoch(self.cluster.epoch().0 + 1);
         let (rows, rejection) = self.cluster.rows_of(EntryId { term: Term(0), epoch }, self.cluster.epoch(), &change);
         assert!(rejection.is_none(), "the service must commit only valid changes: {rejection:?}");

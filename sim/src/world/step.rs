@@ -11,13 +11,14 @@ use super::probes::merkle::hashes_in_request;
 use crate::action::{Action, describe_with_variant};
 use crate::digest::content_hash;
 use crate::keys::KeyInfo;
-use crate::oracle::{KeyWrite, Observation, is_epoch_mismatch};
-use quorate_core::cluster::ClusterState;
+use crate::oracle::{ChainEvent, KeyWrite, Observation, is_epoch_mismatch};
+use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::io::effect::{
     ChainNotice, ClientResponse, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
     MembershipNotice, Notice, Outcome,
 };
 use quorate_core::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
+use quorate_core::io::scan::ScanPage;
 use quorate_core::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
 use quorate_core::types::id::{CallId, Key, NodeId, StoreToken};
 
@@ -179,6 +180,7 @@ impl Hosts {
             StoreOp::Apply { steps } => {
                 for step in steps.iter() {
                     self.check_stored_step(cx, node, step);
+                    self.report_chain_step(cx, node, step);
                     let written = written_key(cx, step);
                     if let Some((key, _)) =
                         written.as_ref().filter(|(key, _)| !self.is_replica(node, &cx.keys[*key as usize]))
@@ -266,7 +268,7 @@ impl Hosts {
                 cx.hit_coverage_point("notice: a leader was elected");
                 cx.observe(Observation::Elected { node, generation: self.all[node].generation, term });
             }
-            Notice::Clock(notice) => on_clock_notice(cx, &notice),
+            Notice::Clock(notice) => on_clock_notice(cx, node, &notice),
             // Coverage points report these.
             Notice::Hints(_) | Notice::Membership(MembershipNotice::Suspected { .. }) => {}
             Notice::Membership(
@@ -280,7 +282,10 @@ impl Hosts {
                     is_dead,
                 });
             }
-            Notice::Chain(ChainNotice::Begun { .. }) => {}
+            Notice::Chain(ChainNotice::Begun { call, once: request_id }) => {
+                let (call, version) = (call.sequence as usize, version_of(self.all[node].cluster()));
+                cx.observe(Observation::Chain(ChainEvent::Accepted { call, request_id, version }));
+            }
             Notice::Chain(ChainNotice::Ordered { key, version, is_met, .. }) => {
                 let description = if is_met {
                     "orders the update at the position"
@@ -289,7 +294,10 @@ impl Hosts {
                 };
                 cx.record_action(|_| Action::by_node(node, format!("{description} of version {version}, key {key:?}")));
             }
-            Notice::Chain(ChainNotice::Committed { of, up_to }) => self.check_chain_commit(cx, node, of, up_to),
+            Notice::Chain(ChainNotice::Committed { of, up_to }) => {
+                self.check_chain_commit(cx, node, of, up_to);
+                self.report_chain_commit(cx, node, of, up_to);
+            }
             Notice::Chain(ChainNotice::AnsweredAlone { of }) => {
                 cx.observe(Observation::LocalChainRead { node, place: (of.group, of.partition) });
             }
@@ -532,14 +540,30 @@ fn on_identity_notice(cx: &mut Context, node: usize, notice: IdentityNotice) {
     }
 }
 
-fn on_clock_notice(cx: &mut Context, notice: &ClockNotice) {
-    if let ClockNotice::Trust { is_trusted: false, .. } = notice {
+fn on_clock_notice(cx: &mut Context, node: usize, notice: &ClockNotice) {
+    let ClockNotice::Trust { is_trusted, .. } = *notice else { return };
+    cx.observe(Observation::Chain(ChainEvent::TrustChanged { node, is_trusted }));
+    if !is_trusted {
         [FaultKind::ClockSkew, FaultKind::ClockStep].into_iter().for_each(|kind| cx.fault_had_effect(kind));
     }
 }
 
+fn version_of(cluster: Option<&ClusterState>) -> ClusterVersion {
+    cluster.map_or(ClusterVersion::INITIAL, ClusterState::version)
+}
+
 /// Handles a node's reply to a call.
 fn on_reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call: CallId, response: ClientResponse) {
+    if call.sequence >= Context::FIRST_SCAN_CALL {
+        cx.record_action(|_| {
+            let answer = match ScanPage::from_response(&response) {
+                Ok(page) => format!("{:?}", page.entries.iter().map(|entry| &entry.key).collect::<Vec<_>>()),
+                Err(_) => describe_with_variant(&response.outcome),
+            };
+            Action::by_node(node, format!("answers a scan with {answer}"))
+        });
+        return cx.outputs.push(NodeOutput::ScanReply { call, response: Box::new(response) });
+    }
     let number = call.sequence as usize;
     let op = cx.oracles.op_of_call(number);
     cx.record_action(|_| {
@@ -550,6 +574,8 @@ fn on_reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call:
         Action { op, ..Action::by_node(node, format!("answers {}", parts.join(", "))) }
     });
     cx.observe(Observation::Answered { node, call: number, response: &response, cluster });
+    let version = version_of(cluster);
+    cx.observe(Observation::Chain(ChainEvent::Answered { node, call: number, response: &response, version }));
     if op.is_some() {
         cx.outputs.push(NodeOutput::Reply { call: number as u32, reply: CallResult::Response(Box::new(response)) });
     }

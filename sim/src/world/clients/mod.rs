@@ -8,12 +8,15 @@
 //! resent to the next process. A client that times out closes its connection, and the node is told.
 
 mod requests;
+mod scans;
+mod transactions;
 
 use super::context::{Context, NodeOutput};
 use super::event::{Call, CallResult, Event, OpId};
+use super::machine::clock::correct_time;
 use super::machine::hosts::Hosts;
 use crate::history::{Ending, OpRecord};
-use crate::oracle::Observation;
+use crate::oracle::{ChainEvent, Observation};
 use crate::rng::{Purpose, SplitMix, Stream};
 use crate::table::Table;
 use bytes::Bytes;
@@ -22,8 +25,9 @@ use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::types::id::{CallId, NodeId};
 use quorate_core::types::keyspace::Versions;
 use quorate_core::types::version::{CausalContext, Summary, Version};
-use quorate_traces::{FaultKind, Latency, Level, Op, OpKind, Plan, Retry, Timeouts};
+use quorate_traces::{FaultKind, Latency, Level, Op, OpKind, Plan, Retry, Timeouts, TransactionPlan, WorkloadStep};
 use requests::forged_version;
+use scans::Scans;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -40,6 +44,9 @@ pub(crate) struct Clients {
     #[serde(with = "crate::as_json")]
     ops: Arc<Vec<Op>>,
     planned: u32,
+    /// The plan's transactions, by operation number.
+    #[serde(with = "crate::as_json")]
+    transactions: Arc<BTreeMap<u32, TransactionPlan>>,
     /// The time at which a planned operation last ended.
     pub(crate) last_planned_end: u64,
     /// The number for the next operation that is added during the run.
@@ -48,6 +55,7 @@ pub(crate) struct Clients {
     op_keys: Table<u32>,
     progress: Table<Progress>,
     calls: Table<CallRecord>,
+    pub(crate) scans: Scans,
 }
 
 /// One client.
@@ -60,6 +68,8 @@ struct Client {
     sends_context: bool,
     /// For each chain key, the value that the client last saw, or `None` if the key was absent.
     last_values: BTreeMap<u32, Option<Bytes>>,
+    /// For each chain key, the version that the client last read or wrote.
+    last_versions: BTreeMap<u32, Version>,
     /// For each key, the version that the client last saw and the context token that it received. The token must stand
     /// for that version.
     seen: BTreeMap<u32, (Summary, CausalContext)>,
@@ -106,6 +116,10 @@ struct Progress {
     /// The value that a compare-and-set expects, and (`found`) the value that it found instead.
     expected: Option<Bytes>,
     found: Option<Option<Bytes>>,
+    /// The version that a transaction watches.
+    watched: Option<Version>,
+    /// The key's earlier value, if the response to a successful write showed it.
+    replaced: Option<Option<Bytes>>,
 }
 
 impl Clients {
@@ -114,8 +128,10 @@ impl Clients {
         let count = plan.ops.iter().map(|op| op.client + 1).max().unwrap_or(0);
         let mut clients = vec![Client::default(); count as usize];
         plan.ops.iter().filter(|op| op.context).for_each(|op| clients[op.client as usize].sends_context = true);
+        let by_op = |step| if let WorkloadStep::Transaction(plan) = step { Some((plan.of, plan)) } else { None };
         Self {
             clients,
+            transactions: Arc::new(plan.workload_steps().filter_map(by_op).collect()),
             seed: Stream::new(plan.shape.seed, Purpose::Client, 0).next_u64(),
             latency: plan.shape.net.client_latency,
             timeout: plan.shape.patience.clone(),
@@ -126,14 +142,16 @@ impl Clients {
             op_keys: plan.ops.iter().map(|op| cx.keys.index_of(&op.key.0) as u32).collect(),
             progress: Table::filled(Progress::default(), plan.ops.len()),
             calls: Table::default(),
+            scans: Scans::new(plan),
         }
     }
 
-    /// Schedules all operations of the plan.
+    /// Schedules all operations and scans of the plan.
     pub(crate) fn schedule(&self, cx: &mut Context) {
         for (index, op) in self.ops.iter().enumerate() {
             cx.schedule_at(op.at, 0, Event::Op { op: OpId { index: index as u32, number: op.op } });
         }
+        self.scans.schedule(cx);
     }
 
     /// Derives latencies from another seed from now on.
@@ -164,13 +182,13 @@ impl Clients {
         self.ops.len()
     }
 
-    /// Returns the number of operations that have not ended.
+    /// Returns the number of operations and scans that have not ended.
     pub(crate) fn open_count(&self) -> usize {
-        self.progress.iter().filter(|progress| progress.ending.is_none()).count()
+        self.progress.iter().filter(|progress| progress.ending.is_none()).count() + self.scans.open_count()
     }
 
     pub(crate) fn are_done(&self) -> bool {
-        self.progress.iter().all(|progress| progress.ending.is_some())
+        self.progress.iter().all(|progress| progress.ending.is_some()) && self.scans.open_count() == 0
     }
 
     /// Returns the latency of the next message between an operation's client and its node. It is independent of all
@@ -204,13 +222,20 @@ impl Clients {
             }
             _ => None,
         };
+        let key = self.op_keys[op as usize];
+        let last_version = self.clients[planned_op.client as usize].last_versions.get(&key).copied();
+        let watched = self.transaction_plan(op).filter(|plan| plan.watch).map(|_| last_version.unwrap_or_default());
         self.progress[op as usize] =
-            Progress { invoke: cx.now, via, context: context.clone(), expected, ..Progress::default() };
+            Progress { invoke: cx.now, via, context: context.clone(), expected, watched, ..Progress::default() };
         let (need, context) = (self.required_replicas(cx, op), context.map(|(seen, _)| seen));
         let Op { lasts: ttl, level, .. } = self.ops[op as usize];
         let is_sloppy = cx.keys[self.op_keys[op as usize] as usize].keyspace.sloppy
             && !matches!(level, Level::All | Level::Homes(_) | Level::EachQuorum);
         cx.observe(Observation::OpStarted { op, record: &self.record_of(cx, op), need, is_sloppy, context, ttl });
+        if cx.keys[key as usize].is_chained() && cx.oracles.follows_chain_logs() {
+            let (key, request, at) = (key as usize, self.chain_request(op), correct_time(cx.now));
+            cx.observe(Observation::Chain(ChainEvent::OpStarted { op, key, request, at }));
+        }
         let call = self.send_call(cx, hosts, op, via);
         if is_forged {
             cx.audit.fired(FaultKind::ClientForged);
@@ -270,6 +295,7 @@ impl Clients {
                 self.calls[call as usize].open = false;
                 self.schedule_result(cx, call, result);
             }
+            NodeOutput::ScanReply { call, response } => self.scans.on_response(cx, call, &response),
             NodeOutput::Reset { node } => {
                 for call in 0..self.calls.len() {
                     if self.calls[call].node == node && self.calls[call].open {
@@ -316,10 +342,14 @@ impl Clients {
                         return self.finish(cx, hosts, op, Ending::Ok, Some((version, context)));
                     }
                     Outcome::Unmet { held } => {
-                        progress.found = Some(held).filter(|_| !self.ops[op as usize].id);
+                        self.progress[op as usize].found = self.previous_value(op, Err(held));
                         return self.finish(cx, hosts, op, Ending::Failed, None);
                     }
-                    Outcome::Missing | Outcome::Stored | Outcome::Changed { .. } => {
+                    Outcome::Changed { before } => {
+                        self.progress[op as usize].replaced = self.previous_value(op, Ok(before));
+                        return self.finish(cx, hosts, op, Ending::Ok, Some((version, context)));
+                    }
+                    Outcome::Missing | Outcome::Stored => {
                         return self.finish(cx, hosts, op, Ending::Ok, Some((version, context)));
                     }
                     Outcome::Unknown => {
@@ -437,6 +467,9 @@ impl Clients {
         }
         cx.observe(Observation::OpEnded { op, record: &self.record_of(cx, op), seen: summary, values: &values });
         if cx.keys[key as usize].is_chained() {
+            let Progress { found, replaced, .. } = &self.progress[op as usize];
+            let (has_failed, before) = (ending == Ending::Failed, found.clone().or_else(|| replaced.clone()));
+            cx.observe(Observation::Chain(ChainEvent::OpEnded { op, has_failed, before }));
             self.remember_chain_value(op, ending);
         }
         // The online checker is not told the order that a chain's head assigns, so chain keys always get the full
@@ -453,9 +486,12 @@ impl Clients {
         }
     }
 
-    /// Records the value that the client last saw for a chain key.
+    /// Records the value and the version that the client last saw for a chain key.
     fn remember_chain_value(&mut self, op: u32, ending: Ending) {
         let (planned_op, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
+        if let Some(version) = progress.version.filter(|version| !version.is_absent()) {
+            self.clients[planned_op.client as usize].last_versions.insert(self.op_keys[op as usize], version);
+        }
         let held = match (planned_op.what, ending, &progress.found) {
             (_, _, Some(found)) => found.clone(),
             (OpKind::Get, Ending::Ok, _) => progress.values.first().cloned(),

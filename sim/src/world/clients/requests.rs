@@ -55,6 +55,7 @@ impl Clients {
         // Only a retry presents the version assigned to the first attempt, even if the client has timed out in the
         // meantime.
         let presented = progress.named_version.filter(|_| self.calls[call as usize].attempt > 0);
+        let transaction = self.transaction(op);
         let command = match planned_op.what {
             OpKind::Get => Command::Get { context, newest_only: false },
             OpKind::Put => {
@@ -71,7 +72,8 @@ impl Clients {
                 let when = progress.expected.clone().map_or(Condition::Absent, Condition::Value);
                 let value = planned_op.value.as_ref().map(|value| value.0.clone()).unwrap_or_default();
                 // Request the previous value only without a request ID, because a retry could not return it.
-                Command::Attempt(Attempt { when, then: Edit::Put(value), tells: !planned_op.id })
+                let swap = Attempt { when, then: Edit::Put(value), tells: !planned_op.id };
+                Command::Attempt(transaction.map_or(swap, |transaction| transaction.to_attempt()))
             }
             OpKind::Expire => {
                 let after = planned_op.lasts.and_then(|ttl| match ttl {
@@ -103,7 +105,7 @@ pub(super) fn forged_version(now: u64, ahead: i64) -> Version {
     Version { hlc: Hlc::of_wall_clock(wall_clock), dot: Dot::default() }
 }
 
-fn consistency(level: Level) -> Consistency {
+pub(super) fn consistency(level: Level) -> Consistency {
     match level {
         Level::Keyspace => Consistency::Keyspace,
         Level::One => Consistency::One,

@@ -5,11 +5,17 @@
 //! either direction, coarse ticks, and freezes during which the monotonic clock keeps running.
 
 use quorate_core::types::time::{Instant, Now, WallTime};
+use quorate_core::types::version::Hlc;
 use quorate_traces::ClockPlan;
 use serde::{Deserialize, Serialize};
 
 /// The correct wall-clock time at the start of a run, in microseconds since 1970.
 pub(crate) const WALL_CLOCK_START: u64 = 1_700_000_000_000_000;
+
+/// Returns what a correct wall clock reads at real time `at`.
+pub(crate) fn correct_time(at: u64) -> Hlc {
+    Hlc::of_wall_clock(WallTime::from_micros(WALL_CLOCK_START + at))
+}
 
 /// The two clocks of one machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]

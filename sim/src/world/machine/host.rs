@@ -68,7 +68,7 @@ pub(crate) struct Host {
     pub(crate) versions: HostVersions,
 }
 
-/// The cluster versions of a machine. They stay at 1 in a plan without operator steps.
+/// The cluster versions of a machine. They stay at 1 in a plan without operator steps or a finalization.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct HostVersions {
     /// The highest version that the installed build supports.
@@ -76,6 +76,8 @@ pub(crate) struct HostVersions {
     /// The version that the disk's format allows, and (`disk_at_start`) the one that the process's hello announces.
     pub(crate) disk: ClusterVersion,
     pub(crate) disk_at_start: ClusterVersion,
+    /// Whether even an empty or restored disk gets the format of the build before a process starts.
+    pub(crate) is_raised_at_start: bool,
 }
 
 /// The state of a machine's process.
@@ -268,7 +270,7 @@ impl Host {
                 }
             }
         };
-        if start == Start::Bootstrapped {
+        if start == Start::Bootstrapped || self.versions.is_raised_at_start {
             self.versions.disk = self.versions.build;
         }
         self.versions.disk_at_start = self.versions.disk;

@@ -74,7 +74,7 @@ fn decode_update(value: &RowValue) -> Option<Update> {
 }
 
 /// Returns the version of the update at `position`, if the tree holds it.
-fn update_at(tree: &SimTree, ChainId { group, partition, .. }: ChainId, position: u64) -> Option<Version> {
+pub(super) fn update_at(tree: &SimTree, ChainId { group, partition, .. }: ChainId, position: u64) -> Option<Version> {
     Some(decode_update(tree.value(&row_at(update_range(group, partition), position))?)?.version)
 }
 

@@ -1,14 +1,22 @@
 //! Layout probes: check each message, write and quorum against the cluster version and the current layout.
 
+use super::chain_log::update_of;
 use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use quorate_core::cluster::{ClusterVersion, ReplicaSlot};
-use quorate_core::io::message::{Body, ForwardMessage, Message};
+use quorate_core::io::message::{Body, ChainMessage, ForwardMessage, Message};
 use quorate_core::io::storage_op::{Fact, Step};
+use quorate_core::types::chain_update::{Attempt, Condition, Update};
 use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Need;
+use quorate_core::types::version::Hlc;
+
+/// Returns whether an update has the form that only cluster version 2 understands.
+fn has_deadline(update: &Update) -> bool {
+    !update.is_met && update.content.is_some()
+}
 
 impl Hosts {
     /// Checks that the build of `to` understands a message. Returns false if the handshake would have refused it.
@@ -19,15 +27,20 @@ impl Hosts {
         to: NodeId,
         message: &Message,
     ) -> bool {
-        let version = match &message.body {
-            Body::ConfigLog(message) => message.version(),
-            Body::Forward(ForwardMessage::Write { need: Need::Homes(count), .. })
-                if *count > BootstrapConfig::RF_LIMIT =>
-            {
-                ClusterVersion(2)
-            }
-            _ => return true,
-        };
+        let version =
+            match &message.body {
+                Body::ConfigLog(message) => message.version(),
+                Body::Forward(ForwardMessage::Write { need: Need::Homes(count), .. })
+                    if *count > BootstrapConfig::RF_LIMIT =>
+                {
+                    ClusterVersion(2)
+                }
+                Body::Chain(ChainMessage::Order {
+                    attempt: Attempt { when: Condition::Version(marker), .. }, ..
+                }) if marker.hlc > Hlc::MAX => ClusterVersion(2),
+                Body::Chain(ChainMessage::Append { update, .. }) if has_deadline(update) => ClusterVersion(2),
+                _ => return true,
+            };
         let (sender, build) = (&self.all[node], self.all[to.0 as usize - 1].versions.build);
         if sender.cluster().is_some_and(|cluster| cluster.version() > build) {
             return false;
@@ -55,6 +68,14 @@ impl Hosts {
                         "{} stored a row of cluster version {version} before it raised its disk format",
                         host.id
                     );
+                    cx.observe(Observation::OperationFailed { property: Property::SoundFrames, reason });
+                }
+            }
+            Step::Put { .. } if host.versions.disk == ClusterVersion::INITIAL => {
+                // Only a build that knows version 2 can produce such an update, which spares most runs the decoding.
+                if host.versions.build > host.versions.disk && update_of(step).as_ref().is_some_and(has_deadline) {
+                    let reason =
+                        format!("{} stored a chain update with a TTL before it raised its disk format", host.id);
                     cx.observe(Observation::OperationFailed { property: Property::SoundFrames, reason });
                 }
             }

@@ -1,6 +1,7 @@
 //! Probes that inspect the disks of simulated nodes and report their contents to the oracles.
 
 pub(crate) mod chain;
+pub(super) mod chain_log;
 pub(crate) mod garbage;
 pub(crate) mod layout;
 pub(crate) mod merkle;

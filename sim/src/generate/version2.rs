@@ -1,0 +1,64 @@
+//! Chooses the runs that reach cluster version 2, and gives them its workloads: scans, and TTLs on chain keys.
+//!
+//! Finalization is a change of the configuration, so it needs a Raft log or a configuration service. The other runs
+//! stay at version 1, like a cluster that has not been upgraded.
+
+use super::topology::GeneratedShape;
+use super::{GenerateOptions, chain_ttl, scans};
+use crate::rng::{Purpose, Stream};
+use quorate_traces::{Plan, WorkloadStep};
+
+/// The features of one run. Each has its own random stream, so seeds without them are unaffected.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Features {
+    seed: u64,
+    is_enabled: bool,
+    has_scans: bool,
+}
+
+impl Features {
+    pub(super) fn choose(seed: u64, options: &GenerateOptions) -> Self {
+        let mut rng = Stream::new(seed, Purpose::Version2, 0);
+        let is_enabled = !options.scenario.fails_on_purpose() && !rng.one_in(3);
+        Self { seed, is_enabled, has_scans: is_enabled && !rng.one_in(3) }
+    }
+
+    fn rng(self, index: u64) -> Stream {
+        Stream::new(self.seed, Purpose::Version2, index)
+    }
+
+    /// Delays the workload until the first leader has had time to finalize the version.
+    pub(super) fn delay_workload(self, generated: &mut GeneratedShape) {
+        let delay = if self.is_enabled { 2 * generated.shape.patience.election } else { 0 };
+        generated.work_from += delay;
+        generated.work_to += delay;
+        generated.shape.phases.heal_at += delay;
+        generated.shape.service.iter_mut().for_each(|service| service.at += delay);
+    }
+
+    /// Chooses the keys of a run with scans. Must run directly after the operations are generated.
+    pub(super) fn choose_keys(self, plan: &mut Plan) {
+        let rng = &mut self.rng(1);
+        if self.has_scans && can_finalize(plan) && !rng.one_in(3) {
+            scans::pack_keys(plan, rng);
+        }
+    }
+
+    /// Adds the workload steps to a plan that is otherwise complete.
+    pub(super) fn add_steps(self, options: &GenerateOptions, plan: &mut Plan) {
+        if !self.is_enabled || !can_finalize(plan) {
+            return;
+        }
+        if plan.operator_steps().is_empty() {
+            plan.directives.push(WorkloadStep::Finalize { at: 0 }.into());
+        }
+        chain_ttl::generate(plan, &mut self.rng(2));
+        if self.has_scans {
+            scans::generate(options, plan, &mut self.rng(3));
+        }
+    }
+}
+
+fn can_finalize(plan: &Plan) -> bool {
+    plan.shape.patience.election > 0 || plan.shape.service.is_some()
+}

@@ -1,0 +1,95 @@
+//! Chain requests: converts a planned transaction for the core, and any operation on a chain key for its oracle.
+
+use super::Clients;
+use crate::oracle::ChainRequest;
+use bytes::Bytes;
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::operation::{self, Operation, TtlCondition};
+use quorate_core::types::time::Duration;
+use quorate_core::types::transaction::Transaction;
+use quorate_traces::names::Blob;
+use quorate_traces::{KeyCondition, KeyStep, OpKind, TransactionPlan, Ttl};
+use std::sync::Arc;
+
+impl Clients {
+    /// Returns the transaction that `op` sends instead of a compare-and-set, if any.
+    pub(super) fn transaction_plan(&self, op: u32) -> Option<&TransactionPlan> {
+        let planned_op = &self.ops[op as usize];
+        self.transactions.get(&planned_op.op).filter(|_| planned_op.what == OpKind::Swap)
+    }
+
+    /// Returns the core's form of the transaction of an operation that has started.
+    pub(super) fn transaction(&self, op: u32) -> Option<Transaction> {
+        let plan = self.transaction_plan(op)?;
+        let mut transaction = Transaction::new(plan.steps.iter().map(operation_of).collect());
+        if let Some(version) = self.progress[op as usize].watched {
+            transaction = transaction.watching(version);
+        }
+        Some(if plan.results { transaction.with_results() } else { transaction })
+    }
+
+    /// Returns the key's earlier value, if a response shows it. `outcome` is `Ok` if the operation wrote.
+    pub(super) fn previous_value(
+        &self,
+        op: u32,
+        outcome: Result<Option<Bytes>, Option<Bytes>>,
+    ) -> Option<Option<Bytes>> {
+        match self.transaction(op) {
+            Some(transaction) => Some(transaction.results(outcome)?.next()?.before.value),
+            None => (!self.ops[op as usize].id).then(|| outcome.unwrap_or_else(|held| held)),
+        }
+    }
+
+    /// Describes an operation on a chain key that has started.
+    pub(super) fn chain_request(&self, op: u32) -> ChainRequest {
+        let (planned_op, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
+        let value = || planned_op.value.clone().unwrap_or(Blob(Bytes::new()));
+        let (steps, returns_results) = match (self.transaction_plan(op), planned_op.what, planned_op.lasts) {
+            (Some(plan), ..) => (plan.steps.clone(), plan.results),
+            (None, OpKind::Get, _) => (Vec::new(), true),
+            (None, OpKind::Put, ttl) => (vec![KeyStep::Set(KeyCondition::Always, value(), ttl)], false),
+            (None, OpKind::Delete, _) => (vec![KeyStep::Delete(KeyCondition::Always)], false),
+            (None, OpKind::Expire, Some(Ttl::For(micros))) => (vec![KeyStep::Expire(micros)], false),
+            (None, OpKind::Expire, Some(Ttl::AsBefore) | None) => (vec![KeyStep::Persist], false),
+            (None, OpKind::Swap, _) => {
+                let when =
+                    progress.expected.clone().map_or(KeyCondition::Absent, |held| KeyCondition::Equals(Blob(held)));
+                (vec![KeyStep::Set(when, value(), None)], !planned_op.id)
+            }
+        };
+        ChainRequest { steps: Arc::new(steps), watched: progress.watched, returns_results, has_id: planned_op.id }
+    }
+}
+
+fn operation_of(step: &KeyStep) -> Operation {
+    let after = |micros| operation::Ttl::After(Duration::from_micros(micros));
+    let update = |then| Operation::Write { when: Condition::Always, then, ttl: operation::Ttl::Keep };
+    match step {
+        KeyStep::Read => Operation::Read,
+        KeyStep::Set(when, value, ttl) => {
+            let ttl = match *ttl {
+                None => operation::Ttl::Clear,
+                Some(Ttl::AsBefore) => operation::Ttl::Keep,
+                Some(Ttl::For(micros)) => after(micros),
+            };
+            Operation::Write { when: condition_of(when), then: Edit::Put(value.0.clone()), ttl }
+        }
+        KeyStep::Delete(when) => {
+            Operation::Write { when: condition_of(when), then: Edit::Delete, ttl: operation::Ttl::Clear }
+        }
+        KeyStep::Add(by) => update(Edit::Add(*by)),
+        KeyStep::Append(more) => update(Edit::Append(more.0.clone())),
+        KeyStep::Expire(micros) => Operation::Expire { when: TtlCondition::default(), ttl: after(*micros) },
+        KeyStep::Persist => Operation::Expire { when: TtlCondition::default(), ttl: operation::Ttl::Clear },
+        other => unreachable!("the clients lack the step {other:?}"),
+    }
+}
+
+fn condition_of(condition: &KeyCondition) -> Condition {
+    match condition {
+        KeyCondition::Always => Condition::Always,
+        KeyCondition::Absent => Condition::Absent,
+        KeyCondition::Equals(value) => Condition::Value(value.0.clone()),
+        other => unreachable!("the clients lack the condition {other:?}"),
+    }
+}

@@ -1,0 +1,45 @@
+//! Finalizes cluster version 2 in a plan without an operator, as the hosts of a new cluster do after bootstrap.
+//!
+//! All machines of such a plan have the latest build and disk format from the start.
+
+use super::context::Context;
+use super::event::Event;
+use super::machine::host::HostVersions;
+use super::machine::hosts::Hosts;
+use super::service::ConfigService;
+use quorate_core::Input;
+use quorate_core::cluster::{Amendment, ClusterVersion};
+use quorate_traces::WorkloadStep;
+
+/// The minimum interval between attempts.
+const RETRY_INTERVAL_MIN: u64 = 5_000;
+
+/// Prepares the machines and schedules the first attempt, if the plan has a finalization step.
+pub(super) fn prepare(cx: &mut Context, hosts: &mut Hosts) {
+    let time_of = |step| if let WorkloadStep::Finalize { at } = step { Some(at) } else { None };
+    // An operator decides about builds and upgrades itself.
+    let planned = cx.plan.workload_steps().find_map(time_of).filter(|_| cx.plan.operator_steps().is_empty());
+    let Some(at) = planned else { return };
+    for host in hosts.all.iter_mut() {
+        host.versions = HostVersions { build: ClusterVersion::LATEST, is_raised_at_start: true, ..host.versions };
+    }
+    cx.schedule_at(at, 0, Event::Finalize);
+}
+
+/// Commits or proposes the finalization, and schedules another attempt unless it has taken effect.
+pub(super) fn attempt(cx: &mut Context, hosts: &mut Hosts, service: &mut ConfigService) {
+    // A later change could disturb the final checks.
+    if service.cluster.version() == ClusterVersion::LATEST || cx.now >= cx.plan.shape.phases.heal_at {
+        return;
+    }
+    cx.schedule_at(cx.now + RETRY_INTERVAL_MIN.max(cx.plan.shape.patience.election / 4), 0, Event::Finalize);
+    if !hosts.is_bootstrapped() {
+        return;
+    }
+    let change = Amendment::Finalize { version: ClusterVersion::LATEST }.into_change(service.cluster.epoch());
+    if !service.is_committed_by_cluster() {
+        service.commit(cx, change);
+    } else if let Some(leader) = hosts.leader().filter(|&leader| hosts.all[leader as usize].paused_until.is_none()) {
+        hosts.feed_input(cx, leader as usize, Input::Propose { change });
+    }
+}

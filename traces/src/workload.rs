@@ -1,0 +1,188 @@
+//! Workload steps: the client requests of cluster version 2, and the finalization that they need.
+//!
+//! [`Plan`] and [`crate::Op`] are released types and cannot grow. Like an operator step, a workload step is therefore
+//! held as a [`Directive`] for a message from node 0. In a trace file it has a line of its own.
+
+use crate::directive::Directive;
+use crate::names::{self, Blob};
+use crate::op::{Level, Ttl};
+use crate::plan::Plan;
+use quorate_core::types::id::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// A part of a workload that an [`crate::Op`] cannot express.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum WorkloadStep {
+    /// The cluster finalizes version 2 after bootstrap, as a new cluster does. Without this step or an operator, it
+    /// stays at version 1.
+    Finalize {
+        /// The earliest time. Attempts end when the faults heal.
+        at: u64,
+    },
+    /// A client lists keys, page by page.
+    Scan(ScanPlan),
+    /// A `swap` operation sends a transaction instead of a compare-and-set.
+    Transaction(TransactionPlan),
+}
+
+/// A scan, with a client of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ScanPlan {
+    /// The start time.
+    pub at: u64,
+    /// The coordinators. Each request goes to the next one.
+    #[serde(with = "names::nodes")]
+    pub via: Vec<NodeId>,
+    /// The maximum number of keys per page.
+    pub limit: u32,
+    /// Whether pages include values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub values: bool,
+    /// The consistency level.
+    #[serde(default)]
+    pub level: Level,
+    /// If set, only the partition with this number is scanned, in every placement group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<u16>,
+}
+
+/// A transaction on the chain key of one operation. The operation gives its time, client, coordinator and retries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct TransactionPlan {
+    /// The operation's number. The transaction is ignored unless the plan has a `swap` with this number.
+    pub of: u32,
+    /// The steps, which take effect together.
+    pub steps: Vec<KeyStep>,
+    /// Whether the key must still have the version that the client last saw.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub watch: bool,
+    /// Whether the client asks for the result of each step.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub results: bool,
+}
+
+/// One step of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum KeyStep {
+    /// Reads the key.
+    Read,
+    /// Writes a value if the condition holds. Without a TTL, the value never expires.
+    Set(KeyCondition, Blob, Option<Ttl>),
+    /// Deletes the value if the condition holds.
+    Delete(KeyCondition),
+    /// Adds to an integer, and keeps its TTL.
+    Add(i64),
+    /// Appends to the value, and keeps its TTL.
+    Append(Blob),
+    /// Gives the value a TTL in microseconds.
+    Expire(u64),
+    /// Removes the value's TTL.
+    Persist,
+}
+
+/// A condition on the value of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum KeyCondition {
+    /// No condition.
+    Always,
+    /// The key has no value.
+    Absent,
+    /// The key has this value.
+    Equals(Blob),
+}
+
+impl ScanPlan {
+    /// Creates a scan of all keys without their values, at the default level.
+    pub fn new(at: u64, via: Vec<NodeId>, limit: u32) -> Self {
+        Self { at, via, limit, values: false, level: Level::Keyspace, partition: None }
+    }
+
+    /// Checks that a cluster of `machines` nodes and `partitions` partitions can run the scan.
+    ///
+    /// # Errors
+    /// Describes the first invalid field.
+    pub fn check(&self, machines: u32, partitions: u16) -> Result<(), String> {
+        if self.via.is_empty() || self.via.iter().any(|node| !(1..=machines).contains(&node.0)) {
+            return Err(format!("scan.via must name one or more of n1 to n{machines}"));
+        }
+        if self.limit == 0 {
+            return Err("scan.limit must be at least 1".into());
+        }
+        match self.partition.is_some_and(|partition| partition >= partitions) {
+            true => Err(format!("scan.partition must be below {partitions}")),
+            false => Ok(()),
+        }
+    }
+}
+
+impl TransactionPlan {
+    /// Creates a transaction that neither watches the key nor asks for results.
+    pub fn new(of: u32, steps: Vec<KeyStep>) -> Self {
+        Self { of, steps, watch: false, results: false }
+    }
+}
+
+impl WorkloadStep {
+    /// The field that identifies each kind of step in a trace file.
+    pub(crate) const FIELDS: [&str; 3] = ["finalize", "scan", "transaction"];
+
+    /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
+    pub fn time(&self, plan: &Plan) -> Option<u64> {
+        match self {
+            Self::Finalize { at } | Self::Scan(ScanPlan { at, .. }) => Some(*at),
+            Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
+        }
+    }
+}
+
+impl std::fmt::Display for WorkloadStep {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Finalize { .. } => f.write_str("finalize cluster version 2"),
+            Self::Scan(ScanPlan { via, limit, level, partition, .. }) => {
+                let scope = partition.map_or("all keys".to_owned(), |partition| format!("partition {partition}"));
+                let via: Vec<String> = via.iter().map(NodeId::to_string).collect();
+                write!(f, "scan {scope} at level {level:?}, {limit} per page, via {}", via.join(", "))
+            }
+            Self::Transaction(TransactionPlan { of, steps, watch, .. }) => {
+                let steps = serde_json::to_string(steps).expect("steps always serialize");
+                write!(f, "op {of} is the transaction {steps}{}", if *watch { " on a watched version" } else { "" })
+            }
+        }
+    }
+}
+
+impl From<WorkloadStep> for Directive {
+    fn from(step: WorkloadStep) -> Self {
+        Self::holding(&step)
+    }
+}
+
+impl Directive {
+    /// Returns the workload step that this directive holds, if it holds one.
+    pub fn workload_step(&self) -> Option<WorkloadStep> {
+        self.held()
+    }
+}
+
+impl Plan {
+    /// Returns the workload steps, in the plan's order.
+    pub fn workload_steps(&self) -> impl Iterator<Item = WorkloadStep> + '_ {
+        self.directives.iter().filter_map(Directive::workload_step)
+    }
+
+    /// Returns the directives that are about messages.
+    pub fn message_directives(&self) -> impl Iterator<Item = &Directive> {
+        self.directives.iter().filter(|directive| directive.message.from != NodeId(0))
+    }
+}
