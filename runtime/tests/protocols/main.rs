@@ -17,6 +17,8 @@ mod embedding;
 mod failures;
 mod grpc;
 mod http_keys;
+mod introspection;
+mod listings;
 mod scan;
 mod strings;
 mod topology;

@@ -82,6 +82,23 @@ impl RespClient {
         self.read()
     }
 
+    /// Sends a command whose arguments are separated by spaces.
+    pub(crate) fn run(&mut self, line: &str) -> Reply {
+        self.pipeline([line]).remove(0)
+    }
+
+    /// Like [`Self::run`], for several commands in one write.
+    pub(crate) fn pipeline(&mut self, lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<Reply> {
+        let (mut bytes, mut count) = (Vec::new(), 0);
+        for line in lines {
+            let words: Vec<&[u8]> = line.as_ref().split_whitespace().map(str::as_bytes).collect();
+            quorate_server::client::encode(&mut bytes, &words);
+            count += 1;
+        }
+        self.0.get_mut().write_all(&bytes).unwrap();
+        (0..count).map(|_| self.read()).collect()
+    }
+
     fn read(&mut self) -> Reply {
         let mut line = String::new();
         self.0.read_line(&mut line).unwrap();

@@ -77,8 +77,7 @@ fn finish_hello(exchange: &mut Exchange, protocol: Protocol, name: Option<String
 /// Handles `AUTH`.
 pub(super) fn auth(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
     match request.len() {
-        2 if exchange.auth.is_open() => exchange
-            .error("ERR AUTH called without any password configured for the default user: see auth.password_file"),
+        2 if exchange.auth.is_open() => exchange.error(NO_PASSWORD),
         2 => log_in(exchange, LoginCommand::Auth, (b"default", request.arg(1))),
         3 => log_in(exchange, LoginCommand::Auth, (request.arg(1), request.arg(2))),
         _ => exchange.error("ERR wrong number of arguments for 'auth' command"),
@@ -226,6 +225,9 @@ fn set_reply_mode(exchange: &mut Exchange, request: &Request<'_>) {
     }
 }
 
+/// Redis's exact text, which redis-py compares.
+const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
+     sure your configuration is correct?";
 const BAD_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
 /// Maximum length of a client name.
 const NAME_BYTES_MAX: usize = 256;

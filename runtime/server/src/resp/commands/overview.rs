@@ -7,6 +7,7 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::reply::Writer;
 use crate::security::Right;
+use crate::service::level;
 use crate::view::{ClusterView, MemberView};
 use quorate_core::types::keyspace::Keyspace;
 use std::rc::Rc;
@@ -26,7 +27,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
         ("writes_all_keys", has(Right::Write(b""))),
     ];
     exchange.reply(|writer| {
-        writer.map(17);
+        writer.map(18);
         write_text_fields(
             writer,
             &[
@@ -61,6 +62,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
         let (id, fingerprint) =
             (format!("{:016x}", bootstrap.cluster().0), format!("{:016x}", bootstrap.fingerprint()));
         write_text_fields(writer, &[("id", &id), ("fingerprint", &fingerprint), ("incarnation", &incarnation)]);
+        write_text_fields(writer, &[("scan_level", &level::name(view.state().complete_scan_level()))]);
         write_number_fields(writer, &limits);
         writer.bulk(b"keyspaces");
         writer.array(view.state().keyspaces().len());

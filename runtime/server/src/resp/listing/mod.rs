@@ -127,7 +127,7 @@ fn start(exchange: &Exchange, command: ListingCommand) -> Result<Box<dyn Job>, S
         },
         ListingCommand::QuorumScan { cursor, options, partition } => {
             scope::require_quorum_scan(cluster)?;
-            let partitions = Partitions::all(cluster).only(partition);
+            let partitions = Partitions::all(cluster)?.only(partition);
             let position = partitions.position_of(&cursor).ok_or(format!("ERR {}", ScanError::InvalidCursor))?;
             Box::new(Page::new(partitions, position, options, CursorForm::Text))
         }

@@ -67,15 +67,19 @@ fn replicates_everything(cluster: &Cluster) -> bool {
 }
 
 impl Partitions {
-    pub(super) fn all(cluster: &Cluster) -> Self {
+    pub(super) fn all(cluster: &Cluster) -> Result<Self, String> {
         let view = cluster.view();
         let state = view.state();
-        Self { groups: state.groups().count() as u32, is_included: vec![true; state.partitions().into()] }
+        // Other members may already have activated the keyspace, and written to a group that this node does not know.
+        if state.reservation().is_some_and(|reservation| reservation.is_fenced()) {
+            return Err("TRYAGAIN a keyspace is being added, so the listing could be incomplete".to_owned());
+        }
+        Ok(Self { groups: state.groups().count() as u32, is_included: vec![true; state.partitions().into()] })
     }
 
     pub(super) fn visible_to(exchange: &Exchange) -> Result<Self, String> {
         let cluster = &exchange.endpoint.cluster;
-        let mut partitions = Self::all(cluster);
+        let mut partitions = Self::all(cluster)?;
         if exchange.is_cluster_client() {
             // Such a node may be master of nothing, and would then report an empty share without reading anything.
             require_serving(cluster)?;
