@@ -225,7 +225,7 @@ fn executed_commands_are_answered_before_the_connection_closes() {
     let large_set =
         |bytes: usize| [format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${bytes}\r\n").into_bytes(), vec![b'v'; bytes]];
     let trailing_commands = b"SET never 1\r\n".repeat(20_000);
-    let many_arguments = [b"*3000\r\n".to_vec(), b"$1\r\nx\r\n".repeat(3_000)].concat();
+    let many_arguments = b"*99000000\r\n".to_vec();
     for (name, end, expected) in [
         ("invalid bulk length", b"*1\r\n$x\r\n".to_vec(), "-ERR Protocol error: invalid bulk length\r\n"),
         ("invalid argument count", b"*x\r\n".to_vec(), "-ERR Protocol error: invalid multibulk length\r\n"),
@@ -371,7 +371,7 @@ fn scan_eventually_returns_every_live_key() {
     assert_eq!(keys(&["user:[12]4", "--format", "jsonl"]).lines().count(), 2);
     for (line, expected) in [
         ("SCAN x", "-ERR invalid cursor"),
-        ("SCAN 0 COUNT 0", "-ERR value is not an integer"),
+        ("SCAN 0 COUNT 0", "-ERR syntax error"),
         ("SCAN 0 LIMIT 5", "-ERR syntax error"),
         ("SCAN 18446744073709551615", "*2"),
         ("SCAN 0 TYPE list COUNT 10000", "*2"),

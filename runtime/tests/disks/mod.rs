@@ -260,8 +260,10 @@ fn node_with_damaged_directory_serves_all_data_or_reports_the_loss() {
     (0..KEYS).for_each(|key| {
         assert_eq!(client.request(&["SET", &format!("k{key}"), &large_value(key)]), Reply::status("OK"))
     });
-    let all = Reply::status(&(KEYS + 1).to_string());
-    cluster.wait_for(2, TIMEOUT, &["DBSIZE"], &all);
+    // `DBSIZE` would count the keys of the other replicas too.
+    let (count, all) = (["INFO", "keyspace"], format!("# Keyspace\r\ndb0:keys={},expires=0,avg_ttl=0\r\n", KEYS + 1));
+    let all = Reply::bulk(&all);
+    cluster.wait_for(2, TIMEOUT, &count, &all);
     cluster.kill(2);
     copy_directory(&data, &intact);
     assert!(segments(&data).len() >= 2);
@@ -279,14 +281,14 @@ fn node_with_damaged_directory_serves_all_data_or_reports_the_loss() {
     }
     cluster.kill(2);
     cluster.restart(2);
-    assert_eq!(cluster.client(2).request(&["DBSIZE"]), all, "{}", cluster.log(2));
+    assert_eq!(cluster.client(2).request(&count), all, "{}", cluster.log(2));
     cluster.kill(2);
     copy_directory(&intact, &data);
     let mut served = 0;
     for (damage_name, apply_damage) in DAMAGE_CASES {
         apply_damage(&data);
         let has_started = cluster.try_start(2);
-        if has_started && cluster.client(2).request(&["DBSIZE"]) == all {
+        if has_started && cluster.client(2).request(&count) == all {
             served += 1;
         } else {
             // Some or all data is lost. The node must be fenced, or reject requests for the data it cannot read.

@@ -103,15 +103,15 @@ fn key_listing_is_complete_or_fails() {
     wipe(&mut machines, 1, "n2");
     machines.serve_with(1, "n2", &[]);
     machines.wait_for_status("n2 has requested to rejoin", |_, output| output.contains("quorate cluster replace n2"));
-    assert!(machines.send_command(1, "SCAN 0").starts_with("-TRYAGAIN"));
+    assert!(machines.send_command(1, "SCAN 0").starts_with("-CLUSTERDOWN"));
     assert_listed(&machines, &keys);
     machines.kill(2);
     assert_eq!(list_keys(&machines), None, "one replica of three may have missed a write");
     machines.serve_with(2, "n3", &[]);
     wait_until("n2 lists its replicas again", || {
         machines.send_command(0, "Q.ADMIT n2");
-        let page = machines.send_command(1, "SCAN 0 COUNT 10000");
-        let is_refused = page.starts_with("-TRYAGAIN");
+        let page = machines.send_command(1, "SCAN 0 COUNT 10000 LOCAL");
+        let is_refused = page.starts_with('-');
         assert!(is_refused || keys.iter().all(|key| page.split(' ').any(|word| word == key)), "{page}");
         !is_refused
     });

@@ -43,6 +43,8 @@ const COMMANDS: &[(Need, &[&str])] = &[
     (Nothing, &["AUTH none P", "HELLO 2 AUTH none P", "QUIT", "RESET"]),
     (Login, &["HELLO 2", "PING", "ECHO x", "ACL WHOAMI", "CLIENT ID", "SELECT 0", "READONLY", "READWRITE", "ASKING"]),
     (Login, &["INFO", "COMMAND COUNT", "CONFIG GET save", "SCAN 0", "DBSIZE", "TIME", "CLUSTER INFO"]),
+    (Login, &["KEYS *", "Q.SCAN 0", "CLIENT LIST"]),
+    (Admin, &["FLUSHDB x", "FLUSHALL x", "SLOWLOG LEN", "CLIENT KILL ID 1"]),
     (Login, &["Q.REGISTER", "Q.CONSISTENCY", "Q.SESSION", "Q.CLUSTER", "Q.EPOCH"]),
     (Read, &["GET K", "EXISTS K", "MGET K", "STRLEN K", "TYPE K", "TTL K", "PTTL K", "Q.GET K", "Q.SIBLINGS K"]),
     (Read, &["Q.VERSION K", "Q.HELD K", "Q.MISSED K", "Q.WAITSYNC K 30000", "Q.EXPLAIN K"]),
@@ -149,7 +151,11 @@ impl Fixture {
 
 #[test]
 fn every_command_needs_its_rights() {
-    let mut fixture = Fixture::start();
+    let (mut fixture, started) = (Fixture::start(), std::time::Instant::now());
+    while fixture.owner.call("Q.SCAN 0").is_err() {
+        assert!(started.elapsed().as_secs() < 60, "the new cluster must finalize its version");
+        std::thread::sleep(std::time::Duration::from_millis(20));
+    }
     let cases = || COMMANDS.iter().flat_map(|(need, lines)| lines.iter().map(|line| (*line, *need)));
     let expected: BTreeSet<_> = cases().map(|(line, _)| line.split(' ').next().unwrap().to_lowercase()).collect();
     let listed: BTreeSet<_> = fixture.owner.call("COMMAND LIST").unwrap().split(' ').map(str::to_owned).collect();
@@ -270,6 +276,8 @@ fn scan_lists_only_readable_keys() {
         }
         keys.sort();
         assert_eq!(keys, expected, "{user}");
+        assert_eq!(resp.call("DBSIZE").unwrap(), expected.len().to_string(), "{user}");
+        assert_eq!(resp.call("KEYS *").unwrap().split_whitespace().count(), expected.len(), "{user}");
     }
 }
 

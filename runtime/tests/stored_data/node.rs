@@ -55,11 +55,11 @@ impl Node {
         self.while_running(|node| call(node.client_port.unwrap(), args).map_err(|error| error.to_string()))
     }
 
-    /// Returns the keys in this node's own replicas. Unlike a read, `SCAN` neither contacts nor repairs other replicas.
+    /// Returns the keys in this node's own replicas. Unlike a read, this neither contacts nor repairs other replicas.
     pub(crate) fn own_keys(&mut self) -> BTreeSet<Vec<u8>> {
         let (mut keys, mut cursor) = (BTreeSet::new(), b"0".to_vec());
         loop {
-            let reply = self.call(&[b"SCAN", &cursor, b"COUNT", b"1000"]);
+            let reply = self.call(&[b"SCAN", &cursor, b"COUNT", b"1000", b"LOCAL"]);
             keys.extend(reply.items()[1].items().iter().map(|key| key.bytes().to_vec()));
             cursor = reply.items()[0].bytes().to_vec();
             if cursor == b"0" {
