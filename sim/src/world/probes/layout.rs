@@ -71,13 +71,14 @@ impl Hosts {
                     cx.observe(Observation::OperationFailed { property: Property::SoundFrames, reason });
                 }
             }
-            Step::Put { .. } if host.versions.disk == ClusterVersion::INITIAL => {
-                // Only a build that knows version 2 can produce such an update, which spares most runs the decoding.
-                if host.versions.build > host.versions.disk && update_of(step).as_ref().is_some_and(has_deadline) {
-                    let reason =
-                        format!("{} stored a chain update with a TTL before it raised its disk format", host.id);
-                    cx.observe(Observation::OperationFailed { property: Property::SoundFrames, reason });
-                }
+            // Only a build that knows version 2 can produce such an update, which spares most runs the decoding.
+            Step::Put { .. }
+                if host.versions.disk == ClusterVersion::INITIAL
+                    && host.versions.build > host.versions.disk
+                    && update_of(step).as_ref().is_some_and(has_deadline) =>
+            {
+                let reason = format!("{} stored a chain update with a TTL before it raised its disk format", host.id);
+                cx.observe(Observation::OperationFailed { property: Property::SoundFrames, reason });
             }
             Step::Merge { row, .. } | Step::Mint { row, .. } => {
                 let Some(cluster) = host.cluster() else { return };
