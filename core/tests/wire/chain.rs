@@ -8,7 +8,7 @@ use quorate_core::types::chain_update::{Attempt, Condition, Edit, Forgotten, Upd
 use quorate_core::types::dedup::{Clients, Results};
 use quorate_core::types::id::{Boot, ClientId, Epoch, GroupId, Incarnation, Key, NamedRequest, PartitionId, RequestId};
 use quorate_core::types::time::Duration;
-use quorate_core::types::version::{Content, Hlc, Record, Version};
+use quorate_core::types::version::{Content, Expiry, Hlc, Record, Version};
 
 fn chain() -> impl Strategy<Value = ChainId> {
     (any::<u8>(), any::<u16>(), any::<u64>()).prop_map(|(group, partition, epoch)| ChainId {
@@ -74,7 +74,13 @@ pub(crate) fn message(
     ];
     let positioned = version.clone().prop_filter("update positions start at 1", |version| version.hlc > Hlc::ZERO);
     let update = (positioned, request(), perhaps(named()), key.clone(), perhaps(content.clone()), any::<bool>())
-        .prop_map(|(version, once, named, key, content, is_met)| Update { version, once, named, key, content, is_met })
+        .prop_map(|(version, once, named, key, content, is_met)| {
+            // Content without `is_met` is the envelope of a record with a TTL.
+            let expiry = Some(Expiry { said: Hlc::ZERO, ends: Some(version.hlc) });
+            let enveloped = |content| Content::Value(Record::versioned(version, content).with_expiry(expiry).encode());
+            let content = if is_met { content } else { content.map(enveloped) };
+            Update { version, once, named, key, content, is_met }
+        })
         .boxed();
     let row =
         (key.clone(), version, content).prop_map(|(key, version, content)| (key, Record::versioned(version, content)));

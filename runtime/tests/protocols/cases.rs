@@ -130,7 +130,7 @@ fn table() -> Vec<Case> {
         ]),
         case("increment", "cas:counter", [
             step(Increment(5), Number(5)), step(Increment(-7), Number(-2)), get("-2"),
-            rejected(Increment(i64::MIN), "out of range"), put("x"), rejected(Increment(1), "not an integer"), get("x"),
+            rejected(Increment(i64::MIN), "would overflow"), put("x"), rejected(Increment(1), "not an integer"), get("x"),
         ]),
         case("increment outside a chain", "counter", [rejected(Increment(1), NOT_A_CHAIN), step(Get, MISSING)]),
         case("TTL", "ttl", [

@@ -50,9 +50,13 @@ pub(crate) fn batch_reply_size(bytes: usize, bytes_max: usize) -> Result<(), Ser
 
 /// Returns the result of an increment, given whether it was applied and the value that it found.
 pub(crate) fn sum(is_applied: bool, previous: Option<&[u8]>, increment: i64) -> Result<i64, ServiceError> {
-    if !is_applied {
-        return Err(ServiceError::new(ErrorKind::Unsupported, "ERR", "value is not an integer or out of range"));
-    }
     let before = previous.map_or(Some(0), parse_integer);
+    if !is_applied {
+        let message = match before.map(|before| before.checked_add(increment)) {
+            Some(None) => "increment or decrement would overflow",
+            Some(Some(_)) | None => "value is not an integer or out of range",
+        };
+        return Err(ServiceError::new(ErrorKind::Unsupported, "ERR", message));
+    }
     Ok(before.expect("the increment succeeded, so the previous value was an integer") + increment)
 }
