@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use quorate_server::grpc::proto::compare_and_set_request::Condition;
 use quorate_server::grpc::proto::{
     BatchGetRequest, CompareAndSetRequest, DeleteRequest, ExpireRequest, GetRequest, IncrementRequest, PutRequest,
+    ScanRequest,
 };
 
 use crate::client::{Client, Resp, run_grpc};
@@ -201,6 +202,7 @@ fn every_grpc_call_needs_its_rights() {
         ("CompareAndSet", ReadWrite),
         ("Increment", ReadWrite),
         ("Expire", Write),
+        ("Scan", Login),
     ];
     let service = include_str!("../../server/proto/quorate/v1/kv.proto").lines();
     let declared: BTreeSet<_> =
@@ -224,6 +226,7 @@ fn every_grpc_call_needs_its_rights() {
                 }
                 "Increment" => run_grpc(kv.increment(IncrementRequest { key, delta: None })).map(drop),
                 "Expire" => run_grpc(kv.expire(ExpireRequest { key, ttl_ms: 900_000, ..Default::default() })).map(drop),
+                "Scan" => run_grpc(kv.scan(ScanRequest::default())).map(drop),
                 other => panic!("no request for {other}"),
             }
         });

@@ -243,9 +243,11 @@ impl Oracles {
             let message = format!("a scan omitted the sibling of op {}, which no write has seen", self.number_of(put));
             return fail_check(Property::MonotonicReads, message);
         }
-        // A put with several versions is replaced only under those that the writer saw.
+        // A put with several versions is replaced only under those that the writer saw. A TTL change writes the value
+        // again under a version of its own.
         let is_replaced = |put: &u32| {
             self.answers.versions_of(*put).count() == 1
+                && !self.siblings.blind_writes_over(*put).any(|by| self.ops[by as usize].what == Some(OpKind::Expire))
                 && self.siblings.writes_that_saw(*put).any(|by| self.is_within(by, floor))
         };
         match listed.into_iter().find(is_replaced) {

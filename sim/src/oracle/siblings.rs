@@ -74,6 +74,11 @@ impl SiblingOracle {
         self.seen_by_write.iter().filter(move |(by, seen)| **by != put && seen.contains(&put)).map(|(by, _)| *by)
     }
 
+    /// Returns the deletes without a context, and the TTL changes, that may have found the value of `put`.
+    pub(super) fn blind_writes_over(&self, put: u32) -> impl Iterator<Item = u32> + '_ {
+        self.blindly_replaced.iter().filter(move |(_, found)| found.contains(&put)).map(|(by, _)| *by)
+    }
+
     /// Records the end of an operation, with the values that it read, if any.
     pub(crate) fn on_op_ended(&mut self, op: u32, record: &OpRecord, values: &[Bytes]) {
         if record.ending != Ending::Ok {
