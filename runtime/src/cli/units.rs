@@ -45,6 +45,7 @@ pub(crate) fn count(text: &str) -> Result<u64, String> {
 }
 
 /// Returns the parser for the name of a keyspace mode.
+#[cfg_attr(not(feature = "store"), allow(dead_code))]
 pub(crate) fn mode() -> impl TypedValueParser<Value = Mode> {
     let names = PossibleValuesParser::new(Mode::ALL.iter().map(|mode| mode.rules().name));
     names.map(|name| Mode::from_name(&name).expect("the parser accepts only names of modes"))
