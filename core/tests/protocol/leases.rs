@@ -1,4 +1,4 @@
-//! Tests of read leases when nodes have different `lease` and `election_timeout` settings.
+//! Tests of read leases: with different `lease` and `election_timeout` settings, and during moves.
 
 use crate::harness::{TestCluster, get, put, value};
 use quorate_core::Input;
@@ -61,6 +61,39 @@ fn assert_no_stale_read(cluster: &mut TestCluster, reader: u32, writer: u32) {
     });
     assert!(is_written, "the other replicas continue without the reader");
     assert_ne!(cluster.execute(reader, get(KEY)).as_ref().map(value).as_deref(), Some("old"));
+}
+
+/// Adds a fourth node while every node reads, each from its own start time. Returns whether the moves complete.
+fn rebalances_under_reads(config: Config, reads_start_after: [u64; 3]) -> bool {
+    let (mut cluster, [leader, ..]) = started(config);
+    cluster.add(4, 904);
+    let incarnation = cluster.hosts[&4].node.sender().unwrap().incarnation;
+    let member = Member::new(NodeId(4), "z", "r4");
+    cluster.propose(leader, &Change::Admit { member, address: String::new(), incarnation });
+    for elapsed in (0..20_000).step_by(50) {
+        for (id, start) in (1..).zip(reads_start_after) {
+            if elapsed >= start {
+                (0..4).for_each(|key| drop(cluster.submit(id, get(&format!("cas/{key}")))));
+            }
+        }
+        cluster.run_for(millis(50));
+    }
+    let state = cluster.hosts[&leader].node.cluster().unwrap();
+    state.is_member(NodeId(4)) && state.is_balanced()
+}
+
+#[test]
+fn moves_complete_whenever_the_old_members_begin_to_read() {
+    for start in (0..1_500).step_by(150) {
+        assert!(rebalances_under_reads(Config::default(), [0, start, start]), "reads from {start} ms");
+    }
+}
+
+#[test]
+fn moves_complete_under_reads_if_a_lease_is_much_shorter_than_the_election_timeout() {
+    for (lease, election) in [(250, 1_000), (50, 300)] {
+        assert!(rebalances_under_reads(settings(lease, election), [0; 3]), "lease {lease} ms, election {election} ms");
+    }
 }
 
 #[test]

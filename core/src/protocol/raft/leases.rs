@@ -91,8 +91,8 @@ impl Raft {
         self.voters(cx.shared).iter().any(|voter| cx.lease_guard.is_unsafe_leader(voter.node, cx.instant()))
     }
 
-    /// Returns whether the leases of all members that a change would exclude from a chain have expired. Blocks the
-    /// renewal of those that have not.
+    /// Returns whether the leases of all members that a change would exclude from a chain have expired. If not, none
+    /// of them gets a lease until the change has been proposed again.
     pub(super) fn can_exclude(&mut self, cx: &mut Context<'_>, change: &Change) -> bool {
         let lease = cx.shared.config.lease;
         let excluded = cx.shared.cluster.excluded_by(change);
@@ -105,11 +105,13 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return false };
         let LeaseGrants { leader_since, expiry: until, blocked_until, .. } = &mut leader.granted;
         let mut is_safe = is_all_applied && now >= *leader_since + max_duration;
-        for node in excluded {
-            if until.get(&node).is_some_and(|until| now < *until) {
-                blocked_until.insert(node, now + max_duration + max_duration);
-                is_safe = false;
-            }
+        if excluded.iter().any(|node| until.get(node).is_some_and(|until| now < *until)) {
+            // Block those without a lease too, or the members could take turns at holding one forever. A chain repeats
+            // its proposal after a little more than an election timeout, which may be much longer than a lease.
+            let retry = cx.shared.config.election_timeout + cx.shared.config.election_timeout;
+            let block_end = now + (max_duration + max_duration).max(retry);
+            blocked_until.extend(excluded.into_iter().map(|node| (node, block_end)));
+            is_safe = false;
         }
         sometimes!(cx, !is_safe, "leases: an exclusion waits because a lease may still be valid");
         is_safe
