@@ -18,7 +18,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The simulator's own coverage points: machine lifecycle events, rare notices, and the scans that were checked.
-pub(crate) const SIM_COVERAGE_POINTS: [&str; 23] = [
+pub(crate) const SIM_COVERAGE_POINTS: [&str; 25] = [
     UNDETECTED_DISK_LOSS,
     "host: bit rot truncated a WAL without detection",
     "notice: ready",
@@ -32,6 +32,8 @@ pub(crate) const SIM_COVERAGE_POINTS: [&str; 23] = [
     "host: started without an identity",
     "host: the disk failed and the node stopped",
     "host: the store could not be opened",
+    "host: a read overtakes an earlier one",
+    "host: a write overtakes a scan",
     "service: a node was admitted",
     "service: one replica of every partition starts to move",
     "service: a replacement is complete",

@@ -65,6 +65,8 @@ pub(crate) enum Purpose {
     Operations = 24,
     /// Plan generation: the workloads of cluster version 2.
     Version2 = 25,
+    /// Plan generation: slow reads.
+    SlowReads = 26,
 }
 
 /// An independent stream of random numbers.

@@ -1,4 +1,4 @@
-//! Workload steps: the client requests of cluster version 2, and the finalization that they need.
+//! Workload steps: the client requests of cluster version 2, the finalization that they need, and slow reads.
 //!
 //! [`Plan`] and [`crate::Op`] are released types and cannot grow. Like an operator step, a workload step is therefore
 //! held as a [`Directive`] for a message from node 0. In a trace file it has a line of its own.
@@ -6,7 +6,7 @@
 use crate::directive::Directive;
 use crate::names::{self, Blob};
 use crate::op::{Level, Ttl};
-use crate::plan::Plan;
+use crate::plan::{Latency, Plan};
 use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,9 @@ pub enum WorkloadStep {
     Scan(ScanPlan),
     /// A `swap` operation sends a transaction instead of a compare-and-set.
     Transaction(TransactionPlan),
+    /// The data exceeds the nodes' caches: scans and most point reads take this long, and complete in any order. Without
+    /// this step they complete at once.
+    SlowReads(Latency),
 }
 
 /// A scan, with a client of its own.
@@ -134,13 +137,14 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 3] = ["finalize", "scan", "transaction"];
+    pub(crate) const FIELDS: [&str; 4] = ["finalize", "scan", "transaction", "slow-reads"];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
     pub fn time(&self, plan: &Plan) -> Option<u64> {
         match self {
             Self::Finalize { at } | Self::Scan(ScanPlan { at, .. }) => Some(*at),
             Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
+            Self::SlowReads(_) => Some(0),
         }
     }
 }
@@ -157,6 +161,10 @@ impl std::fmt::Display for WorkloadStep {
             Self::Transaction(TransactionPlan { of, steps, watch, .. }) => {
                 let steps = serde_json::to_string(steps).expect("steps always serialize");
                 write!(f, "op {of} is the transaction {steps}{}", if *watch { " on a watched version" } else { "" })
+            }
+            Self::SlowReads(latency) => {
+                let latency = serde_json::to_string(latency).expect("a latency always serializes");
+                write!(f, "reads that miss the cache take {latency} µs")
             }
         }
     }

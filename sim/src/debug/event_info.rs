@@ -46,9 +46,9 @@ impl fmt::Display for EventInfo {
 }
 
 /// The event kinds, as written in conditions.
-const EVENT_KINDS: [&str; 20] = [
+const EVENT_KINDS: [&str; 21] = [
     "deliver", "wake", "sync", "idle", "prepared", "flushed", "restart", "resume", "begin", "finish", "flap", "backup",
-    "op", "ask", "answer", "serve", "tell", "look", "heal", "probe",
+    "op", "ask", "answer", "serve", "tell", "look", "heal", "probe", "read",
 ];
 
 impl EventInfo {
@@ -91,6 +91,7 @@ impl EventInfo {
             Event::Flushed { node, .. } => {
                 set("flushed", node_of(*node), format!("n{} has flushed its tree", node + 1))
             }
+            Event::Read { node, .. } => set("read", node_of(*node), format!("n{} has read from its disk", node + 1)),
             Event::Restart { node, .. } => set("restart", node_of(*node), format!("n{} starts", node + 1)),
             Event::Resume { node } => set("resume", node_of(*node), format!("n{} resumes", node + 1)),
             Event::FaultBegins { fault }

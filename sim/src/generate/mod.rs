@@ -30,6 +30,7 @@ mod scans;
 mod service;
 mod sessions;
 mod siblings;
+mod slow_reads;
 mod split;
 mod topology;
 mod ttl;
@@ -280,6 +281,7 @@ pub fn generate_with_operator(seed: u64, options: &GenerateOptions) -> Plan {
     let mut plan = fill_shape(seed, options, features, operations::shape(seed, options, rng));
     operations::add_steps(&mut plan, rng);
     features.add_steps(options, &mut plan);
+    slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
     plan
 }
 
@@ -302,6 +304,7 @@ fn generate_scenario(seed: u64, options: &GenerateOptions) -> Plan {
     let features = Features::choose(seed, options);
     let mut plan = fill_shape(seed, options, features, generated);
     features.add_steps(options, &mut plan);
+    slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
     plan
 }
 
@@ -434,6 +437,7 @@ mod tests {
                 ("concurrent writers", plan.ops.iter().any(|op| concurrent_writers(op) >= 3)),
                 ("scans", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Scan(_)))),
                 ("transactions", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Transaction(_)))),
+                ("slow reads", plan.workload_steps().any(|step| matches!(step, WorkloadStep::SlowReads(_)))),
                 ("TTL changes", plan.ops.iter().any(|op| op.what == OpKind::Expire)),
             ] {
                 *seeds_with.entry(what).or_default() += u32::from(holds);

@@ -105,7 +105,7 @@ use property::{CheckResult, fail_check};
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::keyspace::Need;
 use quorate_core::types::version::{Hlc, Record, Summary, Version};
-use quorate_traces::{OpKind, Plan, Shape, Ttl};
+use quorate_traces::{OpKind, Plan, Shape, Ttl, WorkloadStep};
 use quorums::QuorumIntersectionOracle;
 use raft_safety::RaftSafetyOracle;
 use rebuild::NewReplicaOracle;
@@ -221,7 +221,7 @@ impl ViolationSink {
 impl Oracles {
     /// Creates the oracles for a run of `plan` that uses these keys.
     pub(crate) fn new(plan: &Plan, keys: &Keys) -> Self {
-        let has_steps = plan.workload_steps().next().is_some();
+        let has_steps = plan.workload_steps().any(|step| !matches!(step, WorkloadStep::SlowReads(_)));
         let has_chain_logs = keys.iter().any(|info| info.is_chained() && (has_steps || !info.linearizable));
         let keys = keys.len();
         let Shape { cluster, patience: timeout, .. } = &plan.shape;

@@ -4,7 +4,7 @@ use super::network::MessageId;
 use crate::digest::value_hash;
 use bytes::Bytes;
 use quorate_core::io::effect::{ClientResponse, Outcome};
-use quorate_core::types::id::LogPosition;
+use quorate_core::types::id::{LogPosition, StoreToken};
 use quorate_traces::FaultRecord;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,8 @@ pub(crate) enum Event {
     Prepared { node: u32, generation: u32 },
     /// A flush of the tree completes.
     Flushed { node: u32, generation: u32, position: LogPosition },
+    /// A slow read or scan completes.
+    Read { node: u32, generation: u32, token: StoreToken },
     /// A machine that is down starts a process.
     Restart { node: u32, generation: u32 },
     /// A paused node resumes.
@@ -157,6 +159,7 @@ impl Event {
             Self::Notify { node } => encode(24, u64::from(*node), 0),
             Self::CheckReachability { count } => encode(25, 0, u64::from(*count)),
             Self::Finalize => encode(26, 0, 0),
+            Self::Read { node, token, .. } => encode(30, u64::from(*node), token.number),
             Self::Scan { planned_at, request, step, .. } => {
                 let kind = match step {
                     ScanStep::Send => 27,
@@ -178,6 +181,7 @@ impl Event {
             | Self::Sync { .. }
             | Self::Idle { .. }
             | Self::Prepared { .. }
+            | Self::Read { .. }
             | Self::Restart { .. }
             | Self::Resume { .. }
             | Self::FaultBegins { .. }
@@ -208,6 +212,7 @@ impl Event {
             | Self::Sync { node, generation }
             | Self::Idle { node, generation }
             | Self::Prepared { node, generation }
+            | Self::Read { node, generation, .. }
             | Self::Flushed { node, generation, .. } => Some((*node as usize, Some(*generation))),
             Self::CallArrives { call } | Self::ClientGone { call } => Some((call.node as usize, None)),
             Self::Notify { node } | Self::Scan { step: ScanStep::Arrive { node }, .. } => Some((*node as usize, None)),

@@ -215,6 +215,7 @@ impl World {
             Event::Idle { node, .. } => hosts.write_commit_marker(cx, node as usize),
             Event::Prepared { node, .. } => hosts.on_segment_prepared(cx, node as usize),
             Event::Flushed { node, position, .. } => hosts.flushed(cx, node as usize, position),
+            Event::Read { node, token, .. } => hosts.complete_read(cx, node as usize, token),
             Event::Restart { node, generation } => hosts.restart(cx, node as usize, generation),
             Event::Resume { node } => hosts.resume(cx, node as usize),
             Event::FaultBegins { fault } => faults.begin(cx, hosts, fault as usize),

@@ -4,6 +4,7 @@ use super::context::{Context, NodeOutput};
 use super::event::CallResult;
 use super::machine::host::{Host, Process};
 use super::machine::hosts::Hosts;
+use super::machine::reads::key_read;
 use super::machine::storage::{on_store_error, report_completed_writes};
 use super::machine::tree::SimTree;
 use super::machine::votes::RaftPromise;
@@ -22,7 +23,7 @@ use quorate_core::io::scan::ScanPage;
 use quorate_core::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
 use quorate_core::types::id::{CallId, Key, NodeId, StoreToken};
 
-use quorate_core::types::row::{RowKind, RowValue};
+use quorate_core::types::row::RowKind;
 use quorate_core::types::time::{Instant, Now};
 use quorate_core::types::version::{Actor, Content, Record, Sibling, Summary, VersionedValue};
 use quorate_core::{Effect, Effects, IdentityStatus, Input};
@@ -175,29 +176,22 @@ impl Hosts {
         op: StoreOp,
         completed: &mut CompletedOps,
     ) {
-        let (mut keys, mut writes, mut read) = (Vec::new(), Vec::new(), None);
-        match &op {
-            StoreOp::Apply { steps } => {
-                for step in steps.iter() {
-                    self.check_stored_step(cx, node, step);
-                    self.report_chain_step(cx, node, step);
-                    let written = written_key(cx, step);
-                    if let Some((key, _)) =
-                        written.as_ref().filter(|(key, _)| !self.is_replica(node, &cx.keys[*key as usize]))
-                    {
-                        cx.observe(Observation::StrayRecord { node, key: *key as usize });
-                    }
-                    keys.push(written.as_ref().map(|(key, _)| *key));
-                    writes.extend(written);
-                    writes.extend(hint_and_drop_writes(cx, step));
-                    writes.extend(written_off_keys(cx, self.all[node].tree(), step));
+        let (mut keys, mut writes, read) = (Vec::new(), Vec::new(), key_read(cx, &op));
+        if let StoreOp::Apply { steps } = &op {
+            for step in steps.iter() {
+                self.check_stored_step(cx, node, step);
+                self.report_chain_step(cx, node, step);
+                let written = written_key(cx, step);
+                if let Some((key, _)) =
+                    written.as_ref().filter(|(key, _)| !self.is_replica(node, &cx.keys[*key as usize]))
+                {
+                    cx.observe(Observation::StrayRecord { node, key: *key as usize });
                 }
+                keys.push(written.as_ref().map(|(key, _)| *key));
+                writes.extend(written);
+                writes.extend(hint_and_drop_writes(cx, step));
+                writes.extend(written_off_keys(cx, self.all[node].tree(), step));
             }
-            StoreOp::Read { row } => {
-                let key = (row.range.kind == RowKind::Data).then(|| cx.keys.index_of(&row.key));
-                read = key.filter(|key| !cx.keys[*key].is_chained());
-            }
-            StoreOp::Scan { .. } => {}
         }
         cx.record_action(|keys| {
             let name = |key: usize| keys[key].name.clone();
@@ -224,6 +218,9 @@ impl Hosts {
             };
             Action::by_node(node, description)
         });
+        if !matches!(op, StoreOp::Apply { .. }) {
+            return completed.extend(self.submit_read(cx, node, token, op).map(|outcome| (token, outcome)));
+        }
         let Process::Up(running) = &mut self.all[node].process else { return };
         let outcome = running.store.submit(token, op);
         match &outcome {
@@ -240,14 +237,7 @@ impl Hosts {
                 }
                 report_completed_writes(cx, node, &keys, done);
             }
-            Some(StoreOutcome::Found { value }) => {
-                if let Some(key) = read {
-                    let record = value.as_ref().and_then(RowValue::record);
-                    let held = record.map_or(Summary::ABSENT, Record::summary);
-                    cx.observe(Observation::VersionsReported { node, key, held: &held });
-                }
-            }
-            Some(StoreOutcome::Scanned { .. }) => {}
+            Some(StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. }) => unreachable!("a write returns no rows"),
             Some(StoreOutcome::Failed { error }) => on_store_error(cx, *error),
         }
         completed.extend(outcome.map(|outcome| (token, outcome)));

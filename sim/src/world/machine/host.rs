@@ -6,6 +6,7 @@
 
 use super::clock::HostClock;
 use super::disk::SimDisk;
+use super::reads::PendingRead;
 use super::tree::SimTree;
 use crate::audit::Role;
 use crate::rng::{Purpose, Stream};
@@ -15,11 +16,11 @@ use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::storage::store::{OpenError, Store};
 use quorate_core::storage::wal::{self, Batch, DiskError, Prepare};
 use quorate_core::types::config::{BootstrapConfig, Config};
-use quorate_core::types::id::{Incarnation, LogPosition, NodeId};
+use quorate_core::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
 use quorate_core::{Effect, IdentityStatus, Node};
 use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// A simulated machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -107,6 +108,8 @@ pub(crate) struct Running {
     pub(crate) preparing: Option<Prepare>,
     /// For each operation buffered in the WAL, in order, the key that each of its steps merges, if any.
     pub(crate) keys_waiting: VecDeque<Vec<Option<u32>>>,
+    /// The slow reads and scans in progress.
+    pub(crate) reads: BTreeMap<StoreToken, PendingRead>,
     /// The time of the next scheduled wake-up.
     pub(crate) wake: Option<u64>,
     pub(crate) is_marker_scheduled: bool,
@@ -285,6 +288,7 @@ impl Host {
             batch: None,
             preparing: None,
             keys_waiting: VecDeque::new(),
+            reads: BTreeMap::new(),
             wake: None,
             is_marker_scheduled: false,
             ends_with_marker: false,
@@ -414,9 +418,9 @@ impl Host {
 }
 
 impl Running {
-    /// Returns whether there are no pending disk writes and no requests in flight.
+    /// Returns whether there are no pending disk operations and no requests in flight.
     pub(crate) fn is_idle(&self) -> bool {
-        self.batch.is_none() && self.keys_waiting.is_empty() && self.node.in_flight() == 0
+        self.batch.is_none() && self.keys_waiting.is_empty() && self.reads.is_empty() && self.node.in_flight() == 0
     }
 
     /// Returns whether every WAL record is followed by a later batch, so that damage to it cannot be mistaken for a

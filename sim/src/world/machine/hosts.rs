@@ -14,7 +14,7 @@ use quorate_core::types::config::{BootstrapConfig, Config};
 use quorate_core::types::id::{Epoch, NodeId, Term};
 use quorate_core::types::row::{Row, RowKind, RowRange};
 use quorate_core::{Effects, IdentityStatus};
-use quorate_traces::{Fault, FaultKind, FaultRecord, NodeTrace};
+use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, NodeTrace};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -52,6 +52,8 @@ pub(crate) struct Hosts {
     pub(crate) effects: Effects,
     /// Whether a configuration service admits joining nodes. Without one, such a node never becomes a member.
     admits_joiners: bool,
+    /// The latency of a read that misses the cache. `None` if all reads complete at once.
+    pub(super) miss_latency: Option<Latency>,
     /// The node being recorded, and its trace so far.
     #[serde(skip)]
     pub(crate) recording: Option<(usize, Option<NodeTrace>)>,
@@ -98,6 +100,7 @@ impl Hosts {
             last_delayed_arrival: 0,
             effects: Effects::default(),
             admits_joiners: shape.service.is_some(),
+            miss_latency: super::reads::miss_latency(&cx.plan),
             recording: None,
         }
     }

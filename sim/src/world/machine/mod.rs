@@ -4,6 +4,7 @@ pub(crate) mod clock;
 pub mod disk;
 pub(crate) mod host;
 pub(crate) mod hosts;
+pub(crate) mod reads;
 pub(crate) mod storage;
 pub(crate) mod tree;
 #[cfg(test)]

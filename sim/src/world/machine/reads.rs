@@ -1,0 +1,102 @@
+//! The simulated host's read path: point reads and scans, which may be slow and complete in any order.
+//!
+//! A real host answers a point read at once if the row is cached, and otherwise on another thread. That thread sees the
+//! row as of some moment between the submission and the completion, so the simulator chooses one of those two. A scan
+//! always runs on another thread, against a snapshot from its submission.
+//!
+//! Without a [`WorkloadStep::SlowReads`] in the plan, everything completes at once.
+
+use super::host::{Process, Running};
+use super::hosts::Hosts;
+use super::storage::on_store_error;
+use crate::oracle::Observation;
+use crate::world::context::Context;
+use crate::world::event::Event;
+use quorate_core::Input;
+use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_core::types::id::StoreToken;
+use quorate_core::types::row::{Row, RowKind, RowValue};
+use quorate_core::types::version::{Record, Summary};
+use quorate_traces::{FaultKind, Latency, Plan, WorkloadStep};
+use serde::{Deserialize, Serialize};
+
+/// A read or scan that has not completed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum PendingRead {
+    /// It read its rows when it was submitted.
+    Early(StoreOutcome),
+    /// It reads its row when it completes.
+    Late(Row),
+}
+
+/// Returns the latency of a read that misses the cache, if the plan has slow reads.
+pub(super) fn miss_latency(plan: &Plan) -> Option<Latency> {
+    plan.workload_steps()
+        .find_map(|step| if let WorkloadStep::SlowReads(latency) = step { Some(latency) } else { None })
+}
+
+/// Returns the key of a point read, if the oracles follow its versions.
+pub(in crate::world) fn key_read(cx: &Context, op: &StoreOp) -> Option<usize> {
+    let StoreOp::Read { row } = op else { return None };
+    let key = (row.range.kind == RowKind::Data).then(|| cx.keys.index_of(&row.key));
+    key.filter(|key| !cx.keys[*key].is_chained())
+}
+
+impl Hosts {
+    /// Submits a read or a scan. Returns its outcome if it completes at once.
+    pub(in crate::world) fn submit_read(
+        &mut self,
+        cx: &mut Context,
+        node: usize,
+        token: StoreToken,
+        op: StoreOp,
+    ) -> Option<StoreOutcome> {
+        let host = &mut self.all[node];
+        let Process::Up(running) = &mut host.process else { return None };
+        let Some(latency) = self.miss_latency else { return Some(execute(cx, node, running, token, op)) };
+        let read = match (op, host.rng.below(3)) {
+            (op @ StoreOp::Read { .. }, 0) => return Some(execute(cx, node, running, token, op)),
+            (StoreOp::Read { row }, 1) => PendingRead::Late(row),
+            (op, _) => PendingRead::Early(execute(cx, node, running, token, op)),
+        };
+        running.reads.insert(token, read);
+        if host.extra_disk_latency > 0 {
+            cx.fault_had_effect(FaultKind::SlowDisk);
+        }
+        let at = cx.now.saturating_add(host.rng.latency(&latency)).saturating_add(host.extra_disk_latency);
+        cx.schedule_at(at, node, Event::Read { node: node as u32, generation: host.generation, token });
+        None
+    }
+
+    /// Reports the outcome of a slow read or scan to its node.
+    pub(crate) fn complete_read(&mut self, cx: &mut Context, node: usize, token: StoreToken) {
+        let Some(running) = self.all[node].running_mut() else { return };
+        if running.reads.keys().any(|pending| pending.number < token.number) {
+            cx.hit_coverage_point("host: a read overtakes an earlier one");
+        }
+        let outcome = match running.reads.remove(&token).expect("each read completes once") {
+            PendingRead::Early(outcome) => outcome,
+            PendingRead::Late(row) => execute(cx, node, running, token, StoreOp::Read { row }),
+        };
+        if matches!(outcome, StoreOutcome::Scanned { at, .. } if at < running.store.applied()) {
+            cx.hit_coverage_point("host: a write overtakes a scan");
+        }
+        let synced = running.store.synced();
+        self.feed_input(cx, node, Input::Stored { token, outcome, synced });
+    }
+}
+
+/// Reads from the tree as it is now, and reports the result to the oracles.
+fn execute(cx: &mut Context, node: usize, running: &mut Running, token: StoreToken, op: StoreOp) -> StoreOutcome {
+    let key = key_read(cx, &op);
+    let outcome = running.store.submit(token, op).expect("the store answers a read at once");
+    match (&outcome, key) {
+        (StoreOutcome::Found { value }, Some(key)) => {
+            let held = value.as_ref().and_then(RowValue::record).map_or(Summary::ABSENT, Record::summary);
+            cx.observe(Observation::VersionsReported { node, key, held: &held });
+        }
+        (StoreOutcome::Failed { error }, _) => on_store_error(cx, *error),
+        _ => {}
+    }
+    outcome
+}
