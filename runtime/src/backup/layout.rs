@@ -1,5 +1,6 @@
 //! A node's description of its cluster, from `Q.CLUSTER`.
 
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::keyspace::Mode;
 use quorate_server::client::{Reply, reply_text};
 
@@ -18,6 +19,8 @@ pub(super) struct Layout {
     /// Whether the user may read every key. Otherwise scans silently omit the others.
     pub(super) reads_all_keys: bool,
     pub(super) writes_all_keys: bool,
+    /// Whether the node's disk is ready for cluster version 2. If the cluster is not there yet, it soon will be.
+    pub(super) is_upgraded: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -66,6 +69,7 @@ impl Layout {
             value_bytes_max: number(reply, "max_value")?,
             reads_all_keys: number::<u8>(reply, "reads_all_keys")? == 1,
             writes_all_keys: number::<u8>(reply, "writes_all_keys")? == 1,
+            is_upgraded: number::<u32>(reply, "disk_version")? > ClusterVersion::INITIAL.0,
         })
     }
 

@@ -7,6 +7,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use quorate_core::io::scan::ScanError;
 use quorate_server::client::{Connection, Reply, reply_text};
 use quorate_server::tls::Socket;
 use tokio::runtime::Runtime;
@@ -169,7 +170,14 @@ impl Session<'_> {
     /// Sends one request, once. An error reply is a failure.
     pub(super) fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply, Failure> {
         let replies = self.pipeline(&[arguments], |connection, arguments| connection.push(arguments))?;
-        accepted(replies.into_iter().next().expect("each request has a reply"))
+        match replies.into_iter().next().expect("each request has a reply") {
+            Reply::Error(message)
+                if self.layout.is_upgraded && message.ends_with(&ScanError::NeedsUpgrade.to_string()) =>
+            {
+                Err(failure(Exit::Temporary, "the cluster has not finalized its version yet; all members must be up"))
+            }
+            reply => accepted(reply),
+        }
     }
 
     /// Sends one request per item without waiting in between, once, and returns the replies.

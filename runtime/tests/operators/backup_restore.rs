@@ -209,6 +209,18 @@ fn two_round_trips_keep_every_sibling_and_expiry_time() {
 }
 
 #[test]
+fn restore_waits_until_a_new_cluster_has_finalized_its_version() {
+    let source = source_with_siblings();
+    let mut target = start(&["n1"], |file| file);
+    target.kill(0);
+    std::fs::remove_dir_all(target.folder.path().join("n1.data")).unwrap();
+    // Finalization follows the first election.
+    target.serve_with(0, "n1", &["--set", "cluster.bootstrap=true", "--set", "timeouts.election=3s"]);
+    target.wait_for_status("n1 is up", |code, _| code == 0);
+    expect(&target, "restore", &source.folder.path().join("backup"), 0, &["restored 100 of 100 keys"]);
+}
+
+#[test]
 fn backup_with_a_node_down_names_it_and_resumes_at_a_lower_level() {
     let mut source = start(&["n1", "n2", "n3"], |file| file);
     source.kill(2);

@@ -25,9 +25,10 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
         ("max_value", exchange.shared.facts.get().value_bytes_max as u64),
         ("reads_all_keys", has(Right::Read(b""))),
         ("writes_all_keys", has(Right::Write(b""))),
+        ("disk_version", cluster.metrics.disk_version().0.into()),
     ];
     exchange.reply(|writer| {
-        writer.map(18);
+        writer.map(19);
         write_text_fields(
             writer,
             &[
