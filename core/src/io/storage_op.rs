@@ -15,10 +15,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A storage operation. Operations take effect in the order in which they were issued.
+/// A storage operation. Writes take effect and complete in the order in which they were issued. Reads and scans may
+/// complete in any order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreOp {
-    /// Reads the durable value of a row.
+    /// Reads the durable value of a row. It reflects every write that had completed when the read was issued, and
+    /// possibly later ones.
     Read {
         /// The row to read.
         row: Row,

@@ -73,7 +73,9 @@ fn rebalances_under_reads(config: Config, reads_start_after: [u64; 3]) -> bool {
     for elapsed in (0..20_000).step_by(50) {
         for (id, start) in (1..).zip(reads_start_after) {
             if elapsed >= start {
-                (0..4).for_each(|key| drop(cluster.submit(id, get(&format!("cas/{key}")))));
+                for key in 0..4 {
+                    cluster.submit(id, get(&format!("cas/{key}")));
+                }
             }
         }
         cluster.run_for(millis(50));

@@ -1,9 +1,9 @@
 //! Model-based conformance suite for all store implementations.
 //!
-//! A store conforms if it is indistinguishable from a simple model. Steps have the same effect on rows. Reads and scans
-//! see exactly the writes that had completed when they were submitted. After a crash, all completed writes survive,
-//! along with a prefix of the pending ones. Every crate that implements a store includes this file by path, so all run
-//! the same tests.
+//! A store conforms if it is indistinguishable from a simple model. Steps have the same effect on rows. Scans see exactly
+//! the writes that had completed when they were submitted; a read may also see those that complete before it does. After
+//! a crash, all completed writes survive, along with a prefix of the pending ones. Every crate that implements a store
+//! includes this file by path, so all run the same tests.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -163,6 +163,8 @@ pub(crate) struct Harness<S> {
     /// Pending writes in submission order. `scans` holds the expected results of pending scans.
     changes: VecDeque<(u64, NonEmpty<Step>)>,
     scans: BTreeMap<u64, ScanResult>,
+    /// The row of each pending read, and the values that it has had since the read was submitted.
+    reads: BTreeMap<u64, (Row, Vec<Option<RowValue>>)>,
     /// The results of completed scans. `done` holds the results of the last completed write.
     scanned: Vec<ScanResult>,
     done: Vec<StepOutcome>,
@@ -175,8 +177,8 @@ type ScanResult = (Vec<(Bytes, RowValue)>, Option<Bytes>);
 
 impl<S: StoreUnderTest> Harness<S> {
     pub(crate) fn of(store: S) -> Self {
-        let (model, changes, scans, scanned, done) = Default::default();
-        Self { store, model, last_operation: 0, changes, scans, scanned, done, min_position: 0, page_bytes: 100 }
+        let (model, changes, scans, reads, scanned, done) = Default::default();
+        Self { store, model, last_operation: 0, changes, scans, reads, scanned, done, min_position: 0, page_bytes: 100 }
     }
 
     pub(crate) fn change(&mut self, mut steps: NonEmpty<Step>) {
@@ -199,13 +201,10 @@ impl<S: StoreUnderTest> Harness<S> {
 
     pub(crate) fn read(&mut self, row: Row) {
         self.last_operation += 1;
-        let value = self.model.get(&row);
-        let found = self.store.submit(self.last_operation, StoreOp::Read { row: row.clone() });
-        assert_eq!(
-            found,
-            Some(StoreOutcome::Found { value }),
-            "a read of {row:?} must reflect exactly the completed writes"
-        );
+        self.reads.insert(self.last_operation, (row.clone(), vec![self.model.get(&row)]));
+        if let Some(outcome) = self.store.submit(self.last_operation, StoreOp::Read { row }) {
+            self.on_completed(self.last_operation, outcome);
+        }
     }
 
     /// Submits a scan of one page. Its expected result is fixed now, regardless of writes submitted before it
@@ -222,7 +221,7 @@ impl<S: StoreUnderTest> Harness<S> {
         for (number, outcome) in self.store.complete_pending() {
             self.on_completed(number, outcome);
         }
-        assert!(self.changes.is_empty() && self.scans.is_empty(), "all operations complete");
+        assert!(self.changes.is_empty() && self.scans.is_empty() && self.reads.is_empty(), "all operations complete");
     }
 
     /// Checks the key count, which a store maintains incrementally and not by scanning.
@@ -238,6 +237,11 @@ impl<S: StoreUnderTest> Harness<S> {
                 let expected = self.model.execute(&steps);
                 self.done = done.iter().cloned().collect();
                 assert_eq!(self.done, expected, "{steps:?}");
+                self.reads.values_mut().for_each(|(row, values)| values.push(self.model.get(row)));
+            }
+            StoreOutcome::Found { value } => {
+                let (row, values) = self.reads.remove(&number).expect("a read is pending");
+                assert!(values.contains(&value), "a read of {row:?} found {value:?}, but the row had {values:?}");
             }
             StoreOutcome::Scanned { rows, resume, at } => {
                 let expected = self.scans.remove(&number).expect("a scan is pending");
@@ -252,9 +256,7 @@ impl<S: StoreUnderTest> Harness<S> {
                 self.min_position = at.0;
                 self.scanned.push((rows, resume));
             }
-            StoreOutcome::Found { .. } | StoreOutcome::Failed { .. } => {
-                panic!("operation {number} has unexpected outcome {outcome:?}")
-            }
+            StoreOutcome::Failed { .. } => panic!("operation {number} has unexpected outcome {outcome:?}"),
         }
     }
 
@@ -265,6 +267,7 @@ impl<S: StoreUnderTest> Harness<S> {
             return;
         }
         self.scans.clear();
+        self.reads.clear();
         let mut possible = vec![self.model.clone()];
         for (_, steps) in std::mem::take(&mut self.changes) {
             let mut next = possible.last().expect("the list is not empty").clone();

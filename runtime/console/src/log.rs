@@ -34,6 +34,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("quorate_storage::alarms", "quorate_runtime::trouble"),
     ("quorate_storage::compactor", "quorate_runtime::storage::tender"),
     ("quorate_storage::disk_store", "quorate_runtime::storage::disk_store"),
+    ("quorate_storage::disk_store::flush", "quorate_runtime::storage::disk_store"),
     ("quorate_storage::disk_store::maintenance", "quorate_runtime::storage::disk_store::rounds"),
     ("quorate_storage::migration", "quorate_runtime::storage::migration"),
     ("quorate_storage::migration::build", "quorate_runtime::storage::migration::build"),

@@ -10,6 +10,7 @@ use conformance::{StoreUnderTest, action_sequences, check_actions, scan_with_con
 use proptest::prelude::*;
 use quorate_core::storage::wal;
 use quorate_core::types::id::Owner;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -35,12 +36,13 @@ struct FileBackedStore {
     folder: TempDir,
     /// `None` only while the store is being reopened.
     store: Option<DiskStore<FileDisk>>,
+    read_threads: usize,
     in_flight: usize,
     /// Flushes before the last simulated restart.
     flushes: u64,
 }
 
-fn open(folder: &TempDir) -> DiskStore<FileDisk> {
+fn open(folder: &TempDir, read_threads: usize) -> DiskStore<FileDisk> {
     let log = wal::Options {
         segment_bytes: 1 << 20,
         batch_bytes_max: 512 << 10,
@@ -53,7 +55,7 @@ fn open(folder: &TempDir) -> DiskStore<FileDisk> {
     let disk = FileDisk::open(&folder.path().join("log")).unwrap();
     let second = disk.clone_handle();
     let wake: Wake = Arc::new(|| {});
-    let (store, opened) = DiskStore::open(
+    let (mut store, opened) = DiskStore::open(
         disk,
         second,
         &folder.path().join("tree"),
@@ -64,14 +66,17 @@ fn open(folder: &TempDir) -> DiskStore<FileDisk> {
     )
     .unwrap();
     assert!(opened.lost.is_empty(), "{:?}", opened.lost);
+    if let Some(threads) = NonZeroUsize::new(read_threads) {
+        store.start_read_pool(threads, &wake).unwrap();
+    }
     store
 }
 
 impl FileBackedStore {
-    fn new() -> Self {
+    fn new(read_threads: usize) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let store = Some(open(&folder));
-        Self { folder, store, in_flight: 0, flushes: 0 }
+        let store = Some(open(&folder, read_threads));
+        Self { folder, store, read_threads, in_flight: 0, flushes: 0 }
     }
 
     fn store(&mut self) -> &mut DiskStore<FileDisk> {
@@ -105,7 +110,7 @@ impl StoreUnderTest for FileBackedStore {
         }
         self.flushes += self.store().stats().flushes;
         drop(self.store.take());
-        self.store = Some(open(&self.folder));
+        self.store = Some(open(&self.folder, self.read_threads));
         self.in_flight = 0;
         true
     }
@@ -124,7 +129,12 @@ proptest! {
 
     #[test]
     fn disk_store_matches_model(steps in action_sequences()) {
-        check_actions(FileBackedStore::new(), steps);
+        check_actions(FileBackedStore::new(0), steps);
+    }
+
+    #[test]
+    fn disk_store_with_a_read_pool_matches_model(steps in action_sequences()) {
+        check_actions(FileBackedStore::new(3), steps);
     }
 
     #[test]
@@ -140,7 +150,7 @@ fn memory_store_scans_large_partition_during_writes() {
 
 #[test]
 fn disk_store_scans_large_partition_during_writes() {
-    let mut subject = scan_with_concurrent_writes(FileBackedStore::new(), 100_000);
+    let mut subject = scan_with_concurrent_writes(FileBackedStore::new(3), 100_000);
     subject.crash(0);
     assert!(
         subject.flushes > 20,

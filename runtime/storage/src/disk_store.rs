@@ -3,11 +3,10 @@
 //!
 //! The driver collects writes into batches (group commit). The sync thread writes and syncs one batch at a time, and a
 //! batch is durable only once that thread has reported it. When few records are waiting, the driver syncs the batch
-//! itself, which is faster than waking a thread. A second thread keeps the next WAL segment ready, and a third flushes
-//! and compacts.
+//! itself, which is faster than waking a thread. Other threads keep the next WAL segment ready, flush, compact and scrub.
 //!
 //! Scans run on their own thread, against a snapshot taken when they were submitted, because a partition may be large
-//! and the driver must not block.
+//! and the driver must not block. With [`DiskStore::start_read_pool`], so do all other reads from the disk.
 //!
 //! Storage faults do not stop the node; each raises an alarm in [`Alarms`]:
 //! - On a full disk, writes that need space are rejected until there is some again. Data that could not be flushed
@@ -17,36 +16,37 @@
 //! - Unreadable data fails row by row.
 //!
 //! State: the store; the disk handle (here, or at the sync thread together with the batch in flight); the memtable
-//! being flushed; the snapshots that scans are reading; and whether the disk is full or has failed. Nothing is
-//! acknowledged until [`DiskStore::collect`] or an inline commit has reported it.
+//! being flushed; and whether the disk is full or has failed. Nothing is acknowledged until
+//! [`DiskStore::collect`] or an inline commit has reported it.
 
+mod flush;
 mod maintenance;
 
-use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use lsm_tree::SeqNo;
-use quorate_console::{debug, warn};
 use quorate_core::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use quorate_core::storage::store::{Opened, Piece, Store};
 use quorate_core::storage::wal::{Batch, Disk, DiskError, Prepared};
 use quorate_core::types::id::{LogPosition, StoreToken};
-use quorate_core::types::row::RowRange;
+use quorate_core::types::non_empty::NonEmpty;
 
 use crate::alarms::{AlarmKind, Alarms};
-use crate::compactor::{Compactor, TreeJob, TreeJobResult};
+use crate::compactor::Compactor;
 use crate::disk::{DirectoryError, DirectoryGuard};
 use crate::expiring::ExpiringKeys;
-use crate::fault::{Fault, FaultKind};
-use crate::lsm::{LsmTree, TreeSnapshot};
+use crate::fault::Fault;
+use crate::lsm::{Cursor, LsmTree, TreeSnapshot};
+use crate::read_pool::ReadPool;
 use crate::recovery::{self, DiskOptions, StartError};
 use crate::reserve::{Reserve, Space};
+use crate::scrub::Scrub;
 use crate::segments::{AllocatorJob, AllocatorResult, SegmentAllocator};
 use crate::worker::{Priority, Wake, Worker};
-use crate::write_stall::FlushBacklog;
+use flush::{Compaction, FlushJob, FlushResult};
 
 /// A storage failure that must stop the process. All other faults are tolerated; see the module documentation.
 #[derive(Debug, thiserror::Error)]
@@ -88,18 +88,31 @@ pub struct StorageStats {
     pub space: Space,
 }
 
+/// The number of rows and pages that a store could not find in memory, by the thread that then read them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DiskReads {
+    /// Those read by the read pool.
+    pub in_pool: u64,
+    /// Those read by the driver, which did nothing else meanwhile.
+    pub blocking: u64,
+}
+
 /// The disk engine. See the module documentation.
 pub struct DiskStore<D> {
     store: Store<LsmTree>,
-    /// The disk handle; `None` while the sync thread has it.
+    /// The disk handle; `None` while a batch is in flight.
     disk: Option<D>,
     syncer: Worker<(D, Batch), SyncResult<D>>,
     preparer: Worker<AllocatorJob, AllocatorResult>,
-    compactor: Worker<TreeJob, TreeJobResult>,
+    /// A batch that is synced, and waits for its prefetched rows.
+    synced: Option<SyncResult<D>>,
+    read_pool: Option<ReadPool>,
+    flusher: Worker<FlushJob, FlushResult>,
+    compactor: Worker<SeqNo, bool>,
+    compaction: Compaction,
+    scrubber: Worker<(), ()>,
     scanner: Worker<ScanJob, ScanEnd>,
-    /// The snapshot positions of the scans in progress, oldest first. Shadowed rows must be kept until these scans
-    /// finish.
-    scanning: VecDeque<LogPosition>,
     /// The WAL position covered by the memtable that is being flushed.
     flushing: Option<LogPosition>,
     /// The WAL position covered by the last completed flush.
@@ -145,8 +158,7 @@ struct SyncResult<D> {
 struct ScanJob {
     token: StoreToken,
     snapshot: TreeSnapshot,
-    range: RowRange,
-    after: Option<Bytes>,
+    cursor: Cursor,
     bytes_max: u32,
 }
 
@@ -172,8 +184,11 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     ) -> Result<(Self, Opened), StartError> {
         let (store, opened) = recovery::open(&mut disk, tree_folder, &options, alarms)?;
         claim.add(tree_folder)?;
-        let mut tree_compactor = Compactor::new(store.tree().inner(), tree_folder, alarms)
-            .with_version_counter(store.tree().version_counter());
+        let tree = store.tree();
+        let compacting = Compactor::new(tree.inner(), tree_folder, alarms).with_version_counter(tree.version_counter());
+        let compacting = Arc::new(compacting);
+        let (flushing, folder) = (Arc::clone(&compacting), tree_folder.to_owned());
+        let mut scrub = Scrub::new(tree.inner(), tree_folder, alarms);
         let reserve = Reserve::beside(tree_folder, options.memtable_bytes + u64::from(options.log.segment_bytes));
         let mut allocator = SegmentAllocator { disk: second, folder: tree_folder.to_owned(), claim, reserve };
         let applied = store.applied();
@@ -183,17 +198,26 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         let allocate = move |job| allocator.run_job(job);
         let preparer =
             Worker::start("log-segments", Priority::Foreground, Arc::clone(wake), allocate).map_err(start)?;
-        let compact = move |job| tree_compactor.run_job(job);
-        let compactor = Worker::start("tree", Priority::Background, Arc::clone(wake), compact).map_err(start)?;
+        let flush = move |job: FlushJob| job.run(&flushing, &folder);
+        let flusher = Worker::start("tree-flush", Priority::Background, Arc::clone(wake), flush).map_err(start)?;
+        let compact = move |gc_watermark| compacting.compact(gc_watermark);
+        let compactor =
+            Worker::start("tree-compact", Priority::Background, Arc::clone(wake), compact).map_err(start)?;
+        let scrub = move |()| scrub.advance();
+        let scrubber = Worker::start("tree-scrub", Priority::Background, Arc::clone(wake), scrub).map_err(start)?;
         let scanner = Worker::start("tree-scans", Priority::Background, Arc::clone(wake), scan).map_err(start)?;
         let store = Self {
             store,
             disk: Some(disk),
             syncer,
             preparer,
+            synced: None,
+            read_pool: None,
+            flusher,
             compactor,
+            compaction: Compaction::default(),
+            scrubber,
             scanner,
-            scanning: VecDeque::new(),
             flushing: None,
             flushed: LogPosition::ZERO,
             applied,
@@ -217,6 +241,21 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         Ok((store, opened))
     }
 
+    /// Starts `threads` threads for reads that need the disk. Such a read then completes in [`Self::collect`], and a
+    /// write only after the rows that it merges into have been read. Without them, the caller's thread reads.
+    ///
+    /// # Errors
+    /// Returns [`StartError::Thread`] if a thread cannot be started.
+    ///
+    /// # Panics
+    /// Panics if the store already has a read pool.
+    pub fn start_read_pool(&mut self, threads: NonZeroUsize, wake: &Wake) -> Result<(), StartError> {
+        assert!(self.read_pool.is_none(), "the reads in progress in an earlier pool would never complete");
+        let pool = ReadPool::start(self.store.tree(), threads.get(), Arc::clone(wake));
+        self.read_pool = Some(pool.map_err(StartError::Thread)?);
+        Ok(())
+    }
+
     /// Submits an operation; see [`Store::submit`]. A scan completes in [`Self::collect`].
     pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
         let (range, after, bytes_max) = match op {
@@ -234,23 +273,18 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
                 let refused = StoreOutcome::Failed { error: StoreError::Full };
                 return Some(self.store.holds(&steps).unwrap_or(refused));
             }
-            op @ (StoreOp::Read { .. } | StoreOp::Apply { .. }) => return self.store.submit(token, op),
+            op @ StoreOp::Apply { .. } => return self.store.submit(token, op),
+            StoreOp::Read { row } => {
+                return match &mut self.read_pool {
+                    Some(pool) => pool.read(self.store.tree_mut(), token, row),
+                    None => self.store.submit(token, StoreOp::Read { row }),
+                };
+            }
         };
         let snapshot = self.store.tree().snapshot();
-        self.scanning.push_back(snapshot.position());
-        self.scanner.send(ScanJob { token, snapshot, range, after, bytes_max });
+        let cursor = snapshot.open(range, after.as_ref());
+        self.scanner.send(ScanJob { token, snapshot, cursor, bytes_max });
         None
-    }
-
-    /// Returns the sequence number below which a tree flushed up to `position` may drop shadowed rows.
-    ///
-    /// The library drops a shadowed row regardless of the sequence number of the row that shadows it. While a scan
-    /// reads a snapshot older than `position`, nothing may be dropped, since the scan may need a row of any age.
-    ///
-    /// A job queued before the scan was submitted is safe: jobs run in order, so when it runs, no row is newer than the
-    /// scan's snapshot.
-    fn gc_watermark(&self, position: LogPosition) -> SeqNo {
-        if self.scanning.front().is_some_and(|oldest| *oldest < position) { 0 } else { position.0 + 1 }
     }
 
     /// Commits the pending writes as one batch.
@@ -268,12 +302,16 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.stats.commits += 1;
         self.stats.log_bytes_written += u64::from(batch.bytes());
         self.stats.records += u64::from(batch.records());
+        if let Some(pool) = &mut self.read_pool {
+            let operations = self.store.waiting().take(batch.records() as usize);
+            pool.prefetch(self.store.tree(), operations.flat_map(NonEmpty::iter));
+        }
         let is_small = batch.records() <= INLINE_RECORDS_MAX && batch.bytes() <= INLINE_BYTES_MAX;
         if inline && is_small && !batch.allocates_segment() {
             self.stats.commits_inline += 1;
             let disk = self.disk.take().expect("a batch can be sealed only while none is in flight");
-            let synced = write_and_sync((disk, batch));
-            self.on_batch_synced(synced, completions);
+            self.synced = Some(write_and_sync((disk, batch)));
+            self.collect_reads(completions);
             return Ok(());
         }
         self.send_to_sync_thread(batch);
@@ -310,13 +348,11 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
     pub fn collect(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
-        while let Some(synced) = self.syncer.take() {
-            self.on_batch_synced(synced, completions);
+        if let Some(synced) = self.syncer.take() {
+            self.synced = Some(synced);
         }
-        while let Some(end) = self.scanner.take() {
-            self.scanning.pop_front().expect("a completed scan was in progress");
-            completions.push(end);
-        }
+        self.collect_reads(completions);
+        completions.extend(std::iter::from_fn(|| self.scanner.take()));
         while let Some(end) = self.preparer.take() {
             match end {
                 AllocatorResult::Prepared(result) => self.on_segment_prepared(result, completions),
@@ -328,13 +364,25 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
                 AllocatorResult::Done => {}
             }
         }
-        while let Some(end) = self.compactor.take() {
-            self.on_tree_job_done(end, completions);
-        }
+        self.collect_flushes(completions);
+        self.scrubbing &= self.scrubber.take().is_none();
         if Instant::now() >= self.next_check {
             self.run_periodic_checks();
         }
         Ok(())
+    }
+
+    /// Collects the results of the read pool, and applies the synced batch once it has all its rows.
+    fn collect_reads(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
+        if let Some(pool) = &mut self.read_pool {
+            pool.collect(self.store.tree_mut(), completions);
+            if pool.is_prefetching() {
+                return;
+            }
+        }
+        if let Some(synced) = self.synced.take() {
+            self.on_batch_synced(synced, completions);
+        }
     }
 
     fn on_segment_prepared(
@@ -349,41 +397,6 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
     }
 
-    fn on_tree_job_done(&mut self, end: TreeJobResult, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
-        match end {
-            TreeJobResult::Flushed(position) => {
-                self.on_flushed(position);
-                self.compactor.send(TreeJob::Compact { gc_watermark: self.gc_watermark(position) });
-            }
-            // The memtable is kept, and so is the part of the WAL that it covers.
-            TreeJobResult::FlushFailed(fault) => {
-                let reason = format!("cannot flush the LSM tree: {fault}");
-                match fault.kind {
-                    FaultKind::Passing => {
-                        self.must_retry_flush = true;
-                        self.on_disk_full(&reason);
-                    }
-                    FaultKind::Damaged | FaultKind::Refused => self.stop_writing(&reason, completions),
-                }
-            }
-            // Compact one step at a time, so that a flush waits for at most one step.
-            TreeJobResult::Compacted => {
-                self.stats.compactions += 1;
-                self.compactor.send(TreeJob::Compact { gc_watermark: self.gc_watermark(self.flushed) });
-            }
-            TreeJobResult::NothingToCompact => {}
-            TreeJobResult::Scrubbed => self.scrubbing = false,
-            TreeJobResult::MetadataBackedUp(is_written) => self.has_metadata_backup = is_written,
-        }
-    }
-
-    fn on_flushed(&mut self, position: LogPosition) {
-        self.flushing = self.flushing.filter(|wanted| *wanted > position);
-        self.stats.flushes += 1;
-        self.delete_flushed_segments(position);
-        self.flushed = position;
-    }
-
     /// Stops all writes after an I/O error. Pending writes may or may not survive a restart.
     fn stop_writing(&mut self, reason: &str, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
         self.is_stopped = true;
@@ -393,46 +406,12 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.store.abort_pending(completions);
     }
 
-    fn delete_flushed_segments(&mut self, position: LogPosition) {
-        for segment in self.store.flushed(position) {
-            self.preparer.send(AllocatorJob::Delete(segment));
-        }
-    }
-
-    /// Flushes everything applied so far and waits for completion, so that the next start has nothing to replay.
-    ///
-    /// # Errors
-    /// Returns a [`Failure`] if the flush fails. The next start then replays the WAL.
-    pub fn flush_all(&mut self) -> Result<(), Failure> {
-        if self.is_stopped {
-            return Ok(());
-        }
-        if self.store.tree_mut().rotate_memtable() || self.must_retry_flush {
-            self.send_flush(self.applied);
-        }
-        while self.flushing.is_some() {
-            match self.compactor.take() {
-                Some(TreeJobResult::FlushFailed(fault)) => return Err(Failure::Tree(fault)),
-                Some(TreeJobResult::Flushed(position)) => self.on_flushed(position),
-                // The node is shutting down, so do not follow up on other jobs.
-                Some(
-                    TreeJobResult::Compacted
-                    | TreeJobResult::NothingToCompact
-                    | TreeJobResult::Scrubbed
-                    | TreeJobResult::MetadataBackedUp(_),
-                ) => {}
-                None => std::thread::sleep(Duration::from_millis(1)),
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the durable position of the WAL.
     pub fn synced(&self) -> LogPosition {
         self.store.synced()
     }
 
-    /// Returns whether the sync thread is working on a batch.
+    /// Returns whether a batch is in flight.
     pub fn is_syncing(&self) -> bool {
         self.disk.is_none()
     }
@@ -450,6 +429,12 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     /// Returns the number of keys that have a value.
     pub fn keys(&self) -> u64 {
         self.store.tree().keys()
+    }
+
+    /// Returns the number of reads that were not answered from memory.
+    pub fn disk_reads(&self) -> DiskReads {
+        let in_pool = self.read_pool.as_ref().map_or(0, ReadPool::completed);
+        DiskReads { in_pool, blocking: self.store.tree().blocking_reads() }
     }
 
     pub(crate) fn expiring_keys(&self) -> ExpiringKeys {
@@ -494,6 +479,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             };
         }
         if result == Err(DiskError::Full) {
+            self.store.tree_mut().forget_prefetched();
             self.on_disk_full("no space for the WAL");
         }
         self.applied = self.store.applied();
@@ -501,56 +487,6 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             self.preparer.send(AllocatorJob::Prepare(prepare));
         }
         self.checkpoint();
-    }
-
-    /// Starts a flush if the memtable is large or the WAL needs space. Runs between two batches.
-    fn checkpoint(&mut self) {
-        let log_bytes = self.store.log_bytes();
-        let tree = self.store.tree_mut();
-        // Start at half the limit, so that the WAL can keep growing during the flush.
-        let due = tree.memtable_bytes() >= self.options.memtable_bytes || log_bytes >= self.options.log_bytes_max / 2;
-        if due && self.flushing.is_none() && tree.rotate_memtable() {
-            debug!(applied = self.applied.0, log_bytes, "flushing the tree");
-            self.send_flush(self.applied);
-        }
-    }
-
-    fn send_flush(&mut self, position: LogPosition) {
-        self.flushing = Some(position);
-        self.compactor.send(TreeJob::Flush {
-            position,
-            metadata_rows: self.store.tree().metadata_rows(),
-            gc_watermark: self.gc_watermark(position),
-        });
-    }
-
-    /// Returns whether writes must stall because a flush or compaction lags.
-    fn must_wait(&mut self) -> bool {
-        let must_stall = self.is_flush_lagging();
-        if must_stall && !self.stalled {
-            self.stats.stalls += 1;
-            warn!(
-                ev = "disk.slow",
-                log_bytes = self.store.log_bytes(),
-                "writes are stalled because the LSM tree flush is lagging"
-            );
-        }
-        self.stalled = must_stall;
-        must_stall
-    }
-
-    fn is_flush_lagging(&self) -> bool {
-        self.backlog().is_some_and(|backlog| backlog.is_full())
-    }
-
-    /// Returns the data accumulated since the current flush began, or `None` if no flush is running.
-    fn backlog(&self) -> Option<FlushBacklog> {
-        self.flushing.map(|_| FlushBacklog {
-            memtable_bytes: self.store.tree().memtable_bytes(),
-            memtable_bytes_max: self.options.memtable_bytes,
-            log_bytes: self.store.log_bytes(),
-            log_bytes_max: self.options.log_bytes_max,
-        })
     }
 }
 
@@ -570,9 +506,9 @@ fn write_and_sync<D: Disk>((mut disk, batch): (D, Batch)) -> SyncResult<D> {
     SyncResult { disk, batch, result, took: started_at.elapsed() }
 }
 
-fn scan(ScanJob { token, snapshot, range, after, bytes_max }: ScanJob) -> ScanEnd {
+fn scan(ScanJob { token, snapshot, cursor, bytes_max }: ScanJob) -> ScanEnd {
     let at = snapshot.position();
-    let outcome = match snapshot.scan(range, after.as_ref(), bytes_max.min(SCAN_BYTES_MAX)) {
+    let outcome = match snapshot.read_page(cursor, bytes_max.min(SCAN_BYTES_MAX)) {
         Ok(Piece { rows, resume, .. }) => StoreOutcome::Scanned { rows, resume, at },
         Err(error) => StoreOutcome::Failed { error },
     };

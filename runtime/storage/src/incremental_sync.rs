@@ -6,6 +6,7 @@
 //!
 //! This is best effort. If an incremental sync fails, the library still syncs the whole table and sees the same error.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
@@ -17,8 +18,11 @@ use std::time::Duration;
 const MAX_UNSYNCED_BYTES: u64 = 1 << 20;
 /// How often the file size is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How many names are watched for new files, and how many files for growth. A flush and a compaction take their names from
+/// one sequence, and each skips one when it starts.
+const WATCHED_FILES: usize = 4;
 
-/// Runs `write`, which creates `files` in order, and syncs each file as it grows.
+/// Runs `write`, which creates some of `files` in order, and syncs each file as it grows.
 pub(super) fn with_incremental_sync<T>(files: impl Iterator<Item = PathBuf> + Send, write: impl FnOnce() -> T) -> T {
     with_sync_thread(files, File::sync_data, write)
 }
@@ -30,15 +34,21 @@ fn with_sync_thread<T>(
 ) -> T {
     let (done_sender, done) = channel::<()>();
     let sync_loop = move || {
-        let (mut next, mut open) = (files.next(), None);
+        let (mut expected, mut open) = (VecDeque::new(), VecDeque::new());
         while done.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            if let Some(file) = next.as_ref().and_then(|path| File::open(path).ok()) {
-                (next, open) = (files.next(), Some((file, 0)));
+            expected.extend(files.by_ref().take(WATCHED_FILES - expected.len()));
+            if let Some((at, file)) =
+                expected.iter().enumerate().find_map(|(at, path)| Some((at, File::open(path).ok()?)))
+            {
+                expected.drain(..=at);
+                open.push_front((file, 0));
+                open.truncate(WATCHED_FILES);
             }
-            let Some((file, synced)) = &mut open else { continue };
-            let Ok(bytes) = file.metadata().map(|metadata| metadata.len()) else { continue };
-            if bytes >= *synced + MAX_UNSYNCED_BYTES && sync(file).is_ok() {
-                *synced = bytes;
+            for (file, synced) in &mut open {
+                let bytes = file.metadata().map_or(0, |metadata| metadata.len());
+                if bytes >= *synced + MAX_UNSYNCED_BYTES && sync(file).is_ok() {
+                    *synced = bytes;
+                }
             }
         }
     };
@@ -67,9 +77,9 @@ mod tests {
             Ok(())
         };
         let written = with_sync_thread((1..).map(path), sync, || {
-            for number in 1..=3 {
-                let mut file = File::create(path(number)).unwrap();
-                for pieces in 1..=3 {
+            let mut files = [1, 3, 4].map(|number| (number, File::create(path(number)).unwrap()));
+            for pieces in 1..=3 {
+                for (number, file) in &mut files {
                     file.write_all(&vec![0; MAX_UNSYNCED_BYTES as usize]).unwrap();
                     assert_eq!(synced.recv(), Ok(pieces * MAX_UNSYNCED_BYTES), "file {number}");
                 }

@@ -7,7 +7,10 @@
 //! | `segments`         | creates and deletes log segments in the background, and checks free space  |
 //! | `last_segment`     | records the newest log segment, so that its loss is detected               |
 //! | `lsm`              | rows, the record cache and snapshots, on top of the `lsm-tree` crate       |
-//! | `compactor`        | flushes, compaction and checksum verification of tables                    |
+//! | `compactor`        | flushes and compactions                                                    |
+//! | `scrub`            | verifies the checksums of tables                                           |
+//! | `read_pool`        | threads for reads that need the disk, and the prefetch for writes          |
+//! | `sizing`           | the default size of the block cache                                        |
 //! | `write_stall`      | slows writes down while flushes fall behind                                |
 //! | `incremental_sync` | syncs tables while they are written                                        |
 //! | `recovery`         | opens a tree that is damaged, replaced or missing                          |
@@ -28,7 +31,7 @@
 //! | `descriptors`      | the engine's share of the process's file descriptors                       |
 //! | `expiring`         | the count of keys that have a TTL                                          |
 //! | `memory`           | an in-memory engine without a log, for comparison                          |
-//! | `worker`           | a thread that runs one blocking job at a time                              |
+//! | `worker`           | threads that run blocking jobs                                             |
 //!
 //! The durability rules are in `quorate_core::store` and `quorate_core::wal`, which decide when a write is applied and
 //! acknowledged. This crate provides their files, tree and threads.
@@ -53,16 +56,19 @@ mod memory;
 mod metadata_backup;
 pub mod migration;
 mod read_only;
+mod read_pool;
 mod recovery;
 mod reserve;
 mod salvage;
+mod scrub;
 mod segments;
+pub mod sizing;
 mod table_index;
 mod table_trailer;
 mod worker;
 mod write_stall;
 
-pub use disk_store::{DiskStore, Failure, StorageStats};
+pub use disk_store::{DiskReads, DiskStore, Failure, StorageStats};
 pub use expiring::ExpiringKeys;
 pub use fault::{Fault, is_catching_panics};
 pub use lsm::{LsmOptions, LsmTree};
@@ -191,6 +197,14 @@ impl<D: Disk + Send + 'static> Engine<D> {
         }
     }
 
+    /// See [`DiskStore::disk_reads`].
+    pub fn disk_reads(&self) -> DiskReads {
+        match self {
+            Self::Disk(store) => store.disk_reads(),
+            Self::Memory(_) => DiskReads::default(),
+        }
+    }
+
     /// Returns the storage statistics.
     pub fn stats(&self) -> StorageStats {
         match self {
@@ -206,5 +220,7 @@ mod conformance_tests;
 mod corruption_tests;
 #[cfg(test)]
 mod disk_full_tests;
+#[cfg(test)]
+mod read_pool_tests;
 #[cfg(test)]
 mod tests;

@@ -25,10 +25,11 @@
 //! rows up to that position and none after it, regardless of concurrent writes. This module never syncs. Between
 //! flushes, the WAL provides durability.
 
+mod cache;
 mod snapshot;
 
-use quorate_core::types::id::LogPosition;
-use std::cell::RefCell;
+use quorate_core::types::id::{LogPosition, StoreToken};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -37,8 +38,6 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, Guard, SequenceNumberCounter};
-use quick_cache::Weighter;
-use quick_cache::unsync::Cache as RecordCache;
 use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
 use quorate_core::storage::store::{Piece, Tree, TreeBatch};
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
@@ -50,8 +49,9 @@ use crate::expiring::ExpiringKeys;
 use crate::fault::{Fault, catch_faults};
 use crate::loss::LostRange;
 use crate::metadata_backup::{MetadataBackup, POSITION_MAX};
-pub(super) use snapshot::TreeSnapshot;
-use snapshot::on_read_failure;
+pub(crate) use cache::Prefetched;
+use cache::RowCache;
+pub(super) use snapshot::{Cursor, TreeSnapshot};
 
 const APPLIED: &[u8] = b"\0applied";
 pub(super) const FORMAT_ROW: &[u8] = b"\0format";
@@ -61,9 +61,6 @@ const LOST: &[u8] = b"\0lost";
 pub(super) const FORMAT: u32 = 3;
 /// A row that exists in every non-empty tree of format 1.
 pub(super) const APPLIED_OF_FORMAT_1: &[u8] = b"sapplied";
-/// Approximate memory overhead of a cached record beyond its key and value: handles, the cache entry and its queue
-/// slot.
-const CACHE_OVERHEAD_BYTES: u64 = 160;
 /// A value smaller than this is copied out of the block it was read from, so that the cache does not keep a whole block
 /// alive for a few bytes.
 const COPY_BELOW: usize = 16 * 1024;
@@ -110,21 +107,15 @@ pub struct LsmTree {
     /// The number of keys that have a value.
     keys: u64,
     expiring: ExpiringKeys,
-    /// The record cache, keyed by encoded row key.
-    cache: RefCell<RecordCache<Bytes, Record, RecordWeigher>>,
+    cache: RefCell<RowCache>,
+    /// Whether the tree is known to have a table.
+    has_tables: Cell<bool>,
+    /// The number of rows and pages that were read through [`Tree`], and may have needed the disk.
+    blocking_reads: Cell<u64>,
     /// Scratch buffer for encoding a row key during a lookup.
     key_buffer: RefCell<BytesMut>,
     applied: LogPosition,
     version_counter: SequenceNumberCounter,
-}
-
-#[derive(Clone)]
-struct RecordWeigher;
-
-impl Weighter<Bytes, Record> for RecordWeigher {
-    fn weight(&self, name: &Bytes, record: &Record) -> u64 {
-        name.len() as u64 + record.value_bytes() as u64 + CACHE_OVERHEAD_BYTES
-    }
 }
 
 impl LsmTree {
@@ -133,9 +124,6 @@ impl LsmTree {
     /// # Errors
     /// Returns a `TreeOpenError`. Nothing was modified.
     pub fn open(folder: &Path, options: &LsmOptions, alarms: &Alarms) -> Result<Self, TreeOpenError> {
-        let average_record_bytes = 512;
-        let items = usize::try_from(options.record_cache_bytes / average_record_bytes).unwrap_or(usize::MAX).max(16);
-        let cache = RecordCache::with_weighter(items, options.record_cache_bytes, RecordWeigher);
         let version_counter = SequenceNumberCounter::default();
         let tree = catch_faults(|| config_with_counter(folder, options, version_counter.clone()).open())?;
         let (applied, keys, expiring) = check_format(&tree)?;
@@ -149,7 +137,9 @@ impl LsmTree {
             lost: Arc::default(),
             keys: keys.unwrap_or(0),
             expiring: expiring.unwrap_or_default(),
-            cache: RefCell::new(cache),
+            cache: RefCell::new(RowCache::new(options.record_cache_bytes)),
+            has_tables: Cell::new(false),
+            blocking_reads: Cell::new(0),
             key_buffer: RefCell::default(),
             applied,
             version_counter,
@@ -267,6 +257,67 @@ impl LsmTree {
         expiring
     }
 
+    /// Returns whether a row of the expiry index exists. This asks its data row, which the batch has just read. An
+    /// unreadable row only makes the count inexact.
+    fn has_expiry_row(&self, Row { range, key }: &Row) -> bool {
+        let Some((ticks, _)) = key.split_first_chunk() else { return false };
+        let stored = self.get(&RowRange { kind: RowKind::Data, ..*range }.row(key.slice(ticks.len()..)));
+        let expires_at = stored.ok().flatten().and_then(|stored| stored.record()?.earliest_expiry());
+        expires_at.is_some_and(|expires_at| expires_at.as_ticks() == u64::from_be_bytes(*ticks))
+    }
+
+    /// Like [`Tree::get`], but returns `None` if the row may have to be read from the disk.
+    pub(crate) fn get_from_memory(&self, row: &Row) -> Option<Result<Option<RowValue>, StoreError>> {
+        if row.range.kind.is_own() {
+            return Some(Ok(self.metadata_rows.get(row).cloned().map(RowValue::Bytes)));
+        }
+        let mut name = self.key_buffer.borrow_mut();
+        name.clear();
+        row.put(&mut *name);
+        if self.lost.values().any(|loss| loss.affects(row.range, &name, &name)) {
+            return Some(Err(StoreError::Corrupt));
+        }
+        let cached = self.cache.borrow().get(&name);
+        cached.map(Ok).or_else(|| (!self.has_tables()).then(|| self.get_from_library(row.range.kind, &name)))
+    }
+
+    fn get_from_library(&self, kind: RowKind, name: &[u8]) -> Result<Option<RowValue>, StoreError> {
+        let value = snapshot::get_newest(&self.tree, &self.folder, &self.alarms, kind, name)?;
+        if let Some(RowValue::Record(record)) = &value {
+            self.cache.borrow_mut().set(&Bytes::copy_from_slice(name), Some(record.clone()));
+        }
+        Ok(value)
+    }
+
+    /// Returns whether any rows are on the disk.
+    pub(crate) fn has_tables(&self) -> bool {
+        self.has_tables.update(|known| known || catch_faults(|| Ok(self.tree.table_count() > 0)).unwrap_or(true));
+        self.has_tables.get()
+    }
+
+    /// Records that another thread starts to read a row.
+    pub(crate) fn begin_fill(&mut self, row: &Row, read: StoreToken) {
+        self.cache.get_mut().begin_fill(row.encode(), read);
+    }
+
+    /// Caches the result of such a read, if it is still the newest.
+    pub(crate) fn end_fill(&mut self, row: &Row, read: StoreToken, found: Option<&Record>) {
+        self.cache.get_mut().end_fill(row.encode(), read, found);
+    }
+
+    /// Keeps rows until the next batch has been applied. They must have been read since the last one.
+    pub(crate) fn add_prefetched(&mut self, prefetched: Prefetched) {
+        self.cache.get_mut().add_prefetched(prefetched);
+    }
+
+    pub(crate) fn forget_prefetched(&mut self) {
+        self.cache.get_mut().forget_prefetched();
+    }
+
+    pub(crate) fn blocking_reads(&self) -> u64 {
+        self.blocking_reads.get()
+    }
+
     pub(crate) fn expiring_keys(&self) -> ExpiringKeys {
         self.expiring
     }
@@ -381,33 +432,18 @@ fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>, Option<Expi
 
 impl Tree for LsmTree {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
-        if row.range.kind.is_own() {
-            return Ok(self.metadata_rows.get(row).cloned().map(RowValue::Bytes));
-        }
-        let mut name = self.key_buffer.borrow_mut();
-        name.clear();
-        row.put(&mut *name);
-        if self.lost.values().any(|loss| loss.affects(row.range, &name, &name)) {
-            return Err(StoreError::Corrupt);
-        }
-        if let Some(record) = self.cache.borrow().get(&name[..]) {
-            return Ok(Some(RowValue::Record(record.clone())));
-        }
-        // Point reads need no snapshot: they always want the newest row.
-        let found = catch_faults(|| self.tree.get(&name[..], lsm_tree::SeqNo::MAX));
-        let found =
-            found.map_err(|fault| on_read_failure(&self.tree, &self.folder, &self.alarms, [&name, &name], &fault))?;
-        let Some(found) = found else { return Ok(None) };
-        let value = decode(row.range.kind, Bytes::from(found))?;
-        if let RowValue::Record(record) = &value {
-            self.cache.borrow_mut().insert(Bytes::copy_from_slice(&name), record.clone());
-        }
-        Ok(Some(value))
+        self.get_from_memory(row).unwrap_or_else(|| {
+            self.blocking_reads.update(|reads| reads + 1);
+            self.get_from_library(row.range.kind, &row.encode())
+        })
     }
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
         if !range.kind.is_own() {
-            return self.snapshot().scan(range, after, bytes_max);
+            return self.cache.borrow().page(&(range, after.cloned(), bytes_max)).map(Ok).unwrap_or_else(|| {
+                self.blocking_reads.update(|reads| reads + u64::from(self.has_tables()));
+                self.snapshot().scan(range, after, bytes_max)
+            });
         }
         let mut piece = Piece::default();
         let from = after.map_or(Bound::Included(Bytes::new()), |after| Bound::Excluded(after.clone()));
@@ -423,14 +459,12 @@ impl Tree for LsmTree {
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         let TreeBatch { rows, applied, keys_more } = batch;
         let keys = self.keys.saturating_add_signed(keys_more);
-        let (tree, cache, own) = (&self.tree, self.cache.get_mut(), &mut self.metadata_rows);
         let mut expiring = self.expiring;
         for (row, value) in &rows {
-            // An unreadable row must not fail the batch. It only makes the count inexact.
-            let is_stored =
-                || catch_faults(|| tree.contains_key(&row.encode()[..], lsm_tree::SeqNo::MAX)).unwrap_or(false);
-            expiring.update(row, value.is_some(), is_stored);
+            expiring.update(row, value.is_some(), || self.has_expiry_row(row));
         }
+        let (tree, cache, own) = (&self.tree, self.cache.get_mut(), &mut self.metadata_rows);
+        cache.forget_prefetched();
         let write = || {
             for (row, value) in rows {
                 let name = row.encode();
@@ -439,10 +473,8 @@ impl Tree for LsmTree {
                         let bytes = record.encode();
                         // Decode again so that the cache shares the encoded bytes instead of keeping the client's read
                         // buffer alive.
-                        cache.insert(
-                            name.clone(),
-                            Record::decode(bytes.clone()).expect("a record that was just encoded decodes"),
-                        );
+                        let shared = Record::decode(bytes.clone()).expect("a record that was just encoded decodes");
+                        cache.set(&name, Some(shared));
                         tree.insert(name, bytes, applied.0);
                     }
                     Some(RowValue::Bytes(bytes)) => {
@@ -452,7 +484,7 @@ impl Tree for LsmTree {
                         tree.insert(name, bytes, applied.0);
                     }
                     None => {
-                        cache.remove(&name);
+                        cache.set(&name, None);
                         own.remove(&row);
                         tree.remove(name, applied.0);
                     }
@@ -616,7 +648,7 @@ mod tests {
         for name in 0..100 {
             assert_eq!(tree.get(&row(&format!("k{name}"))).unwrap(), Some(record(400 + name, Some(&value))));
         }
-        assert!(tree.cache.borrow().weight() <= OPTIONS.record_cache_bytes);
+        assert!(tree.cache.borrow().bytes() <= OPTIONS.record_cache_bytes);
     }
 
     #[test]
@@ -628,7 +660,7 @@ mod tests {
         apply(&mut tree, 2, &[(row("a"), Some(record(2, Some("two")))), (row("b"), None)]);
         apply(&mut tree, 3, &[(row("aa"), Some(record(3, Some("three"))))]);
         assert!(tree.rotate_memtable());
-        // Flush while keeping shadowed rows, as the store does during a scan.
+        // Flush while keeping shadowed rows.
         let inner = tree.inner();
         inner.flush(&inner.get_flush_lock(), 0).unwrap();
         let then = snapshot.scan(row("").range, None, u32::MAX).unwrap();
@@ -636,6 +668,40 @@ mod tests {
         assert_eq!(then.rows, [(name("a"), record(1, Some("one"))), (name("b"), record(1, Some("one")))]);
         let now = tree.scan(row("").range, None, u32::MAX).unwrap();
         assert_eq!(now.rows, [(name("a"), record(2, Some("two"))), (name("aa"), record(3, Some("three")))]);
+    }
+
+    #[test]
+    fn cursor_keeps_its_rows_through_a_flush_and_a_compaction() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
+        apply(&mut tree, 1, &[(row("a"), Some(record(1, Some("flushed"))))]);
+        flush(&mut tree);
+        apply(&mut tree, 2, &[(row("b"), Some(record(2, Some("in memory"))))]);
+        let snapshot = tree.snapshot();
+        let cursor = snapshot.open(row("").range, None);
+        apply(&mut tree, 3, &[(row("a"), None), (row("b"), Some(record(3, Some("new"))))]);
+        flush(&mut tree);
+        tree.inner().major_compact(64 << 20, u64::MAX).unwrap();
+        let values: Vec<_> = snapshot.read_page(cursor, u32::MAX).unwrap().rows.into_iter().map(|row| row.1).collect();
+        assert_eq!(values, [record(1, Some("flushed")), record(2, Some("in memory"))]);
+    }
+
+    #[test]
+    fn late_read_does_not_replace_a_newer_row_in_the_cache() {
+        let token = |number| StoreToken { owner: quorate_core::types::id::Owner::Replica, number };
+        let (old, new) = (record(1, Some("old")), record(2, Some("new")));
+        for newer in [Some(new.clone()), None] {
+            let folder = tempfile::tempdir().unwrap();
+            let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();
+            apply(&mut tree, 1, &[(row("a"), Some(old.clone()))]);
+            flush(&mut tree);
+            tree.begin_fill(&row("a"), token(1));
+            apply(&mut tree, 2, &[(row("a"), newer.clone())]);
+            // A second read has begun by the time that the first one ends.
+            tree.begin_fill(&row("a"), token(2));
+            tree.end_fill(&row("a"), token(1), old.record());
+            assert_eq!(tree.get(&row("a")).unwrap(), newer);
+        }
     }
 
     #[test]

@@ -30,13 +30,14 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::alarms::Alarms;
 use crate::atomic_file::sync_parent_dir;
-use crate::compactor::{Compactor, checksum_of, table_path};
+use crate::compactor::Compactor;
 use crate::disk::DirectoryError;
 use crate::fault::{Fault, FaultKind};
 use crate::loss::LostRange;
 use crate::lsm::{LsmOptions, LsmTree, TreeOpenError};
 use crate::metadata_backup::MetadataBackup;
 use crate::salvage::{damaged_path, remove_dir_if_exists, salvage, unlink_adopted_tables};
+use crate::scrub::{checksum_of, table_path};
 use crate::table_index::{self, TableIndex};
 use crate::table_trailer;
 

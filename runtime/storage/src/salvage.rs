@@ -12,11 +12,12 @@ use std::sync::Arc;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Checksum, Table};
 
 use crate::alarms::Alarms;
-use crate::compactor::{Compactor, checksum_of, table_path};
+use crate::compactor::Compactor;
 use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::loss::LostRange;
 use crate::lsm::{self, LsmOptions, LsmTree};
 use crate::metadata_backup::MetadataBackup;
+use crate::scrub::{checksum_of, table_path};
 use crate::table_index::{TableEntry, TableIndex};
 use crate::table_trailer;
 

@@ -14,8 +14,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::compactor::table_path;
 use crate::fault::Fault;
+use crate::scrub::table_path;
 use crate::table_index::TableIndex;
 
 /// Far more sections than the library writes, which is fewer than 20.

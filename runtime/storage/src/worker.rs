@@ -1,6 +1,7 @@
-//! A worker thread that runs blocking jobs for the driver, one at a time and in order.
+//! Worker threads that run blocking jobs for the driver.
 //!
-//! Results come back in job order, and each wakes the driver. Dropping the worker waits for all queued jobs to finish.
+//! Jobs start in order. With one thread, results come back in that order too. Each wakes the driver.
+//! Dropping a worker waits for all queued jobs to finish.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,15 +21,15 @@ pub(super) enum Priority {
     Background,
 }
 
-/// A handle to a worker thread, with its job queue and results.
+/// A handle to one or more worker threads, with their job queue and results.
 pub(super) struct Worker<Job, End> {
     jobs: Option<Sender<Job>>,
     results: Arc<Mutex<VecDeque<End>>>,
-    thread: Option<JoinHandle<()>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 impl<Job: Send + 'static, End: Send + 'static> Worker<Job, End> {
-    /// Starts the thread.
+    /// Starts one thread.
     ///
     /// # Errors
     /// Fails if the operating system cannot spawn a thread.
@@ -36,22 +37,51 @@ impl<Job: Send + 'static, End: Send + 'static> Worker<Job, End> {
         name: &str,
         priority: Priority,
         wake: Wake,
-        mut work: impl FnMut(Job) -> End + Send + 'static,
+        work: impl FnMut(Job) -> End + Send + 'static,
+    ) -> io::Result<Self> {
+        Self::spawn(name, priority, &wake, [work])
+    }
+
+    /// Starts `threads` threads that share one queue.
+    ///
+    /// # Errors
+    /// As for [`Self::start`].
+    pub(super) fn start_pool(
+        name: &str,
+        threads: usize,
+        priority: Priority,
+        wake: Wake,
+        work: impl Fn(Job) -> End + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let shared = std::iter::repeat_n(Arc::new(work), threads);
+        Self::spawn(name, priority, &wake, shared.map(|work| move |job| work(job)))
+    }
+
+    fn spawn(
+        name: &str,
+        priority: Priority,
+        wake: &Wake,
+        works: impl IntoIterator<Item = impl FnMut(Job) -> End + Send + 'static>,
     ) -> io::Result<Self> {
         let (jobs, inbox) = channel::<Job>();
-        let results = Arc::new(Mutex::new(VecDeque::new()));
-        let outbox = Arc::clone(&results);
-        let thread = Builder::new().name(name.to_owned()).spawn(move || {
-            if priority == Priority::Background {
-                lower_priority();
-            }
-            for job in inbox {
-                let result = work(job);
-                outbox.lock().unwrap_or_else(PoisonError::into_inner).push_back(result);
-                wake();
-            }
-        })?;
-        Ok(Self { jobs: Some(jobs), results, thread: Some(thread) })
+        // Only one thread waits at the queue. It wakes the next when it takes a job, which spares the driver that cost.
+        let inbox = Arc::new(Mutex::new(inbox));
+        let mut worker = Self { jobs: Some(jobs), results: Arc::default(), threads: Vec::new() };
+        for mut work in works {
+            let (inbox, outbox, wake) = (Arc::clone(&inbox), Arc::clone(&worker.results), Arc::clone(wake));
+            worker.threads.push(Builder::new().name(name.to_owned()).spawn(move || {
+                if priority == Priority::Background {
+                    lower_priority();
+                }
+                let next_job = || inbox.lock().unwrap_or_else(PoisonError::into_inner).recv();
+                while let Ok(job) = next_job() {
+                    let result = work(job);
+                    outbox.lock().unwrap_or_else(PoisonError::into_inner).push_back(result);
+                    wake();
+                }
+            })?);
+        }
+        Ok(worker)
     }
 
     /// Queues a job.
@@ -69,7 +99,7 @@ impl<Job: Send + 'static, End: Send + 'static> Worker<Job, End> {
 impl<Job, End> Drop for Worker<Job, End> {
     fn drop(&mut self) {
         self.jobs = None;
-        if let Some(thread) = self.thread.take() {
+        for thread in self.threads.drain(..) {
             // The panic hook has already reported any panic on the worker, and no caller is left to handle it.
             let _ = thread.join();
         }
@@ -87,6 +117,17 @@ fn lower_priority() {
 mod tests {
     use super::*;
     use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[test]
+    fn threads_of_a_pool_work_at_the_same_time() {
+        let all_have_begun = std::sync::Barrier::new(4);
+        let work = move |()| all_have_begun.wait().is_leader();
+        let pool = Worker::start_pool("pool", 4, Priority::Foreground, Arc::new(|| {}), work).unwrap();
+        (0..8).for_each(|_| pool.send(()));
+        let results = Arc::clone(&pool.results);
+        drop(pool);
+        assert_eq!(results.lock().unwrap().len(), 8);
+    }
 
     #[test]
     fn results_arrive_in_job_order_and_wake_the_driver() {

@@ -199,6 +199,12 @@ impl<T: Tree> Store<T> {
         self.log.seal()
     }
 
+    /// Returns the steps of each operation that is not applied yet, in log order. Those of a sealed batch come first,
+    /// one operation per record.
+    pub fn waiting(&self) -> impl Iterator<Item = &NonEmpty<Step>> {
+        self.waiting.iter().map(|operation| &operation.steps)
+    }
+
     /// Seals a commit marker, which proves the last batch durable when the log is idle. See [`Log::seal_commit_marker`].
     pub fn seal_commit_marker(&mut self) -> Option<Batch> {
         self.log.seal_commit_marker()

@@ -16,7 +16,7 @@ use quorate_core::storage::wal;
 use quorate_core::types::config::{BootstrapConfig, Config as NodeConfig, ConfigError, Member};
 use quorate_core::types::id::{ClusterId, Key, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Levels, Mode, Regional, Rules};
-use quorate_storage::{DiskOptions, LsmOptions};
+use quorate_storage::{DiskOptions, LsmOptions, sizing};
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
@@ -286,11 +286,17 @@ impl Config {
         if storage.engine == "memory" {
             return EngineSettings::Memory;
         }
+        let block_cache_bytes = match self.origin("storage", "block_cache") {
+            Origin::Default => {
+                sizing::block_cache_bytes(&Path::new(&self.sections.node.data_dir).join("tree"), storage.block_cache.0)
+            }
+            Origin::File(_) | Origin::Environment(_) | Origin::Flag => storage.block_cache.0,
+        };
         EngineSettings::Lsm(DiskOptions {
             log: wal::Options::default(),
             tree: LsmOptions {
                 record_cache_bytes: storage.record_cache.0,
-                block_cache_bytes: storage.block_cache.0,
+                block_cache_bytes,
                 bloom_bits: storage.bloom_bits,
                 compress: storage.compression == "lz4",
             },

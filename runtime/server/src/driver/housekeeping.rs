@@ -140,6 +140,9 @@ impl Driver {
         metrics.keys.set(storage.keys as i64);
         metrics.flushes.set(storage.flushes as i64);
         metrics.stalls.set(storage.stalls as i64);
+        let disk_reads = self.engine.disk_reads();
+        metrics.pool_reads.set(disk_reads.in_pool as i64);
+        metrics.blocking_reads.set(disk_reads.blocking as i64);
         metrics.compactions.set(storage.compactions as i64);
         metrics.overlapping_tables.set(storage.overlapping_tables as i64);
         metrics.tree_bytes.set(storage.tree_bytes as i64);

@@ -1,6 +1,7 @@
 //! Startup recovery: opens the data directory, checks its owner and any data loss, and decides whether the node
 //! bootstraps, recovers or joins.
 
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -93,8 +94,11 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let driver = Arc::clone(wakeup);
     let wakeup: Wake = Arc::new(move || driver.notify_one());
     let tree = settings.data_dir().join("tree");
-    let (store, opened) = DiskStore::open(disk, second, &tree, options, &wakeup, claim, alarms)
-        .map_err(|source| ServeError::Store { data_dir: settings.data_dir().to_owned(), source })?;
+    let failed = |source| ServeError::Store { data_dir: settings.data_dir().to_owned(), source };
+    let (mut store, opened) = DiskStore::open(disk, second, &tree, options, &wakeup, claim, alarms).map_err(failed)?;
+    if let Some(threads) = NonZeroUsize::new(settings.sections.storage.read_threads) {
+        store.start_read_pool(threads, &wakeup).map_err(failed)?;
+    }
     let Opened { mut facts, recovered, replayed, lost, cut: torn_tail } = opened;
     check_lost(settings.data_dir(), &lost)?;
     if let Some(torn_tail) = torn_tail {

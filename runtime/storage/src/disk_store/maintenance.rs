@@ -7,8 +7,8 @@ use quorate_console::warn;
 use quorate_core::storage::wal::{Disk, SegmentId};
 
 use super::DiskStore;
+use super::flush::FlushJob;
 use crate::alarms::AlarmKind;
-use crate::compactor::TreeJob;
 use crate::reserve::Space;
 use crate::segments::{AllocatorJob, ReserveState};
 
@@ -27,14 +27,11 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
         if !self.has_metadata_backup && !self.is_stopped && self.applied > LogPosition::ZERO {
             self.has_metadata_backup = true;
-            self.compactor.send(TreeJob::BackUpMetadata {
-                position: self.applied,
-                metadata_rows: self.store.tree().metadata_rows(),
-            });
+            self.flusher.send(FlushJob::BackUpMetadata(self.metadata_backup(self.applied)));
         }
         if !self.scrubbing {
             self.scrubbing = true;
-            self.compactor.send(TreeJob::Scrub);
+            self.scrubber.send(());
         }
         if let Some(batch) = self.unwritten.take() {
             self.send_to_sync_thread(batch);

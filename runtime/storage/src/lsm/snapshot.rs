@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use lsm_tree::{AbstractTree, AnyTree, Guard, TableId};
+use lsm_tree::{AbstractTree, AnyTree, Guard, IterGuardImpl, TableId};
 use quorate_core::io::storage_op::StoreError;
 use quorate_core::storage::store::Piece;
-use quorate_core::types::row::{Row, RowRange};
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 
 use super::decode;
 use crate::alarms::Alarms;
-use crate::compactor::report_corruption;
 use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::loss::LostRange;
+use crate::scrub::report_corruption;
 
 /// A snapshot of the tree at one log position, which another thread can read concurrently with the store.
 pub struct TreeSnapshot {
@@ -25,6 +25,16 @@ pub struct TreeSnapshot {
     pub(super) lost: Arc<BTreeMap<u32, LostRange>>,
     pub(super) position: LogPosition,
 }
+
+/// A scan that has begun.
+pub(crate) struct Cursor {
+    range: RowRange,
+    /// The encoded key at which it starts.
+    from: BytesMut,
+    rows: Result<Rows, Fault>,
+}
+
+type Rows = Box<dyn DoubleEndedIterator<Item = IterGuardImpl> + Send>;
 
 impl TreeSnapshot {
     /// Returns the snapshot's log position.
@@ -37,15 +47,27 @@ impl TreeSnapshot {
     /// # Errors
     /// The same as for `Tree::scan`.
     pub fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        self.read_page(self.open(range, after), bytes_max)
+    }
+
+    /// Begins a scan without reading from the disk. The cursor keeps today's tables and memtables alive, so that no
+    /// later flush or compaction can drop a row that it needs.
+    pub(crate) fn open(&self, range: RowRange, after: Option<&Bytes>) -> Cursor {
         let mut from = BytesMut::from(&range.encode()[..]);
         if let Some(after) = after {
             from.extend_from_slice(after);
             // Appending a zero byte gives the smallest key greater than `after`.
             from.extend_from_slice(&[0]);
         }
-        let read = || {
+        let rows = catch_faults(|| Ok(self.tree.range(&from[..].., self.position.0 + 1, None)));
+        Cursor { range, from, rows }
+    }
+
+    /// Reads the first page of a cursor of this snapshot.
+    pub(crate) fn read_page(&self, Cursor { range, from, rows }: Cursor, bytes_max: u32) -> Result<Piece, StoreError> {
+        let read = |rows: Rows| {
             let mut piece = Piece::default();
-            for guard in self.tree.range(&from[..].., self.position.0 + 1, None) {
+            for guard in rows {
                 let (name, value) = guard.into_inner()?;
                 if !name.starts_with(&range.encode()) {
                     break;
@@ -64,7 +86,8 @@ impl TreeSnapshot {
         };
         let mut to = range.encode().to_vec();
         to.resize(to.len() + Row::KEY_BYTES_MAX, 0xff);
-        let piece = catch_faults(read)
+        let piece = rows
+            .and_then(|rows| catch_faults(|| read(rows)))
             .map_err(|fault| on_read_failure(&self.tree, &self.folder, &self.alarms, [&from, &to], &fault))??;
         let to = piece.resume.as_ref().map_or(to, |resume| range.row(resume.clone()).encode().to_vec());
         match self.lost.values().any(|loss| loss.affects(range, &from, &to)) {
@@ -72,11 +95,29 @@ impl TreeSnapshot {
             false => Ok(piece),
         }
     }
+
+    /// Reads the newest value of a row, which may be newer than the snapshot. The caller checks that it is not lost.
+    pub(crate) fn get_newest(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        get_newest(&self.tree, &self.folder, &self.alarms, row.range.kind, &row.encode())
+    }
+}
+
+/// Reads the newest value of the row with the encoded key `name`.
+pub(super) fn get_newest(
+    tree: &AnyTree,
+    folder: &Path,
+    alarms: &Alarms,
+    kind: RowKind,
+    name: &[u8],
+) -> Result<Option<RowValue>, StoreError> {
+    let found = catch_faults(|| tree.get(name, lsm_tree::SeqNo::MAX));
+    let found = found.map_err(|fault| on_read_failure(tree, folder, alarms, [name, name], &fault))?;
+    found.map(|found| decode(kind, Bytes::from(found))).transpose()
 }
 
 /// Converts a failed read between the row keys `from` and `to` into a store error. For corruption, also raises an alarm
 /// for the table responsible.
-pub(super) fn on_read_failure(
+fn on_read_failure(
     tree: &AnyTree,
     folder: &Path,
     alarms: &Alarms,

@@ -214,6 +214,9 @@ metrics! {
          falling behind";
     pub tree_bytes: Gauge, "quorate_lsm_bytes", "Total size of the LSM tree's tables";
     pub stalls: Gauge, "quorate_lsm_stalls", "Write stalls since startup: times that writes waited for a flush";
+    pub(crate) pool_reads: Gauge, "quorate_lsm_pool_reads", "Rows and pages that the read pool has read since startup";
+    pub(crate) blocking_reads: Gauge, "quorate_lsm_blocking_reads",
+        "Rows and pages that the event loop itself has read from the LSM tree's tables since startup";
     pub wal_kept_bytes: Gauge, "quorate_wal_kept_bytes", "Bytes of write-ahead log that a restart would read";
     clock_offsets: Family<PeerLabel, Gauge<f64, AtomicU64>>, "quorate_clock_offset_seconds",
         "Offset of a member's clock from this node's clock; positive if the member is ahead";

@@ -1,0 +1,108 @@
+//! The rows that the tree can return without the disk: cached records, and rows that were prefetched for a batch.
+//!
+//! Both must equal the tree's newest rows. A write updates the record cache, and cancels the cache fill of any read of
+//! that row that is still in progress. Prefetched rows are valid only until the tree next changes.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use bytes::Bytes;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+use quorate_core::storage::store::Piece;
+use quorate_core::types::id::StoreToken;
+use quorate_core::types::row::{RowRange, RowValue};
+use quorate_core::types::version::Record;
+
+/// Approximate memory overhead of a cached record beyond its key and value: handles, the cache entry and its queue
+/// slot.
+const OVERHEAD_BYTES: u64 = 160;
+const AVERAGE_RECORD_BYTES: u64 = 512;
+
+/// Rows by their encoded key. See the module documentation.
+pub(super) struct RowCache {
+    records: Cache<Bytes, Record, RecordWeigher>,
+    /// For each row that other threads are reading, the one read whose result may enter `records`.
+    filling: HashMap<Bytes, StoreToken>,
+    prefetched: Prefetched,
+}
+
+/// Rows and pages that were read ahead of the batch that needs them.
+#[derive(Default)]
+pub(crate) struct Prefetched {
+    /// The rows by their encoded key, with `None` for those that do not exist.
+    pub(crate) rows: HashMap<Bytes, Option<RowValue>>,
+    pub(crate) pages: Vec<(PageRequest, Piece)>,
+}
+
+/// The arguments of a scan: its range, the key after which it starts, and its size.
+pub(crate) type PageRequest = (RowRange, Option<Bytes>, u32);
+
+#[derive(Clone)]
+struct RecordWeigher;
+
+impl Weighter<Bytes, Record> for RecordWeigher {
+    fn weight(&self, name: &Bytes, record: &Record) -> u64 {
+        name.len() as u64 + record.value_bytes() as u64 + OVERHEAD_BYTES
+    }
+}
+
+impl RowCache {
+    pub(super) fn new(bytes: u64) -> Self {
+        let items = usize::try_from(bytes / AVERAGE_RECORD_BYTES).unwrap_or(usize::MAX).max(16);
+        let records = Cache::with_weighter(items, bytes, RecordWeigher);
+        Self { records, filling: HashMap::new(), prefetched: Prefetched::default() }
+    }
+
+    /// Returns the row, or `None` if only the tree knows whether it exists.
+    pub(super) fn get(&self, name: &[u8]) -> Option<Option<RowValue>> {
+        match self.records.get(name) {
+            Some(record) => Some(Some(RowValue::Record(record.clone()))),
+            None => self.prefetched.rows.get(name).cloned(),
+        }
+    }
+
+    pub(super) fn page(&self, request: &PageRequest) -> Option<Piece> {
+        self.prefetched.pages.iter().find(|(asked, _)| asked == request).map(|(_, page)| page.clone())
+    }
+
+    /// Sets the newest record of a row, or forgets the row.
+    pub(super) fn set(&mut self, name: &Bytes, record: Option<Record>) {
+        if !self.filling.is_empty() {
+            self.filling.remove(name);
+        }
+        match record {
+            Some(record) => self.records.insert(name.clone(), record),
+            None => drop(self.records.remove(name)),
+        }
+    }
+
+    /// Records that another thread starts to read a row.
+    pub(super) fn begin_fill(&mut self, name: Bytes, read: StoreToken) {
+        self.filling.entry(name).or_insert(read);
+    }
+
+    /// Caches the result of such a read, unless the row has been written since it began.
+    pub(super) fn end_fill(&mut self, name: Bytes, read: StoreToken, found: Option<&Record>) {
+        if let Entry::Occupied(entry) = self.filling.entry(name)
+            && *entry.get() == read
+            && let ((name, _), Some(record)) = (entry.remove_entry(), found)
+        {
+            self.records.insert(name, record.clone());
+        }
+    }
+
+    pub(super) fn add_prefetched(&mut self, Prefetched { rows, pages }: Prefetched) {
+        self.prefetched.rows.extend(rows);
+        self.prefetched.pages.extend(pages);
+    }
+
+    pub(super) fn forget_prefetched(&mut self) {
+        self.prefetched = Prefetched::default();
+    }
+
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> u64 {
+        self.records.weight()
+    }
+}

@@ -1,0 +1,190 @@
+//! The read pool: threads that read rows that are not in memory, so that the driver does not wait for the disk.
+//!
+//! It serves point reads, in any order. It also prefetches what a batch of writes will read, while that batch is being
+//! synced. The store applies the batch only after both, and nothing else changes the tree meanwhile, so a prefetched row
+//! cannot be out of date. Prefetching is best effort: the driver itself reads what is missing.
+
+use std::cell::RefCell;
+use std::io;
+
+use bytes::Bytes;
+use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::storage::store::{self, Piece, Tree, TreeBatch};
+use quorate_core::types::id::{LogPosition, StoreToken};
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::version::Record;
+
+use crate::lsm::{LsmTree, Prefetched, TreeSnapshot};
+use crate::worker::{Priority, Wake, Worker};
+
+/// Maximum point reads in the pool. The driver does further ones itself, which slows down whoever sends them.
+const READS_MAX: usize = 16_384;
+/// Minimum rows per prefetch job. Most are found absent by a Bloom filter, which is faster than waking a thread.
+const PREFETCH_ROWS_MIN: usize = 16;
+/// A larger row is not kept after its prefetch, to bound memory. The driver then finds it in the page cache.
+const PREFETCH_ROW_BYTES_MAX: usize = 64 << 10;
+
+/// See the module documentation.
+pub(crate) struct ReadPool {
+    worker: Worker<Job, Done>,
+    threads: usize,
+    /// The number of point reads and (`prefetches`) of prefetch jobs in progress.
+    reads: usize,
+    prefetches: usize,
+    /// The number of jobs' rows and pages that have been read so far.
+    completed: u64,
+}
+
+enum Job {
+    Read(StoreToken, Row),
+    Prefetch(Vec<Row>),
+    /// Prefetches for a step whose reads depend on what it finds, by running it without effect.
+    Rehearse(TreeSnapshot, Step),
+}
+
+enum Done {
+    Read(StoreToken, Row, Result<Option<RowValue>, StoreError>),
+    Prefetched(Prefetched),
+}
+
+impl ReadPool {
+    pub(crate) fn start(tree: &LsmTree, threads: usize, wake: Wake) -> io::Result<Self> {
+        let reader = tree.snapshot();
+        let worker =
+            Worker::start_pool("tree-reads", threads, Priority::Foreground, wake, move |job| run(&reader, job))?;
+        Ok(Self { worker, threads, reads: 0, prefetches: 0, completed: 0 })
+    }
+
+    /// Submits a point read. Returns its outcome if the row is in memory.
+    pub(crate) fn read(&mut self, tree: &mut LsmTree, token: StoreToken, row: Row) -> Option<StoreOutcome> {
+        let found = tree.get_from_memory(&row).or_else(|| (self.reads >= READS_MAX).then(|| tree.get(&row)));
+        if found.is_none() {
+            self.reads += 1;
+            tree.begin_fill(&row, token);
+            self.worker.send(Job::Read(token, row));
+        }
+        found.map(to_outcome)
+    }
+
+    /// Starts to read what the steps of a sealed batch will need.
+    pub(crate) fn prefetch<'a>(&mut self, tree: &LsmTree, steps: impl Iterator<Item = &'a Step>) {
+        if !tree.has_tables() {
+            return;
+        }
+        let mut rows = Vec::new();
+        for step in steps {
+            match step {
+                Step::Delete { row } if row.range.kind != RowKind::Data => {}
+                Step::Merge { row, .. } | Step::Mint { row, .. } | Step::Delete { row } => {
+                    rows.extend(tree.get_from_memory(row).is_none().then(|| row.clone()));
+                }
+                Step::DeleteRange { .. } | Step::Expire { .. } | Step::Settle { .. } => {
+                    self.send_prefetch(Job::Rehearse(tree.snapshot(), step.clone()));
+                }
+                Step::Put { .. } | Step::Fact(_) | Step::WriteOff(_) => {}
+            }
+        }
+        for rows in rows.chunks(rows.len().div_ceil(self.threads).max(PREFETCH_ROWS_MIN)) {
+            self.send_prefetch(Job::Prefetch(rows.to_vec()));
+        }
+    }
+
+    fn send_prefetch(&mut self, job: Job) {
+        self.prefetches += 1;
+        self.worker.send(job);
+    }
+
+    pub(crate) fn is_prefetching(&self) -> bool {
+        self.prefetches > 0
+    }
+
+    /// Returns the number of rows and pages that the pool has read.
+    pub(crate) fn completed(&self) -> u64 {
+        self.completed
+    }
+
+    /// Passes the threads' results to the tree, and appends the completed point reads to `completions`.
+    pub(crate) fn collect(&mut self, tree: &mut LsmTree, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
+        while let Some(done) = self.worker.take() {
+            match done {
+                Done::Read(token, row, found) => {
+                    (self.reads, self.completed) = (self.reads - 1, self.completed + 1);
+                    tree.end_fill(&row, token, found.as_ref().ok().and_then(Option::as_ref).and_then(RowValue::record));
+                    completions.push((token, to_outcome(found)));
+                }
+                Done::Prefetched(prefetched) => {
+                    self.prefetches -= 1;
+                    self.completed += (prefetched.rows.len() + prefetched.pages.len()) as u64;
+                    tree.add_prefetched(prefetched);
+                }
+            }
+        }
+    }
+}
+
+fn to_outcome(found: Result<Option<RowValue>, StoreError>) -> StoreOutcome {
+    match found {
+        Ok(value) => StoreOutcome::Found { value },
+        Err(error) => StoreOutcome::Failed { error },
+    }
+}
+
+fn run(reader: &TreeSnapshot, job: Job) -> Done {
+    // Errors of a prefetch are ignored: the driver repeats the read, and reports its error to the right operation.
+    match job {
+        Job::Read(token, row) => {
+            let found = reader.get_newest(&row);
+            Done::Read(token, row, found)
+        }
+        Job::Prefetch(rows) => {
+            let recorder = Recorder::of(reader);
+            rows.iter().for_each(|row| drop(recorder.get(row)));
+            Done::Prefetched(recorder.read.into_inner())
+        }
+        Job::Rehearse(snapshot, step) => {
+            let mut recorder = Recorder::of(&snapshot);
+            store::execute(&mut recorder, StoreOp::step(step));
+            Done::Prefetched(recorder.read.into_inner())
+        }
+    }
+}
+
+/// A tree that keeps what is read from it and discards what is written.
+struct Recorder<'a> {
+    snapshot: &'a TreeSnapshot,
+    read: RefCell<Prefetched>,
+}
+
+impl<'a> Recorder<'a> {
+    fn of(snapshot: &'a TreeSnapshot) -> Self {
+        Self { snapshot, read: RefCell::default() }
+    }
+}
+
+impl Tree for Recorder<'_> {
+    fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        let value = self.snapshot.get_newest(row)?;
+        if value.as_ref().is_none_or(|value| value.bytes() <= PREFETCH_ROW_BYTES_MAX) {
+            self.read.borrow_mut().rows.insert(row.encode(), value.clone());
+        }
+        Ok(value)
+    }
+
+    fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        let page = self.snapshot.scan(range, after, bytes_max)?;
+        let mut read = self.read.borrow_mut();
+        // The count of keys with a TTL looks these up when they are deleted.
+        let expiring = page.rows.iter().filter(|(_, value)| value.record().and_then(Record::earliest_expiry).is_some());
+        read.rows.extend(expiring.map(|(key, value)| (range.row(key.clone()).encode(), Some(value.clone()))));
+        read.pages.push(((range, after.cloned(), bytes_max), page.clone()));
+        Ok(page)
+    }
+
+    fn apply(&mut self, _: TreeBatch) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn cut(&self) -> Result<LogPosition, StoreError> {
+        Ok(self.snapshot.position())
+    }
+}
