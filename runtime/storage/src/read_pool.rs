@@ -123,10 +123,7 @@ impl ReadPool {
 }
 
 fn to_outcome(found: Result<Option<RowValue>, StoreError>) -> StoreOutcome {
-    match found {
-        Ok(value) => StoreOutcome::Found { value },
-        Err(error) => StoreOutcome::Failed { error },
-    }
+    found.map_or_else(|error| StoreOutcome::Failed { error }, |value| StoreOutcome::Found { value })
 }
 
 fn run(reader: &TreeSnapshot, job: Job) -> Done {

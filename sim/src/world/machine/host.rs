@@ -6,17 +6,18 @@
 
 use super::clock::HostClock;
 use super::disk::SimDisk;
-use super::reads::PendingRead;
 use super::tree::SimTree;
 use crate::audit::Role;
 use crate::rng::{Purpose, Stream};
 use crate::world::event::Event;
 use crate::world::machine::votes::RaftPromise;
 use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::io::storage_op::StoreOutcome;
 use quorate_core::storage::store::{OpenError, Store};
 use quorate_core::storage::wal::{self, Batch, DiskError, Prepare};
 use quorate_core::types::config::{BootstrapConfig, Config};
 use quorate_core::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
+use quorate_core::types::row::Row;
 use quorate_core::{Effect, IdentityStatus, Node};
 use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
@@ -121,6 +122,15 @@ pub(crate) struct Running {
     pub(crate) peers: Vec<PeerLink>,
     /// The Merkle hashes that the node last sent, if it had no pending disk writes at the time.
     pub(crate) sent_hashes: Option<SentHashes>,
+}
+
+/// A read or scan that has not completed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum PendingRead {
+    /// It read its rows when it was submitted.
+    Early(StoreOutcome),
+    /// It reads its row when it completes.
+    Late(Row),
 }
 
 /// A process's transport-level view of another machine.

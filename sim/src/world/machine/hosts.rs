@@ -14,7 +14,7 @@ use quorate_core::types::config::{BootstrapConfig, Config};
 use quorate_core::types::id::{Epoch, NodeId, Term};
 use quorate_core::types::row::{Row, RowKind, RowRange};
 use quorate_core::{Effects, IdentityStatus};
-use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, NodeTrace};
+use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, NodeTrace, Plan, WorkloadStep};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -79,6 +79,12 @@ fn may_roll_back(faults: &[FaultRecord]) -> bool {
     faults.iter().any(|record| matches!(record.fault, Fault::Rot { .. } | Fault::Restore { marked: false, .. }))
 }
 
+/// Returns the latency of a read that misses the cache, if the plan has slow reads.
+fn miss_latency(plan: &Plan) -> Option<Latency> {
+    plan.workload_steps()
+        .find_map(|step| if let WorkloadStep::SlowReads(latency) = step { Some(latency) } else { None })
+}
+
 impl Hosts {
     /// Creates the machines, all of them down, and a fault-free network.
     pub(crate) fn new(cx: &Context, bootstrap: BootstrapConfig, config: Config) -> Self {
@@ -100,7 +106,7 @@ impl Hosts {
             last_delayed_arrival: 0,
             effects: Effects::default(),
             admits_joiners: shape.service.is_some(),
-            miss_latency: super::reads::miss_latency(&cx.plan),
+            miss_latency: miss_latency(&cx.plan),
             recording: None,
         }
     }

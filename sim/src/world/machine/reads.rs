@@ -4,9 +4,9 @@
 //! row as of some moment between the submission and the completion, so the simulator chooses one of those two. A scan
 //! always runs on another thread, against a snapshot from its submission.
 //!
-//! Without a [`WorkloadStep::SlowReads`] in the plan, everything completes at once.
+//! Without a [`quorate_traces::WorkloadStep::SlowReads`] in the plan, everything completes at once.
 
-use super::host::{Process, Running};
+use super::host::{PendingRead, Process, Running};
 use super::hosts::Hosts;
 use super::storage::on_store_error;
 use crate::oracle::Observation;
@@ -15,25 +15,9 @@ use crate::world::event::Event;
 use quorate_core::Input;
 use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
 use quorate_core::types::id::StoreToken;
-use quorate_core::types::row::{Row, RowKind, RowValue};
+use quorate_core::types::row::{RowKind, RowValue};
 use quorate_core::types::version::{Record, Summary};
-use quorate_traces::{FaultKind, Latency, Plan, WorkloadStep};
-use serde::{Deserialize, Serialize};
-
-/// A read or scan that has not completed.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum PendingRead {
-    /// It read its rows when it was submitted.
-    Early(StoreOutcome),
-    /// It reads its row when it completes.
-    Late(Row),
-}
-
-/// Returns the latency of a read that misses the cache, if the plan has slow reads.
-pub(super) fn miss_latency(plan: &Plan) -> Option<Latency> {
-    plan.workload_steps()
-        .find_map(|step| if let WorkloadStep::SlowReads(latency) = step { Some(latency) } else { None })
-}
+use quorate_traces::FaultKind;
 
 /// Returns the key of a point read, if the oracles follow its versions.
 pub(in crate::world) fn key_read(cx: &Context, op: &StoreOp) -> Option<usize> {
