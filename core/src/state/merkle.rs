@@ -247,8 +247,17 @@ impl MerkleHashes {
         self.unscanned.insert(partition);
     }
 
+    /// Returns whether a partition was invalidated and its new scan has not begun. The result of any scan that is still in
+    /// progress then describes rows that are gone, and is ignored.
+    pub(crate) fn is_invalidated(&self, partition: PartitionRef) -> bool {
+        self.unscanned.contains(&partition)
+    }
+
     /// Marks a partition as unreadable after a chunk failed to read.
     pub(crate) fn mark_unreadable(&mut self, partition: PartitionRef) {
+        if self.is_invalidated(partition) {
+            return;
+        }
         self.trees.remove(&partition);
         self.unreadable.insert(partition);
     }
@@ -272,6 +281,9 @@ impl MerkleHashes {
         resume: Option<Bytes>,
         at: LogPosition,
     ) {
+        if self.is_invalidated(partition) {
+            return;
+        }
         let state = self.trees.entry(partition).or_default();
         for (key, value) in rows {
             let hash = KeyHash::of(self.seed, key);
@@ -314,6 +326,24 @@ mod tests {
     fn record(ticks: u64) -> Record {
         let version: Version = alloc::format!("{ticks}.n1.i7.{ticks}").parse().unwrap();
         Record::versioned(version, Content::Tombstone)
+    }
+
+    #[test]
+    fn late_result_of_a_scan_is_ignored_after_an_invalidation() {
+        let rows = [(Bytes::from_static(b"deleted"), RowValue::Record(record(1)))];
+        for has_failed in [true, false] {
+            let mut hashes = MerkleHashes::new(1, false);
+            hashes.next_scan(PARTITION, 1);
+            hashes.invalidate(PARTITION);
+            match has_failed {
+                true => hashes.mark_unreadable(PARTITION),
+                false => hashes.on_scanned(PARTITION, &rows, None, LogPosition(1)),
+            }
+            assert!(hashes.needs_scan(PARTITION), "failed: {has_failed}");
+            hashes.next_scan(PARTITION, 1);
+            hashes.on_scanned(PARTITION, &[], None, LogPosition(2));
+            assert_eq!(hashes.settled_root(PARTITION), Some(0));
+        }
     }
 
     /// The result of a scan: the rows, the resume key and the log position.

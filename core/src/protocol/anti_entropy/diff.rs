@@ -114,6 +114,8 @@ impl Repair {
     fn next_partition(&mut self, cx: &mut Context<'_>) {
         let Some(diff) = &mut self.current_diff else { return };
         (diff.first_pass, diff.after) = (None, None);
+        let listings = self.pending_reads.values_mut().filter(|purpose| matches!(purpose, ReadPurpose::ListKeys));
+        listings.for_each(|purpose| *purpose = ReadPurpose::Abandoned);
         if diff.differing.is_empty() {
             // Any differences were caused by writes in flight.
             if diff.is_in_sync {

@@ -64,6 +64,8 @@ enum ReadPurpose {
     ListKeys,
     /// Comparing local records with a peer's key list.
     CompareKeys(Box<KeyListComparison>),
+    /// The comparison has moved on, or its rows may have been deleted. If it is still needed, it stalls and is repeated.
+    Abandoned,
 }
 
 impl Repair {
@@ -166,6 +168,10 @@ impl Repair {
         };
         let Some(partition) = cx.shared.cluster.all_partitions().find(needs_hashes) else { return };
         sometimes!(cx, "repair: Merkle hashes are rebuilt from disk");
+        if cx.shared.merkle.is_invalidated(partition) {
+            // From now on, their results could not be told from current ones.
+            self.pending_reads.values_mut().for_each(|purpose| *purpose = ReadPurpose::Abandoned);
+        }
         let op = cx.shared.merkle.next_scan(partition, SCAN_CHUNK_BYTES);
         let token = cx.store(Owner::Repair, op);
         self.pending_reads.insert(token, ReadPurpose::LoadHashes(partition));
@@ -185,6 +191,7 @@ impl Repair {
                 }
                 ReadPurpose::ListKeys => self.skip_partition(cx),
                 ReadPurpose::CompareKeys(comparison) => cx.shared.merkle.mark_unreadable(comparison.partition()),
+                ReadPurpose::Abandoned => {}
             }
             return;
         };
@@ -198,6 +205,7 @@ impl Repair {
             }
             ReadPurpose::ListKeys => self.send_key_list(cx, &rows, resume),
             ReadPurpose::CompareKeys(comparison) => self.compare_scanned_keys(cx, *comparison, rows, resume),
+            ReadPurpose::Abandoned => {}
         }
     }
 
