@@ -243,6 +243,7 @@ keys([
   ['o', 'toggle the linearization, if there is one', () => setView({ order: view.order ? '' : 1 })],
   HELP,
 ]);
+legend([...BAR_LEGEND, ['●', 'need', 'linearization point']]);
 tables();
 startPage(() => {
   applyFilter();

@@ -90,13 +90,19 @@ const indexOf = (wanted) => Math.min(lowerBound(step, Number(wanted)), N - 1);
 const first = D.ops.op.findIndex((op, index) => T[D.ops.ending[index]] === 'ok' && spans.has(op));
 const start = flagged[flagged.length - 1] ?? (first < 0 ? 0 : spans.get(D.ops.op[first])[0]);
 const selected = () => ('step' in view ? indexOf(view.step) : start);
+// The start-up handshake ends at the first operation, fault or anomaly. It is collapsed unless the view needs it.
+const startup = D.conditions.some((changes) => changes.some(([since, , word]) => since >= step[0] && since < step[N - 1] && T[word] === 'bootstrapping')) ? Math.max(0, E.op.findIndex((op, i) => op >= 0 || E.fault[i] || needed.has(i))) : 0;
+const collapsed = () => (view.startup || view.filter || view.find || selected() < startup || ['from', 'of'].some((name) => view[name] && indexOf(view[name]) < startup) ? 0 : startup);
 let [shown, rank, past, filterKey] = [[], [], [], null];
 // Computes the visible events and each event's rank among them.
 function applyFilter() {
   // Without an anomaly, show the causal past of the selected event.
   if (view.show === 'past' && !flagged.length) view.of ??= String(step[selected()]);
   past = pastOf(view.of ? [indexOf(view.of)] : flagged.length ? flagged : [selected()]);
-  const key = [view.show, view.filter, view.of].join('\n');
+  const hidden = collapsed();
+  $('startup').hidden = !startup;
+  $('startup').textContent = `${hidden ? 'Show' : 'Hide'} start-up (${counted(startup, 'event')})`;
+  const key = [view.show, view.filter, view.of, hidden].join('\n');
   if (key === filterKey) return;
   filterKey = key;
   const terms = (view.filter || '').toLowerCase().split(/\s+/).filter(Boolean);
@@ -105,7 +111,7 @@ function applyFilter() {
   [shown, rank] = [[], new Int32Array(N + 1)];
   for (let i = 0; i < N; i++) {
     rank[i] = shown.length;
-    if ((!fits || fits(i)) && (!terms.length || wanted(i))) shown.push(i);
+    if (i >= hidden && (!fits || fits(i)) && (!terms.length || wanted(i))) shown.push(i);
   }
   rank[N] = shown.length;
 }
@@ -385,7 +391,7 @@ function eventTable(i) {
   const [from, to] = viewport();
   const first = Math.max(from, Math.min(rank[i] - ROWS / 2, to - ROWS + 1));
   const listed = shown.slice(first, Math.min(to + 1, first + ROWS));
-  $('range').textContent = `Events ${listed.length ? `${step[listed[0]]} to ${step[listed[listed.length - 1]]}` : ''}: ${counted(listed.length, 'row')} of ${grouped(shown.length)}${shown.length < N ? `, ${grouped(N)} without the filter` : ''}`;
+  $('range').textContent = `Events ${listed.length ? `${step[listed[0]]} to ${step[listed[listed.length - 1]]}` : ''}: ${counted(listed.length, 'row')} of ${grouped(shown.length)}${shown.length < N ? `, ${grouped(N)} in all` : ''}`;
   table('events', ['#event', 'time', 'lane', 'description', 'effects'], listed.map((event) => el('tr', { tabindex: 0, 'data-step': step[event], 'aria-selected': event === i && 'true', click: () => select(event), keydown: (key) => key.key === 'Enter' && select(event) },
     number(String(step[event])), number(seconds(at[event])), el('td', null, lanes[lane[event]]),
     el('td', null, flagged.includes(event) && el('span', { class: 'bad' }, '✗ '), needed.has(event) && el('span', { class: 'need' }, '◆ '), label(event)),
@@ -417,7 +423,7 @@ function fullState(i) {
   const buttons = NODES.map((name) => el('button', { 'aria-pressed': view.node === name && 'true', click: () => setView({ node: view.node === name ? '' : name }) }, name));
   const node = Number((view.node || '').slice(1));
   const state = node > 0 && node <= D.nodes ? [...stateAfter(node, i)] : [];
-  return [el('nav', null, el('span', { class: 'soft' }, 'Full state of'), buttons), state.length ? el('div', { class: 'scroll' }, el('table', { id: 'state' }, state.map(([path, value]) => row(T[path], T[value])))) : null];
+  return [el('nav', null, el('span', { class: 'soft' }, 'Full state of'), buttons), state.length ? el('div', { class: 'scroll' }, el('table', { id: 'state' }, row(el('th', null, 'field'), el('th', null, 'value')), state.map(([path, value]) => row(T[path], T[value])))) : null];
 }
 function inspector(i) {
   const [op, index] = [E.op[i], opOf.get(E.op[i])];
@@ -436,6 +442,7 @@ const fields = [control('show', 'show'), control('axis', 'axis'), control('filte
 $('find').addEventListener('keydown', (event) => event.key === 'Enter' && find(event.shiftKey ? -1 : 1));
 $('closer').addEventListener('click', () => zoom(0.5));
 $('wider').addEventListener('click', () => zoom(2));
+$('startup').addEventListener('click', () => setView(collapsed() ? { startup: 1, step: step[0], from: '', to: '' } : { startup: '', step: '', from: '', to: '', of: '', filter: '', find: '' }));
 $('whole').addEventListener('click', () => pan(0, shown.length));
 $('slider').addEventListener('input', (event) => select(shown[event.target.value]));
 const nearest = (event) => {
@@ -460,8 +467,7 @@ $('diagram').addEventListener('mousemove', (event) => {
   $('tip').style.left = Math.min(event.offsetX + 10, Math.max(0, width - 330)) + 'px';
 });
 $('diagram').addEventListener('mouseleave', () => { $('tip').hidden = true; });
-const legend = ['● event', '✕ lost message', '▨ partitioned or down', 'hatched bar: outcome unknown', 'dashed bar: failed', flagged.length && '● red: anomaly', '● blue: causal past', D.necessary && '◆ necessary for the violation'];
-$('legend').append(...legend.filter(Boolean).map((sign) => el('li', null, sign)));
+legend([['●', 'soft', 'event'], ['●', 'ok', 'causal past'], flagged.length && ['●', 'bad', 'anomaly'], D.necessary && ['◆', 'need', 'necessary for the violation'], ['✕', 'bad', 'lost message'], ['━', 'strip', 'member'], ['▨', 'bad', 'down'], ['▨', 'cutline', 'partition or fault'], ...BAR_LEGEND]);
 const onArrow = (event, by) => advance(event.shiftKey ? by * 10 : by);
 keys([
   ['ArrowLeft ArrowRight', 'previous or next event (Shift: 10)', (event) => onArrow(event, event.key === 'ArrowLeft' ? -1 : 1)],

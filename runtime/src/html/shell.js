@@ -69,7 +69,7 @@ function control(id, name) {
 }
 
 function keys(list) {
-  $('help').append(el('h2', null, 'Keyboard shortcuts'), el('table', null, list.map(([names, text]) => row(names.split(' ').map((name) => el('kbd', null, { ArrowLeft: '←', ArrowRight: '→' }[name] || name)), text))), el('form', { method: 'dialog' }, el('button', null, 'Close')));
+  $('help').append(el('h2', null, 'Keyboard shortcuts'), el('table', null, row(el('th', null, 'key'), el('th', null, 'action')), list.map(([names, text]) => row(names.split(' ').map((name) => el('kbd', null, { ArrowLeft: '←', ArrowRight: '→' }[name] || name)), text))), el('form', { method: 'dialog' }, el('button', null, 'Close')));
   addEventListener('keydown', (event) => {
     const [isTyping, isSlider] = [event.target.matches('input, select'), event.target.matches('[type=range]')];
     if (event.key === 'Escape' && isTyping) event.target.blur();
@@ -147,6 +147,9 @@ function bar(c, [x0, x1], y, height, outcome, text, isFlagged) {
   c.fillStyle = C.ink;
   c.fillText(fit(c, text, width - 14), x0 + 8, y + height / 2 + 1);
 }
+const BAR_LEGEND = [['■', 'okfill', 'operation: ok'], ['⬚', 'ok', 'failed'], ['▨', 'unknown', 'outcome unknown'], ['■', 'badfill', 'part of a violation']];
+// Fills the legend from [symbol, theme colour, text] entries.
+const legend = (entries) => $('legend').append(...entries.filter(Boolean).map(([sign, colour, text]) => el('li', null, el('b', { style: `color: var(--${colour})` }, sign), ' ' + text)));
 // Returns up to about `most` round tick values for an axis.
 function ticks(from, to, most) {
   const rough = (to - from) / most;

@@ -12,7 +12,7 @@ const logShare = (count, most) => (count ? Math.log(count + 1) / Math.log(most +
 function failures() {
   const all = D.kinds.flatMap(({ name, all, seeds }) => [
     el('h2', null, el('span', { class: 'bad' }, '✗ '), `${name} `, el('span', { class: 'soft' }, `in ${counted(all, 'seed')}`)),
-    el('div', { class: 'scroll' }, el('table', { class: 'seeds' }, seeds.map(([seed, message, events, page]) => row(page ? el('a', { href: page }, seed) : seed, message || '', number(events), el('code', null, rerunCommand(seed)))))),
+    el('div', { class: 'scroll' }, el('table', { class: 'seeds' }, row(['seed', 'violation before shrinking', 'events', 'command'].map((name) => el('th', null, name))), seeds.map(([seed, message, events, page]) => row(page ? el('a', { href: page }, seed) : seed, message || '', number(events), el('code', null, rerunCommand(seed)))))),
     all > seeds.length ? el('p', { class: 'soft' }, `and ${counted(all - seeds.length, 'more seed')}, listed in failures.txt next to this file`) : '',
   ]);
   const diverged = D.diverged.length ? [el('h2', { class: 'bad' }, '✗ Nondeterministic: a second run differed'), el('p', { class: 'mono' }, D.diverged.join(' '))] : [];
@@ -23,13 +23,13 @@ function coverage() {
   const never = D.marks.filter(([, count]) => !count).length;
   $('reached').textContent = never ? `${grouped(never)} of ${D.marks.length} never reached.` : `All ${D.marks.length} were reached.`;
   const rows = D.marks.filter(([name]) => isWanted(name)).sort((a, b) => a[1] - b[1]);
-  table('marks', ['coverage point', '#hits', ''], rows.map(([name, count]) => row(el('td', { class: count ? '' : 'bad' }, count ? name : `✗ ${name}`), count ? number(count) : el('td', { class: 'n bad' }, 'never'), meter(logShare(count, most)))));
+  table('marks', ['coverage point', '#hits', 'log scale'], rows.map(([name, count]) => row(el('td', { class: count ? '' : 'bad' }, count ? name : `✗ ${name}`), count ? number(count) : el('td', { class: 'n bad' }, 'never'), meter(logShare(count, most)))));
 }
 function faults() {
   const most = Math.max(...D.faults.map(([, , , mattered]) => mattered));
   const rows = D.faults.filter(([name]) => isWanted(name)).sort((a, b) => b[3] - a[3]);
   const status = (planned, fired) => (planned ? (fired ? '' : 'never started') : 'not generated');
-  table('faults', ['fault', '#planned', '#started', '#had an effect', ''], rows.map(([name, planned, fired, mattered]) => row(el('td', { class: planned && !mattered ? 'bad' : planned ? '' : 'soft' }, planned && !mattered ? `✗ ${name}` : name), number(planned), number(fired), status(planned, fired) ? el('td', { class: fired ? 'n' : 'n soft' }, status(planned, fired)) : number(mattered), meter(logShare(mattered, most)))));
+  table('faults', ['fault', '#planned', '#started', '#had an effect', 'log scale'], rows.map(([name, planned, fired, mattered]) => row(el('td', { class: planned && !mattered ? 'bad' : planned ? '' : 'soft' }, planned && !mattered ? `✗ ${name}` : name), number(planned), number(fired), status(planned, fired) ? el('td', { class: fired ? 'n' : 'n soft' }, status(planned, fired)) : number(mattered), meter(logShare(mattered, most)))));
 }
 function properties() {
   const rows = D.properties.filter(([name]) => isWanted(name)).sort((a, b) => b[1] - a[1]);
@@ -41,7 +41,7 @@ function costs() {
   if (!D.costs) return;
   for (const [id, name, steps, show] of [['times', 'time (at least)', D.costs.times, duration], ['sizes', 'events (at least)', D.costs.sizes, grouped]]) {
     const most = Math.max(...steps.map(([, count]) => count));
-    table(id, ['#' + name, '#seeds', ''], steps.map(([from, count]) => row(number(show(from)), number(count), meter(count / most))));
+    table(id, ['#' + name, '#seeds', 'share'], steps.map(([from, count]) => row(number(show(from)), number(count), meter(count / most))));
   }
   table('longest', ['seed', '#time', '#events', 'command'], D.costs.longest.map(([seed, micros, events]) => row(seed, number(duration(micros)), number(events), el('code', null, rerunCommand(seed)))));
 }
