@@ -16,10 +16,13 @@
 //! and `jq` work well. Unknown fields and kinds of line are errors, except that kinds starting with `x-` are skipped
 //! and not preserved.
 //!
+//! [`PlanTrace::save`] adds one such line, `{"x-plan":"…"}`. It is a checksum of the plan, which tells an edited file
+//! from a nondeterministic run.
+//!
 //! Digests are compared only by a binary built from the same sources (`core`). Verdicts are always compared.
 
 use crate::directive::Directive;
-use crate::lines::{Line, LineError, TraceError, lines, push_line, read_file};
+use crate::lines::{Line, LineError, TraceError, decode, lines, push_line, read_file};
 use crate::op::Op;
 use crate::operator::OperatorStep;
 use crate::plan::{Plan, Shape};
@@ -33,6 +36,9 @@ use std::path::Path;
 const VERSION: u32 = 1;
 /// Maximum number of operations, faults or directives in one trace, for each kind.
 const RECORDS_MAX: usize = 1 << 20;
+
+/// The field that holds the checksum of the plan.
+const CHECKSUM_FIELD: &str = "x-plan";
 
 /// A recorded run of a whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -259,6 +265,31 @@ impl PlanTrace {
         Self::read(&text).map_err(|error| TraceError::Line { file: file.to_owned(), error })
     }
 
+    /// Parses the contents of `file`. Also returns whether the plan was changed after [`Self::save`] wrote it, in which
+    /// case the recorded digests belong to another run.
+    ///
+    /// # Errors
+    /// Fails if the contents are too large, are not text, or have an invalid line.
+    pub fn from_bytes(file: &Path, bytes: Vec<u8>) -> Result<(Self, bool), TraceError> {
+        if bytes.len() as u64 > crate::lines::FILE_BYTES_MAX {
+            return Err(TraceError::TooLong { file: file.to_owned() });
+        }
+        let text = decode(bytes).map_err(|source| TraceError::File { file: file.to_owned(), source })?;
+        let trace = Self::read(&text).map_err(|error| TraceError::Line { file: file.to_owned(), error })?;
+        let saved = lines(&text).flatten().find_map(|mut line| line.fields.remove(CHECKSUM_FIELD));
+        let is_changed = saved.is_some_and(|saved| saved != trace.plan_checksum());
+        Ok((trace, is_changed))
+    }
+
+    /// Returns the FNV-1a hash of the plan's lines in canonical form, so that formatting does not affect it.
+    fn plan_checksum(&self) -> String {
+        let text = Self { checkpoints: Vec::new(), end: None, ..self.clone() }.write();
+        let bytes = text.lines().skip(1).flat_map(str::bytes);
+        let hash =
+            bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+        format!("{hash:016x}")
+    }
+
     /// Saves the trace to a file, creating its directory if needed.
     ///
     /// # Errors
@@ -268,7 +299,12 @@ impl PlanTrace {
         if let Some(folder) = file.parent() {
             std::fs::create_dir_all(folder).map_err(file_error)?;
         }
-        std::fs::write(file, self.write()).map_err(file_error)
+        let mut text = Self { end: None, ..self.clone() }.write();
+        if let Some(end) = &self.end {
+            push_line(&mut text, &serde_json::json!({CHECKSUM_FIELD: self.plan_checksum()}));
+            push_line(&mut text, end);
+        }
+        std::fs::write(file, text).map_err(file_error)
     }
 }
 

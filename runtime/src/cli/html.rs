@@ -45,7 +45,7 @@ pub(super) struct Html {
 impl Html {
     pub(super) fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads(self.subject.file()).writes("--output", [&self.output]).check()?;
-        let (plan, _) = self.selection.plan(&self.subject)?;
+        let (plan, _) = self.selection.plan(&self.subject, console)?;
         let report = run(&plan);
         let why_budget_ms = self.why.as_millis() as u64;
         let why =

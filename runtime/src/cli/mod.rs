@@ -43,6 +43,7 @@ mod node_config;
 mod panics;
 mod recording;
 pub(crate) mod replay;
+mod run_file;
 #[cfg(feature = "store")]
 pub(crate) mod serve;
 pub(crate) mod sim;

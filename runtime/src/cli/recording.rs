@@ -11,6 +11,7 @@ use quorate_traces::{LoggedStep, NodeLog, NodeTrace, TraceError};
 
 use super::console::Format;
 use super::exit::{Exit, Failure};
+use super::run_file::escape;
 use super::sim::select::trace_error_exit;
 use super::version;
 
@@ -62,10 +63,10 @@ fn text(log: &NodeLog) -> String {
 }
 
 /// Returns the fingerprint of the build that wrote the recording, or `unknown`: `quorate serve` does not record one.
-fn writer_fingerprint(log: &NodeLog) -> &str {
-    if log.core.is_empty() { "unknown" } else { &log.core }
+fn writer_fingerprint(log: &NodeLog) -> String {
+    if log.core.is_empty() { "unknown".to_owned() } else { escape(&log.core) }
 }
 
 fn failure(error: TraceError) -> Failure {
-    Failure { exit: trace_error_exit(&error), error: error.into() }
+    Failure { exit: trace_error_exit(&error), error: anyhow!(escape(&error.to_string())) }
 }

@@ -23,8 +23,9 @@ use super::debugger::{RunPosition, describe_position, run_debugger, save, seek_t
 use super::events::{EventFilter, EventScope};
 use super::exit::{CommandResult, Exit, Failure};
 use super::files::{Files, STDIN};
+use super::run_file::escape;
 use super::sim::select::{Selection, Subject};
-use super::{panics, recording, version};
+use super::{panics, recording, snapshot, version};
 
 /// Replay a trace, a snapshot or a seed, to the end or step by step
 #[derive(Args, Debug)]
@@ -59,11 +60,22 @@ impl Replay {
         if let Subject::File(file) = &self.subject
             && recording::is_recording(file)
         {
+            self.selection.warn_if_unused(&[&self.subject], console);
+            if self.until.is_some() || !self.stop.is_empty() || self.interactive || self.save_snapshot.is_some() {
+                console.print_diagnostic(
+                    "warning",
+                    "--until, --break, --interactive and --save-snapshot have no effect on a node recording",
+                );
+            }
             return self.replay_node(file, console);
         }
         let stops: Result<Vec<Condition>, String> = self.stop.iter().map(|expression| expression.parse()).collect();
         let stops = stops.map_err(Failure::usage)?;
         let (session, trace) = self.selection.open_session(&self.subject, console)?;
+        self.check_flags(&session, console)?;
+        if let Subject::Seed(seed) = self.subject {
+            console.note(format!("replaying seed {seed:#x} of scenario {}", self.selection.scenario.name()));
+        }
         if self.interactive {
             let mut time_travel = TimeTravel::new(session);
             if let Some(position) = self.until {
@@ -89,11 +101,7 @@ impl Replay {
         let divergence = trace.as_ref().and_then(|trace| find_divergence(trace, &report, stopped_early));
         let text = match console.format {
             Format::Text => {
-                // The failure block suggests commands that take a trace, not a snapshot.
-                let trace_file = match (&self.subject, &trace) {
-                    (Subject::File(file), Some(_)) => file.display().to_string(),
-                    (Subject::File(_) | Subject::Seed(_), _) => String::new(),
-                };
+                let trace_file = self.subject.file().map(|file| escape(&file.to_string_lossy())).unwrap_or_default();
                 let failure_context =
                     FailureContext { commit: version::commit_state(), trace_file, ..FailureContext::default() };
                 let stop = match &halt {
@@ -132,6 +140,29 @@ impl Replay {
             VerdictWord::Unknown => Exit::Unknown,
             VerdictWord::Ok => Exit::Ok,
         })
+    }
+
+    /// Refuses or warns about flags that mean nothing for this run.
+    fn check_flags(&self, session: &Session, console: &Console) -> Result<(), Failure> {
+        if self.subject.file().is_some() && (!self.selection.set.is_empty() || self.selection.faults.argument != "all")
+        {
+            return Err(Failure::usage("--set and --faults apply only to a seed: a file already contains its plan"));
+        }
+        self.selection.warn_if_unused(&[&self.subject], console);
+        let nodes = session.plan().shape.cluster.machines();
+        for (name, value) in self.stop.iter().flat_map(|stop| stop.split('&')).filter_map(|term| term.split_once('=')) {
+            let number = value.trim().trim_start_matches('n').parse::<u32>();
+            if name.trim() == "node" && number.is_ok_and(|number| !(1..=nodes).contains(&number)) {
+                return Err(Failure::usage(format!("--break: no such node: this cluster has nodes n1 to n{nodes}")));
+            }
+        }
+        if self.interactive && (self.save_snapshot.is_some() || self.file.output.is_some()) {
+            console.print_diagnostic("warning", "--save-snapshot and --output have no effect with --interactive");
+        }
+        if let Some(position) = self.until {
+            snapshot::warn_if_before(position, session, console);
+        }
+        Ok(())
     }
 
     /// Runs until `--until` or a break condition. Also returns the event that matched a condition, if any.
@@ -197,7 +228,7 @@ fn text(
     {
         line(format!(
             "recorded by a different build (core {}, this build {}): digests are not compared",
-            trace.core,
+            escape(&trace.core),
             version::core()
         ));
     }

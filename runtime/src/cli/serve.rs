@@ -54,6 +54,12 @@ impl Serve {
             return Ok(Exit::Ok);
         }
         let mut config = self.load().map_err(invalid_config)?;
+        if self.check_config && self.config.is_some() && config.is_file_empty() {
+            console.print_diagnostic(
+                "warning",
+                "the file sets nothing: this is a cluster of one node with default settings",
+            );
+        }
         let configured = config.sections.node.data_dir.clone();
         locate_data_dir(&mut config).map_err(invalid_config)?;
         if self.print_config {

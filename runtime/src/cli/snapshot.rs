@@ -1,38 +1,52 @@
 //! Opens a snapshot file, and tells the user when its plan had to be re-run because another build wrote it.
 
-use std::path::Path;
-
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use quorate_sim::{Rerun, Session, SnapshotError};
 
 use super::console::Console;
-use super::exit::{Exit, Failure, OrExit};
+use super::debugger::RunPosition;
+use super::exit::{Exit, Failure};
+use super::run_file::escape;
 use super::version;
 
 /// Loads a snapshot and returns the session at the event where it was taken.
-pub(crate) fn resume(file: &Path, console: &Console) -> Result<Session, Failure> {
-    let name = file.display();
-    let bytes = std::fs::read(file).with_context(|| name.to_string()).or_exit(Exit::Io)?;
-    let (session, rerun) = Session::resume(&bytes, version::core()).map_err(|error| match error {
+pub(crate) fn resume(name: &str, bytes: &[u8], console: &Console) -> Result<Session, Failure> {
+    let (session, rerun) = Session::resume(bytes, version::core()).map_err(|error| match error {
         SnapshotError::OtherBuild { core } => Failure {
             exit: Exit::Incompatible,
             error: anyhow!(
-                "{name}: this build cannot run the snapshot's plan; use the build that wrote it (core {core})"
+                "{name}: this build cannot run the snapshot's plan; use the build that wrote it (core {})",
+                escape(&core)
             ),
         },
         SnapshotError::Format | SnapshotError::Damaged => Failure::usage(format!("{name}: {error}")),
     })?;
     if let Some(rerun) = rerun {
-        report_rerun(file, &session, &rerun, console);
+        report_rerun(name, &session, &rerun, console);
     }
     Ok(session)
 }
 
-fn report_rerun(file: &Path, session: &Session, rerun: &Rerun, console: &Console) {
+/// Warns if `position` is earlier than a session that was resumed from a snapshot, which cannot go back.
+pub(crate) fn warn_if_before(position: RunPosition, session: &Session, console: &Console) {
+    let is_before = match position {
+        RunPosition::Step(step) => step < session.events(),
+        RunPosition::Time(micros) => session.events() > 0 && micros < session.now(),
+    };
+    if is_before {
+        let event = session.events();
+        console.print_diagnostic(
+            "warning",
+            format!("the position is before the snapshot, which cannot go back; using its event {event}"),
+        );
+    }
+}
+
+fn report_rerun(name: &str, session: &Session, rerun: &Rerun, console: &Console) {
     let Rerun { core, saved_events, saved_digest, .. } = rerun;
+    let core = escape(core);
     let what_happened = format!(
-        "{} was written by another build (core {core}, this build {}); re-ran its plan to event {saved_events}",
-        file.display(),
+        "{name} was written by another build (core {core}, this build {}); re-ran its plan to event {saved_events}",
         version::core(),
     );
     if rerun.is_identical {

@@ -16,7 +16,8 @@ use super::events::{EventFilter, EventScope};
 use super::exit::{CommandResult, Exit, Failure, OrExit, error_message};
 use super::files::Files;
 use super::replay::find_divergence;
-use super::sim::select::{Selection, Subject, load};
+use super::run_file::{escape, load_trace};
+use super::sim::select::{Selection, Subject};
 use super::{html, panics, recording, units, version, why};
 
 /// Inspect and check recorded runs
@@ -126,7 +127,7 @@ impl CheckAll {
             return Err(Failure { exit: Exit::NothingRun, error });
         }
         Files::default().reads(&files).writes("--output", &self.file.output).check()?;
-        let checked: Vec<TraceCheck> = files.into_iter().map(check).collect();
+        let checked: Vec<TraceCheck> = files.into_iter().map(|file| check(file, console)).collect();
         let failed = checked.iter().filter(|checked| checked.problem.is_some()).count();
         let digests = checked.iter().filter(|checked| checked.compared_digests).count();
         let mut out = console.result_writer(&self.file)?;
@@ -173,11 +174,11 @@ fn collect_traces(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure
 /// The released JSON verdict for a node recording of another build.
 const OTHER_BUILD: &str = "of other sources";
 
-fn check(file: PathBuf) -> TraceCheck {
+fn check(file: PathBuf, console: &Console) -> TraceCheck {
     if recording::is_recording(&file) {
         return check_node(file);
     }
-    let trace = match load(&file) {
+    let trace = match load_trace(&file, console) {
         Ok(trace) => trace,
         Err(failure) => {
             let problem = Some((failure.exit, error_message(&failure.error)));
@@ -199,7 +200,7 @@ fn check(file: PathBuf) -> TraceCheck {
         file,
         problem,
         verdict: describe(report.verdict, property),
-        compared_digests: trace.core == version::core(),
+        compared_digests: trace.core == version::core() && (trace.end.is_some() || !trace.checkpoints.is_empty()),
     }
 }
 
@@ -233,8 +234,8 @@ fn describe(verdict: VerdictWord, property: Option<&str>) -> String {
 
 impl TraceCheck {
     fn line(&self, console: &Console) -> String {
-        let file = self.file.display();
-        match &self.problem {
+        let file = escape(&self.file.to_string_lossy());
+        match &self.problem.as_ref().map(|(exit, message)| (*exit, escape(message))) {
             None => {
                 let verdict =
                     if self.verdict == OTHER_BUILD { "skipped: recorded by another build" } else { &self.verdict };
@@ -261,7 +262,7 @@ impl Show {
             console.print(&self.file, &recording::show(&self.trace, console.format)?)?;
             return Ok(Exit::Ok);
         }
-        let trace = load(&self.trace)?;
+        let trace = load_trace(&self.trace, console)?;
         if self.wanted.events {
             let session = Session::new(&trace.plan).map_err(Failure::usage)?;
             let scope = EventScope { node: self.node, key: self.key.as_deref() };
@@ -280,14 +281,19 @@ impl Show {
     fn text(&self, trace: &PlanTrace) -> String {
         let PlanTrace { name, core, expect, origin, plan, end, .. } = trace;
         let mut text = String::new();
-        let mut line = |message: String| writeln!(text, "{message}").expect("writing to a String cannot fail");
+        let mut line =
+            |message: String| writeln!(text, "{}", escape(&message)).expect("writing to a String cannot fail");
+        // The name starts a line, so it is quoted if it could pass for a verdict or a CI command.
+        let is_plain =
+            !name.starts_with(char::is_uppercase) && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
+        let name = if is_plain && !name.is_empty() { name.clone() } else { format!("{name:?}") };
         line(format!(
             "{name}  scenario={}  expects {}",
             plan.scenario,
             describe(expect.verdict, expect.property.as_deref())
         ));
         if !origin.story.is_empty() {
-            line(origin.story.clone());
+            line(format!("story: {}", origin.story));
         }
         let commit = origin.commit.get(..7).unwrap_or(&origin.commit);
         line(format!("seed {:#x}  commit {commit}  core {core}", origin.seed));
@@ -342,7 +348,7 @@ impl Show {
 impl Record {
     fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads(self.subject.file()).writes("--output", [&self.output]).check()?;
-        let (plan, _) = self.selection.plan(&self.subject)?;
+        let (plan, _) = self.selection.plan(&self.subject, console)?;
         if self.node.0 > plan.shape.cluster.nodes {
             return Err(Failure::usage(format!(
                 "no such node: this cluster has nodes n1 to n{}",

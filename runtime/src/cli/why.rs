@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use quorate_sim::bisect::{Divergence, bisect};
 use quorate_sim::causality::{self, analyze_causes};
-use quorate_sim::run;
+use quorate_sim::{Session, run};
 use serde_json::{Value, json};
 
 use super::console::{Console, Format, ResultFile};
@@ -42,7 +42,7 @@ pub(super) struct Why {
 impl Why {
     pub(super) fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads(self.subject.file()).writes("--output", &self.file.output).check()?;
-        let (plan, _) = self.selection.plan(&self.subject)?;
+        let (plan, _) = self.selection.plan(&self.subject, console)?;
         let Some(why) = analyze_causes(&plan, &WallClockStopwatch::start(), self.time.as_millis() as u64) else {
             let error = anyhow::anyhow!("this run does not fail, so there is nothing to explain");
             return Err(Failure { exit: Exit::NothingRun, error });
@@ -158,13 +158,16 @@ impl Diff {
             .reads(self.right.file())
             .writes("--output", &self.file.output)
             .check()?;
+        self.selection.warn_if_unused(&[&self.left, &self.right], console);
         // Load both runs here even with `--apart`, so that an unreadable input is reported with its cause.
         let (left, _) = self.selection.open_session(&self.left, console)?;
         let (right, _) = self.selection.open_session(&self.right, console)?;
         if self.apart {
             return self.run_in_separate_processes(console);
         }
-        let divergence = bisect(left, right);
+        // Runs are compared event by event, so both must start at the same one.
+        let divergence =
+            if left.events() == right.events() { bisect(left, right) } else { bisect(rewind(left)?, rewind(right)?) };
         let text = match (console.format, &divergence) {
             (Format::Text, None) => "OK  the two runs are identical\n".to_string(),
             (Format::Text, Some(divergence)) => divergence.to_string(),
@@ -189,6 +192,14 @@ impl Diff {
             Some(_) => Exit::Violation,
         })
     }
+}
+
+/// Returns the same run at its first event.
+fn rewind(session: Session) -> Result<Session, Failure> {
+    if session.is_edited() {
+        return Err(Failure::usage("a snapshot of a branch can be compared only with a snapshot at the same event"));
+    }
+    Session::new(session.plan()).map_err(Failure::usage)
 }
 
 fn divergence_json(divergence: Option<&Divergence>) -> Value {

@@ -50,6 +50,11 @@ impl Session {
         Ok(Self { world: Box::new(world), edits: Vec::new() })
     }
 
+    /// Returns whether the run was reseeded or changed, so that its plan alone does not reproduce it.
+    pub fn is_edited(&self) -> bool {
+        !self.edits.is_empty()
+    }
+
     /// Stops updating the digest. Used only to measure what the digest costs.
     pub fn disable_digest(&mut self) {
         self.world.is_digest_disabled = true;

@@ -150,7 +150,7 @@ pub fn sweep(
     is_cancelled: &(dyn Fn() -> bool + Sync),
     on_event: &(dyn Fn(SweepEvent<'_>) + Sync),
 ) -> Summary {
-    let next = AtomicU64::new(sweep.seeds.start + sweep.shard.0);
+    let next = AtomicU64::new(sweep.seeds.start.saturating_add(sweep.shard.0));
     let failures = AtomicU64::new(0);
     let total = Mutex::new(Summary::default());
     let report_lock = Mutex::new(());
@@ -162,10 +162,9 @@ pub fn sweep(
             if has_enough_failures || local.interrupted {
                 break;
             }
-            let seed = next.fetch_add(sweep.shard.1.max(1), Ordering::Relaxed);
-            if seed >= sweep.seeds.end {
-                break;
-            }
+            // Saturate: a counter that wrapped around would start again at seed 0.
+            let advance = |seed: u64| (seed < sweep.seeds.end).then(|| seed.saturating_add(sweep.shard.1.max(1)));
+            let Ok(seed) = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance) else { break };
             let started_at = (sweep.micros)();
             let plan = generate(seed, &sweep.options);
             let Some(report) = run_cancellable(&plan, EVENTS_MAX, is_cancelled) else {

@@ -116,6 +116,13 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns whether the configuration file sets no key, member or keyspace.
+    pub fn is_file_empty(&self) -> bool {
+        self.members.is_empty()
+            && self.keyspaces.is_empty()
+            && !self.origins.values().any(|origin| matches!(origin, Origin::File(_)))
+    }
+
     /// Merges a file (its name and text), environment variables and the arguments of `--set`.
     ///
     /// # Errors

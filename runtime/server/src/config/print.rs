@@ -111,13 +111,13 @@ fn print_member(text: &mut String, entry: &MemberEntry) {
     let addresses = [("name", name), ("peer", peer), ("client", client), ("admin", admin)];
     let domains = [("region", region), ("zone", zone), ("rack", rack)];
     for (key, value) in addresses.into_iter().chain(domains) {
-        line(text, &format!("{key} = {value:?}"), "");
+        line(text, &format!("{key} = {}", value.show()), "");
     }
 }
 
 pub(super) fn print_keyspace(text: &mut String, entry: &KeyspaceEntry) {
     let KeyspaceEntry { prefix, mode, n, r, w, sloppy, regions, level } = entry;
-    line(text, &format!("\n[[keyspace]]\nprefix = {prefix:?}\nmode = {mode:?}"), "");
+    line(text, &format!("\n[[keyspace]]\nprefix = {}\nmode = {}", prefix.show(), mode.show()), "");
     for (key, value) in [("n", n), ("r", r), ("w", w)] {
         if let Some(value) = value {
             line(text, &format!("{key} = {value}"), "");
@@ -130,7 +130,7 @@ pub(super) fn print_keyspace(text: &mut String, entry: &KeyspaceEntry) {
         line(text, &format!("regions = {}", regions.show()), "");
     }
     if let Some(level) = level {
-        line(text, &format!("level = {level:?}"), "");
+        line(text, &format!("level = {}", level.show()), "");
     }
 }
 

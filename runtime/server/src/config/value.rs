@@ -27,7 +27,16 @@ impl Setting for String {
         Some(text.to_owned())
     }
     fn show(&self) -> String {
-        format!("{self:?}")
+        let mut text = String::from('"');
+        for character in self.chars() {
+            match character {
+                '"' | '\\' | '\n' | '\r' | '\t' => text.extend(character.escape_default()),
+                // TOML has neither Rust's `\u{1b}` nor its `\0`.
+                _ if character.is_control() => text += &format!("\\u{:04X}", u32::from(character)),
+                _ => text.push(character),
+            }
+        }
+        text + "\""
     }
 }
 
@@ -72,7 +81,7 @@ impl Setting for BTreeMap<String, u8> {
         Self::from_toml(table.get("it")?)
     }
     fn show(&self) -> String {
-        let counts: Vec<String> = self.iter().map(|(name, count)| format!("{name:?} = {count}")).collect();
+        let counts: Vec<String> = self.iter().map(|(name, count)| format!("{} = {count}", name.show())).collect();
         format!("{{ {} }}", counts.join(", "))
     }
 }

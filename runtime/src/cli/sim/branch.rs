@@ -19,10 +19,14 @@ use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::debugger::{RunPosition, seek_to};
 use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::files::Files;
-use crate::cli::{panics, units};
+use crate::cli::{panics, snapshot, units};
 
 /// The seeds used if neither `--seeds` nor a change is given.
 const DEFAULT_SEEDS: Range<u64> = 0..16;
+/// Maximum number of continuations. Their reports are all kept in memory.
+const BRANCHES_MAX: u64 = 1_000_000;
+/// Maximum duration of a change, in microseconds. Adding it to a simulated time cannot overflow.
+const DURATION_MICROS_MAX: u64 = 1 << 62;
 /// Default duration of a crash, pause, partition or delay, in microseconds.
 const DEFAULT_DURATION_MICROS: u64 = 100_000;
 /// Describes the continuation to which no change or seed is applied.
@@ -74,15 +78,21 @@ impl FromStr for SetArgument {
 #[derive(Clone, Debug)]
 struct BranchPoint {
     subject: Subject,
-    position: RunPosition,
+    /// `None` selects the event at which a snapshot was saved.
+    position: Option<RunPosition>,
 }
 
 impl FromStr for BranchPoint {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
+        if std::path::Path::new(text).is_file()
+            && let subject @ Subject::File(_) = text.parse()?
+        {
+            return Ok(BranchPoint { subject, position: None });
+        }
         let (subject, position) =
             text.rsplit_once('@').ok_or_else(|| format!("'{text}' has no position; expected TRACE@STEP"))?;
-        Ok(BranchPoint { subject: subject.parse()?, position: position.parse()? })
+        Ok(BranchPoint { subject: subject.parse()?, position: Some(position.parse()?) })
     }
 }
 
@@ -96,7 +106,10 @@ fn change(text: &str) -> Result<Change, String> {
         number.map(NodeId).ok_or_else(|| format!("'{token}' is not a node name; expected n1, n2, ..."))
     };
     let duration = |token: Option<&&str>| match token {
-        Some(token) => units::duration(token).map(|time| time.as_micros() as u64),
+        Some(token) => u64::try_from(units::duration(token)?.as_micros())
+            .ok()
+            .filter(|micros| *micros <= DURATION_MICROS_MAX)
+            .ok_or_else(|| format!("'{token}' is too long")),
         None => Ok(DEFAULT_DURATION_MICROS),
     };
     match (tokens.first().copied(), tokens.get(1).copied(), tokens.len()) {
@@ -130,9 +143,21 @@ impl Branch {
             }
         }
         let selection = Selection { scenario: self.scenario, faults: self.faults.clone(), set: settings };
-        let (session, _) = selection.open_session(&self.point.subject, console)?;
+        if self.seeds.as_ref().is_some_and(|seeds| seeds.end.saturating_sub(seeds.start) > BRANCHES_MAX) {
+            return Err(Failure::usage(format!(
+                "--seeds selects more than {BRANCHES_MAX} branches; use a smaller range"
+            )));
+        }
+        selection.warn_if_unused(&[&self.point.subject], console);
+        let (session, trace) = selection.open_session(&self.point.subject, console)?;
+        let position = match (self.point.position, trace) {
+            (Some(position), _) => position,
+            (None, None) => RunPosition::Step(session.events()),
+            (None, Some(_)) => return Err(Failure::usage("a trace has no position; expected TRACE@STEP")),
+        };
+        snapshot::warn_if_before(position, &session, console);
         let mut time_travel = TimeTravel::new(session);
-        seek_to(&mut time_travel, self.point.position);
+        seek_to(&mut time_travel, position);
         let branch_point = time_travel.into_session();
         if branch_point.next_event().is_none() {
             let error = anyhow::anyhow!(

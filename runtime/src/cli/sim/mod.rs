@@ -136,7 +136,8 @@ impl SweepArgs {
 
     fn threads(&self) -> usize {
         let cores = || std::thread::available_parallelism().map_or(1, usize::from);
-        self.jobs.map_or_else(cores, usize::from)
+        // More threads than seeds would be idle, and the system may refuse to start tens of thousands.
+        self.jobs.map_or_else(cores, usize::from).min(self.count().clamp(1, 1_024) as usize)
     }
 }
 

@@ -11,7 +11,7 @@ use quorate_traces::{FaultKind, PlanTrace, TraceError};
 
 use crate::cli::console::Console;
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::snapshot;
+use crate::cli::run_file::{RunFile, escape, load_trace};
 
 /// The options that control how a run is generated from a seed.
 #[derive(Args, Clone, Debug)]
@@ -160,19 +160,29 @@ impl Selection {
         flags
     }
 
-    /// Loads the plan from a trace file or generates it from a seed. Also returns the trace, if there is one.
-    pub(crate) fn plan(&self, subject: &Subject) -> Result<(Plan, Option<PlanTrace>), Failure> {
+    /// Warns if flags that apply only to a seed are given although all `subjects` are files.
+    pub(crate) fn warn_if_unused(&self, subjects: &[&Subject], console: &Console) {
+        let flags = self.flags();
+        if !flags.is_empty() && subjects.iter().all(|subject| subject.file().is_some()) {
+            console.print_diagnostic(
+                "warning",
+                format!("{} has no effect: a file already contains its plan", flags.trim_start()),
+            );
+        }
+    }
+
+    /// Loads the plan from a trace or a snapshot, or generates it from a seed. For a file, also returns its trace.
+    pub(crate) fn plan(&self, subject: &Subject, console: &Console) -> Result<(Plan, Option<PlanTrace>), Failure> {
+        self.warn_if_unused(&[subject], console);
         match subject {
             Subject::Seed(seed) => Ok((generate(*seed, &self.options()), None)),
             Subject::File(file) => {
-                let trace = load(file)?;
-                Ok((trace.plan.clone(), Some(trace)))
+                let trace = load_trace(file, console)?;
+                Ok((printable_plan(&trace), Some(trace)))
             }
         }
     }
-}
 
-impl Selection {
     /// Returns a session at the start of the run, or at the saved event for a snapshot. Also returns the trace, if
     /// there is one.
     pub(crate) fn open_session(
@@ -180,19 +190,20 @@ impl Selection {
         subject: &Subject,
         console: &Console,
     ) -> Result<(Session, Option<PlanTrace>), Failure> {
-        if let Subject::File(file) = subject
-            && file.extension().is_some_and(|extension| extension == "snap")
-        {
-            return Ok((snapshot::resume(file, console)?, None));
-        }
-        let (plan, trace) = self.plan(subject)?;
-        Ok((Session::new(&plan).map_err(Failure::usage)?, trace))
+        let (plan, trace) = match subject {
+            Subject::Seed(seed) => (generate(*seed, &self.options()), None),
+            Subject::File(file) => match RunFile::open(file, console)? {
+                RunFile::Snapshot(session) => return Ok((session, None)),
+                RunFile::Trace(trace) => (printable_plan(&trace), Some(*trace)),
+            },
+        };
+        Ok((Session::new(&plan).map_err(|problem| Failure::usage(escape(&problem)))?, trace))
     }
 }
 
-/// Reads a plan trace.
-pub(crate) fn load(file: &Path) -> Result<PlanTrace, Failure> {
-    PlanTrace::load(file).map_err(|error| Failure { exit: trace_error_exit(&error), error: error.into() })
+/// Returns the plan with its scenario escaped, because reports print that name.
+fn printable_plan(trace: &PlanTrace) -> Plan {
+    Plan { scenario: escape(&trace.plan.scenario), ..trace.plan.clone() }
 }
 
 /// Returns the exit code for a trace that cannot be read.

@@ -36,7 +36,7 @@ pub(crate) struct Shrink {
 impl Shrink {
     pub(super) fn run(&self, console: &Console) -> CommandResult {
         panics::install_quiet_hook();
-        let (plan, original) = self.selection.plan(&self.subject)?;
+        let (plan, original) = self.selection.plan(&self.subject, console)?;
         let name = match (&self.output, &original) {
             (Some(file), _) => file_stem(file),
             (None, Some(trace)) => format!("{}-small", trace.name),

@@ -1,0 +1,102 @@
+//! The trace commands accept snapshots, other encodings and edited traces, and report flags that have no effect.
+
+use std::fs;
+use std::process::Command;
+
+use tempfile::TempDir;
+
+const TRACE: &str = include_str!("../../traces/corpus/unsafe-quorum.trace.jsonl");
+
+fn folder_with(trace: impl AsRef<[u8]>) -> TempDir {
+    let folder = TempDir::new().unwrap();
+    fs::write(folder.path().join("t"), trace).unwrap();
+    folder
+}
+
+/// Checks the exit code and a part of the output, and returns the output.
+fn expect(folder: &TempDir, line: &str, code: i32, part: &str) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(line.split(' ')).current_dir(folder.path()).env_remove("GITHUB_ACTIONS");
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.code() == Some(code) && text.contains(part), "{line}: {}\n{text}", output.status);
+    text
+}
+
+#[test]
+fn snapshot_works_in_place_of_a_trace() {
+    let folder = folder_with(TRACE);
+    expect(&folder, "replay t --until 20 --save-snapshot s", 0, "after event 20");
+    expect(&folder, "replay s", 1, "violation");
+    expect(&folder, "replay s --until 10", 0, "before the snapshot");
+    expect(&folder, "trace show s", 0, "expects violation");
+    expect(&folder, "trace html s --why 0s", 0, "run.html");
+    expect(&folder, "trace why s --time 100ms", 1, "is violated");
+    expect(&folder, "trace diff t s", 0, "identical");
+    expect(&folder, "sim shrink s --time 100ms -o small", 1, "shrunk from");
+    expect(&folder, "sim branch s --seeds 0..0", 0, "event 20");
+}
+
+#[test]
+fn byte_order_marks_and_crlf_are_accepted() {
+    let text = format!("\u{feff}{}", TRACE.replace('\n', "\r\n"));
+    let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+    for bytes in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+        expect(&folder_with(bytes), "replay t", 1, "linearizable");
+    }
+}
+
+#[test]
+fn edited_trace_is_reported_as_changed() {
+    let folder = folder_with(TRACE);
+    expect(&folder, "sim shrink t --time 0s -o saved", 1, "shrunk from");
+    assert!(!expect(&folder, "replay saved", 1, "violation").contains("was changed"));
+    let saved = fs::read_to_string(folder.path().join("saved")).unwrap();
+    let kept: Vec<&str> = saved.lines().filter(|line| !line.contains("\"op\":")).collect();
+    expect(&folder_with(kept.join("\n")), "replay t", 0, "was changed");
+}
+
+#[test]
+fn flags_without_effect_are_reported() {
+    let folder = folder_with(TRACE);
+    expect(&folder, "replay t --set nodes=5", 2, "only to a seed");
+    expect(&folder, "replay t --faults none", 2, "only to a seed");
+    expect(&folder, "replay t --break node=n77", 2, "no such node");
+    expect(&folder, "trace diff t t --faults none", 0, "no effect");
+    expect(&folder, "replay 2 --until 1", 0, "scenario default");
+}
+
+#[test]
+fn header_text_cannot_forge_lines() {
+    let (header, rest) = TRACE.split_once('\n').unwrap();
+    let mut header: serde_json::Value = serde_json::from_str(header).unwrap();
+    let forged = serde_json::json!("::error::a\n::error::b\u{1b}[2J");
+    for field in ["name", "scenario", "core"] {
+        header[field] = forged.clone();
+    }
+    header["origin"]["story"] = forged;
+    let folder = folder_with(format!("{header}\n{rest}"));
+    for (line, code) in [("trace show t", 0), ("replay t", 1)] {
+        let text = expect(&folder, line, code, "::error::b");
+        assert!(!text.contains('\u{1b}') && !text.lines().any(|line| line.trim().starts_with("::")), "{text}");
+    }
+}
+
+#[test]
+fn seed_ranges_end_at_their_limits() {
+    let folder = folder_with(TRACE);
+    let small = "--set ops=1 --set nodes=3 --faults none --no-verify-determinism";
+    expect(&folder, &format!("sim --seed 0xfffffffffffffffe --jobs 65535 {small}"), 0, "1 seed");
+    expect(&folder, &format!("sim --seeds 1..3 --shard 0/{} {small}", u64::MAX), 0, "1 seed");
+    expect(&folder, "sim branch t@5 --seeds 0..0xffffffffffffffff", 2, "smaller range");
+}
+
+#[test]
+#[cfg(feature = "store")]
+fn printed_configuration_is_valid_toml() {
+    let folder =
+        folder_with("[node]\ndata_dir = \"e\\u0301\"\n[[keyspace]]\nprefix = \"\\u001b\\u0301\"\nmode = \"lww\"\n");
+    let printed = expect(&folder, "serve --config t --print-config", 0, "e\u{301}");
+    expect(&folder_with(printed), "serve --config t --print-config", 0, "\\u001B\u{301}");
+    expect(&folder_with(""), "serve --config t --check-config", 0, "sets nothing");
+}
