@@ -33,6 +33,7 @@ fn snapshot_works_in_place_of_a_trace() {
     expect(&folder, "trace html s --why 0s", 0, "run.html");
     expect(&folder, "trace why s --time 100ms", 1, "is violated");
     expect(&folder, "trace diff t s", 0, "identical");
+    expect(&folder, "trace diff t s --apart --faults none", 0, "identical");
     expect(&folder, "sim shrink s --time 100ms -o small", 1, "shrunk from");
     expect(&folder, "sim branch s --seeds 0..0", 0, "event 20");
 }
@@ -67,7 +68,7 @@ fn flags_without_effect_are_reported() {
 }
 
 #[test]
-fn header_text_cannot_forge_lines() {
+fn text_from_a_trace_cannot_forge_lines() {
     let (header, rest) = TRACE.split_once('\n').unwrap();
     let mut header: serde_json::Value = serde_json::from_str(header).unwrap();
     let forged = serde_json::json!("::error::a\n::error::b\u{1b}[2J");
@@ -75,6 +76,7 @@ fn header_text_cannot_forge_lines() {
         header[field] = forged.clone();
     }
     header["origin"]["story"] = forged;
+    let rest = rest.replace("\"val\":\"", "\"val\":\"\\n::error::c\\u001b");
     let folder = folder_with(format!("{header}\n{rest}"));
     for (line, code) in [("trace show t", 0), ("replay t", 1)] {
         let text = expect(&folder, line, code, "::error::b");
@@ -98,5 +100,7 @@ fn printed_configuration_is_valid_toml() {
         folder_with("[node]\ndata_dir = \"e\\u0301\"\n[[keyspace]]\nprefix = \"\\u001b\\u0301\"\nmode = \"lww\"\n");
     let printed = expect(&folder, "serve --config t --print-config", 0, "e\u{301}");
     expect(&folder_with(printed), "serve --config t --print-config", 0, "\\u001B\u{301}");
+    let defaults = expect(&folder_with(""), "serve --config t --print-config", 0, "# rf = 3");
+    expect(&folder_with(defaults), "serve --config t --check-config", 0, "is valid");
     expect(&folder_with(""), "serve --config t --check-config", 0, "sets nothing");
 }

@@ -11,6 +11,7 @@ use quorate_core::types::id::NodeId;
 use quorate_sim::{Condition, Difference, EVENTS_MAX, Halt, Session, TimeTravel, VerdictWord, differences};
 
 use super::console::{ignore_broken_pipe, print_stderr};
+use super::escape::escape;
 use super::exit::{CommandResult, Exit, Failure, OrExit, error_message};
 use super::files::Files;
 use super::{units, version};
@@ -68,7 +69,7 @@ pub(crate) fn describe_position(session: &Session) -> String {
     let mut text =
         format!("after event {events}  {}.{:06}s  q:{:016x}\n", now / 1_000_000, now % 1_000_000, session.digest());
     for violation in session.violations() {
-        text += &format!("violated  {}: {}\n", violation.property.name(), violation.words);
+        text += &format!("violated  {}: {}\n", violation.property.name(), escape(&violation.words));
     }
     match session.next_event() {
         Some(moment) => text += &format!("next {moment}\n"),
@@ -254,7 +255,7 @@ impl Debugger {
                 let operations = report.history.len();
                 let mut text = format!("{verdict}  {} events  {operations} operations started\n", report.events);
                 for violation in &report.violations {
-                    text += &format!("violated  {}: {}\n", violation.property.name(), violation.words);
+                    text += &format!("violated  {}: {}\n", violation.property.name(), escape(&violation.words));
                 }
                 CommandOutput::Text(text)
             }

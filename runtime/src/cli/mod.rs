@@ -18,6 +18,7 @@ pub(crate) mod current_exe;
 mod debugger;
 #[cfg(feature = "store")]
 pub(crate) mod error_reply;
+mod escape;
 mod events;
 pub(crate) mod examples;
 pub(crate) mod exit;

@@ -10,9 +10,9 @@ use anyhow::anyhow;
 use quorate_traces::{LoggedStep, NodeLog, NodeTrace, TraceError};
 
 use super::console::Format;
+use super::escape::escape;
 use super::exit::{Exit, Failure};
-use super::run_file::escape;
-use super::sim::select::trace_error_exit;
+use super::run_file::trace_error_exit;
 use super::version;
 
 pub(crate) fn is_recording(file: &Path) -> bool {

@@ -20,10 +20,10 @@ use serde_json::json;
 
 use super::console::{Console, Format, ResultFile, ignore_broken_pipe};
 use super::debugger::{RunPosition, describe_position, run_debugger, save, seek_to};
+use super::escape::{escape, escape_lines};
 use super::events::{EventFilter, EventScope};
 use super::exit::{CommandResult, Exit, Failure};
 use super::files::{Files, STDIN};
-use super::run_file::escape;
 use super::sim::select::{Selection, Subject};
 use super::{panics, recording, snapshot, version};
 
@@ -111,7 +111,7 @@ impl Replay {
                 let text = text(
                     &report,
                     divergence.as_deref(),
-                    &format_failure(&plan, &report, &failure_context),
+                    &escape_lines(&format_failure(&plan, &report, &failure_context)),
                     trace.as_ref(),
                     stopped_early,
                 );

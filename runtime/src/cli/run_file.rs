@@ -6,11 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow};
 use quorate_sim::{EVENTS_MAX, Session};
-use quorate_traces::{Origin, PlanTrace};
+use quorate_traces::{Origin, PlanTrace, TraceError};
 
 use super::console::Console;
+use super::escape::escape;
 use super::exit::{Exit, Failure, OrExit};
-use super::sim::select::trace_error_exit;
 use super::{snapshot, version};
 
 /// The first bytes of a snapshot of any format.
@@ -63,18 +63,13 @@ pub(crate) fn load_trace(file: &Path, console: &Console) -> Result<PlanTrace, Fa
     }
 }
 
-/// Escapes text from a file so that it stays on one line and has no effect on a terminal.
-pub(crate) fn escape(text: &str) -> String {
-    let mut escaped = String::new();
-    for character in text.chars() {
-        // Besides control characters: line separators and overrides of the text direction.
-        if character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
-            escaped.extend(character.escape_default());
-        } else {
-            escaped.push(character);
-        }
+/// Returns the exit code for a trace that cannot be read.
+pub(crate) fn trace_error_exit(error: &TraceError) -> Exit {
+    match error {
+        TraceError::File { .. } => Exit::Io,
+        TraceError::Line { error, .. } if error.problem.contains("unsupported trace format") => Exit::Incompatible,
+        TraceError::TooLong { .. } | TraceError::Line { .. } => Exit::Usage,
     }
-    escaped
 }
 
 fn read(path: &Path) -> std::io::Result<Vec<u8>> {

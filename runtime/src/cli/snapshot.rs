@@ -5,8 +5,8 @@ use quorate_sim::{Rerun, Session, SnapshotError};
 
 use super::console::Console;
 use super::debugger::RunPosition;
+use super::escape::escape;
 use super::exit::{Exit, Failure};
-use super::run_file::escape;
 use super::version;
 
 /// Loads a snapshot and returns the session at the event where it was taken.

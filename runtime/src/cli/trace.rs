@@ -12,11 +12,12 @@ use quorate_traces::{PlanTrace, VerdictWord};
 use serde_json::{Value, json};
 
 use super::console::{Console, Format, ResultFile, create, ignore_broken_pipe};
+use super::escape::escape;
 use super::events::{EventFilter, EventScope};
 use super::exit::{CommandResult, Exit, Failure, OrExit, error_message};
 use super::files::Files;
 use super::replay::find_divergence;
-use super::run_file::{escape, load_trace};
+use super::run_file::load_trace;
 use super::sim::select::{Selection, Subject};
 use super::{html, panics, recording, units, version, why};
 

@@ -14,6 +14,7 @@ use quorate_sim::{Session, run};
 use serde_json::{Value, json};
 
 use super::console::{Console, Format, ResultFile};
+use super::escape::escape;
 use super::exit::{CommandResult, Exit, Failure, OrExit};
 use super::files::Files;
 use super::sim::WallClockStopwatch;
@@ -51,7 +52,7 @@ impl Why {
             Format::Text => {
                 let report = run(&plan);
                 let message = report.first().map(|violation| violation.words.as_str()).unwrap_or_default();
-                text(&why, message, (plan.ops.len(), plan.faults.len()))
+                text(&why, &escape(message), (plan.ops.len(), plan.faults.len()))
             }
             Format::Json | Format::Jsonl => format!("{}\n", object(&why)),
         };
@@ -163,7 +164,7 @@ impl Diff {
         let (left, _) = self.selection.open_session(&self.left, console)?;
         let (right, _) = self.selection.open_session(&self.right, console)?;
         if self.apart {
-            return self.run_in_separate_processes(console);
+            return self.run_in_separate_processes(left.events().max(right.events()), console);
         }
         // Runs are compared event by event, so both must start at the same one.
         let divergence =
@@ -177,9 +178,9 @@ impl Diff {
         Ok(if divergence.is_some() { Exit::Violation } else { Exit::Ok })
     }
 
-    fn run_in_separate_processes(&self, console: &Console) -> CommandResult {
+    fn run_in_separate_processes(&self, start: u64, console: &Console) -> CommandResult {
         let subjects = [&self.left, &self.right].map(ToString::to_string);
-        let divergence = find_divergence_across_processes([&subjects[0], &subjects[1]], &self.selection.flags())
+        let divergence = find_divergence_across_processes([&subjects[0], &subjects[1]], &self.selection.flags(), start)
             .or_exit(Exit::Io)?;
         console.print(
             &self.file,

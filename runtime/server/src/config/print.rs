@@ -1,7 +1,7 @@
 //! Prints the merged configuration as TOML, with the origin of each value, and generates the example file.
 
 use super::keys::Sections;
-use super::load::{Config, KeyspaceEntry, MemberEntry};
+use super::load::{Config, KeyspaceEntry, MemberEntry, Origin};
 use super::value::Setting;
 use quorate_core::types::config::Member;
 use std::fmt::Write;
@@ -10,6 +10,9 @@ impl Config {
     /// Returns all values and their origins as a file that can be loaded again. It never contains secrets, only the
     /// names of the files that hold them.
     pub fn print(&self) -> String {
+        // The default is capped at the number of members, but the same value in a file would be refused.
+        let is_rf_capped = *self.origin("cluster", "rf") == Origin::Default
+            && usize::from(self.sections.cluster.rf) > self.members.len();
         let mut text = String::new();
         let mut last = "";
         for (section, key, _) in Sections::KEYS {
@@ -19,7 +22,8 @@ impl Config {
                 last = section;
             }
             let value = self.sections.show(section, key).unwrap_or_default();
-            line(&mut text, &format!("{key} = {value}"), &self.origin(section, key).to_string());
+            let comment = if is_rf_capped && (*section, *key) == ("cluster", "rf") { "# " } else { "" };
+            line(&mut text, &format!("{comment}{key} = {value}"), &self.origin(section, key).to_string());
         }
         self.members.iter().for_each(|member| print_member(&mut text, member));
         if self.keyspaces.is_empty() {

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::select::{self, Faults, Selection, Setting, Subject};
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::debugger::{RunPosition, seek_to};
+use crate::cli::escape::escape;
 use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::files::Files;
 use crate::cli::{panics, snapshot, units};
@@ -289,7 +290,7 @@ fn text(branch_point: &Session, continuations: &[Continuation], console: &Consol
     let widest = distinct.iter().map(|(_, description)| description.chars().count()).max().unwrap_or(0);
     for (report, description) in distinct {
         let verdict = match report.first() {
-            Some(violation) => format!("{} violated: {}", violation.property.name(), violation.words),
+            Some(violation) => format!("{} violated: {}", violation.property.name(), escape(&violation.words)),
             None => "ok".to_string(),
         };
         line(format!("  {description:widest$}  {:>6} events  q:{:016x}  {verdict}", report.events, report.digest));

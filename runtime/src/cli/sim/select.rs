@@ -7,11 +7,12 @@ use std::str::FromStr;
 use clap::Args;
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, Plan, Session, generate};
-use quorate_traces::{FaultKind, PlanTrace, TraceError};
+use quorate_traces::{FaultKind, PlanTrace};
 
 use crate::cli::console::Console;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::run_file::{RunFile, escape, load_trace};
+use crate::cli::escape::escape;
+use crate::cli::exit::Failure;
+use crate::cli::run_file::{RunFile, load_trace};
 
 /// The options that control how a run is generated from a seed.
 #[derive(Args, Clone, Debug)]
@@ -204,15 +205,6 @@ impl Selection {
 /// Returns the plan with its scenario escaped, because reports print that name.
 fn printable_plan(trace: &PlanTrace) -> Plan {
     Plan { scenario: escape(&trace.plan.scenario), ..trace.plan.clone() }
-}
-
-/// Returns the exit code for a trace that cannot be read.
-pub(crate) fn trace_error_exit(error: &TraceError) -> Exit {
-    match error {
-        TraceError::File { .. } => Exit::Io,
-        TraceError::Line { error, .. } if error.problem.contains("unsupported trace format") => Exit::Incompatible,
-        TraceError::TooLong { .. } | TraceError::Line { .. } => Exit::Usage,
-    }
 }
 
 /// The run to operate on: a seed such as `0x1b2c` or `42`, or a file.

@@ -13,6 +13,7 @@ use serde_json::json;
 use super::WallClockStopwatch;
 use super::select::{Selection, Subject};
 use crate::cli::console::{Console, Format, ResultFile};
+use crate::cli::escape::escape_lines;
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::Files;
 use crate::cli::{panics, units, version};
@@ -70,7 +71,7 @@ impl Shrink {
                 let from = (plan.ops.len(), plan.faults.len());
                 format!(
                     "{}shrunk from {} operations and {} faults to {} and {} in {} runs; {stop_reason}\n",
-                    format_failure(&shrunk.plan, &shrunk.report, &failure_context),
+                    escape_lines(&format_failure(&shrunk.plan, &shrunk.report, &failure_context)),
                     from.0,
                     from.1,
                     records.0,

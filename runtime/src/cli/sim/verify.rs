@@ -137,14 +137,22 @@ pub(super) fn verify(
 /// Describes where two processes diverge when they run the same seed.
 pub(super) fn describe_divergence(selection: &Selection, seed: u64) -> io::Result<String> {
     let subject = format!("{seed:#x}");
-    let divergence = find_divergence_across_processes([&subject, &subject], &selection.flags())?;
+    let divergence = find_divergence_across_processes([&subject, &subject], &selection.flags(), 0)?;
     Ok(divergence.unwrap_or_else(|| "no divergence was found when stepping through both runs\n".to_string()))
 }
 
 /// Steps through two runs in lockstep, each in its own process, and describes the first difference. Returns `None` if
-/// they are identical.
-pub(crate) fn find_divergence_across_processes(subjects: [&str; 2], flags: &str) -> io::Result<Option<String>> {
-    let start = |subject: &str| Subprocess::start(&["replay", subject, "--interactive", "--until", "0"], flags);
+/// they are identical. Both start after event `from`, because a snapshot cannot go back.
+pub(crate) fn find_divergence_across_processes(
+    subjects: [&str; 2],
+    flags: &str,
+    from: u64,
+) -> io::Result<Option<String>> {
+    let start = |subject: &str| {
+        // `replay` refuses the flags of a seed for a file.
+        let flags = if select::seed(subject).is_ok() { flags } else { "" };
+        Subprocess::start(&["replay", subject, "--interactive", "--until", &from.to_string()], flags)
+    };
     let [mut left, mut right] = [start(subjects[0])?, start(subjects[1])?];
     // Each process first prints two lines: its position and the next event.
     let mut heads = [left.read_line()?, right.read_line()?];
@@ -172,8 +180,9 @@ pub(crate) fn find_divergence_across_processes(subjects: [&str; 2], flags: &str)
         }
     }
     let position = match steps {
+        0 if from > 0 => format!("the runs differ at or before event {from}"),
         0 => "the runs differ from the start".to_string(),
-        step => format!("first differing event {step}"),
+        step => format!("first differing event {}", from + step),
     };
     let mut text = format!("{position}\n  first   {}\n  second  {}\n", heads[0], heads[1]);
     let (left, right) = (states(&left.finish()?), states(&right.finish()?));
