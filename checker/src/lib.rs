@@ -49,6 +49,7 @@ pub use check::{check_history, check_history_with, verify, verify_all};
 pub use compat::*;
 pub use explain::describe;
 pub use explain::timeline::{label, timeline};
+pub use format::escape::escape;
 pub use format::read::{
     Format, Keys, NilReads, Order, ReadError, ReadOptions, Recorded, StreamReport, check_stream, read, read_jsonl,
     read_with,

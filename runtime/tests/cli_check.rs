@@ -141,3 +141,32 @@ fn exported_edn_history_has_the_same_verdict() {
         assert!(stdout.contains("jepsen-edn"), "{stdout}");
     }
 }
+
+#[test]
+fn unusual_input_is_read_correctly_or_rejected() {
+    let table = |rows: &str| format!("op;key;value;start;end;error\n{rows}");
+    let events = |rest: &str| ["invoke", "ok"].map(|phase| format!("{{:process 0 :type :{phase} {rest}}}\n")).concat();
+    let folder = folder();
+    for (text, code, says) in [
+        (table("put;k;1;1;2;\nput;k;2;3;4;Timed out\nget;k;1;5;6;"), 0, "linearizable"),
+        (table("put;k;1;1;2;denied"), 2, "line 2: the row has an error"),
+        (STALE.replace(r#"30,"r":"ok""#, r#"30,"error":"denied""#), 2, "line 3"),
+        (table("put;k;01;1;2;\nput;k;1;3;4;\nget;k;01;5;6;"), 1, "FAIL"),
+        (table("put;k;1;900;1,200;"), 2, "ambiguous"),
+        (table("put;k;1;1e-3;2e-3;\nget;k;;0.25;0.75;"), 1, "0.25 – 0.75"),
+        (table("get;k;NULL;1;2;"), 0, "guessed"),
+        (table("put;k;null;1;2;\nget;k;null;3;4;"), 0, "linearizable"),
+        (table("put;k;1;1;2;\nput;;2;3;4;\nget;k;1;5;6;"), 2, "line 3: the operation has no key"),
+        (table("get;k;5;1;2;"), 1, "with --init 5 the verdict is ok"),
+        (events(":f :write :valeu 1"), 2, "line 1: the write has no value"),
+        (events(":value [[:append 1 1]]"), 0, "strict-serializable"),
+        (events(":f :read :value [[:r 1 nil]]"), 0, "strict-serializable"),
+        (STALE.replace(r#":"k""#, r#":"k\nOK\u001b\u202e""#), 1, r"key k\nOK\u{1b}\u{202e}"),
+        (STALE.replace("c2", "::error::"), 1, r"\u{3a}:error::"),
+    ] {
+        std::fs::write(folder.path().join("input"), &text).unwrap();
+        let (exit, out, err) = check(folder.path(), "input");
+        assert!(exit == code && (out.contains(says) || err.contains(says)), "{text}\n{out}{err}");
+    }
+    assert!(check(folder.path(), "ok.jsonl --failed-cas never").1.contains("--failed-cas has no effect"));
+}

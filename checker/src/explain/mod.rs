@@ -15,7 +15,7 @@ pub(crate) use verdicts::{duplicate_element, duplicate_id, log_anomaly, lost_or_
 
 /// Returns a client's name for use in a sentence. A numeric name gets a prefix, so that it is not mistaken for a value.
 pub(crate) fn client_label(history: &History, client: ClientId) -> String {
-    let name = history.client_name(client);
+    let name = crate::escape(history.client_name(client));
     let is_number = name.bytes().all(|byte| byte.is_ascii_digit());
     if is_number { format!("client {name}") } else { name.to_string() }
 }
@@ -23,8 +23,7 @@ pub(crate) fn client_label(history: &History, client: ClientId) -> String {
 /// Describes an operation, for example `c2 read key reg/k3 → v4 at 1.902s`.
 pub fn describe(history: &History, id: OperationId) -> String {
     let operation = history.operation(id);
-    let clock = history.clock();
-    let (client, key) = (client_label(history, operation.client), history.key_name(operation.key));
+    let (client, key) = (client_label(history, operation.client), &*crate::escape(history.key_name(operation.key)));
     // The word "key" keeps a numeric key from being mistaken for a value. A single object may have no key name.
     let key_phrase = |word: &str| if key.is_empty() { String::new() } else { format!("{word} key {key}") };
     let key = key_phrase("");
@@ -56,8 +55,8 @@ pub fn describe(history: &History, id: OperationId) -> String {
         Kind::Generate => format!("received the id {value}"),
     };
     match operation.outcome {
-        Outcome::Unknown => format!("{client} may have {action} from {}", clock.show(operation.invoke)),
-        Outcome::Ok | Outcome::Fail => format!("{client} {action} at {}", clock.show(operation.ret)),
+        Outcome::Unknown => format!("{client} may have {action} from {}", history.show_time(operation.invoke)),
+        Outcome::Ok | Outcome::Fail => format!("{client} {action} at {}", history.show_time(operation.ret)),
     }
 }
 
@@ -76,9 +75,8 @@ const LISTED_MAX: usize = 8;
 pub(crate) fn explain_conflict(history: &History, conflict: &Conflict) -> String {
     let ids = &conflict.operations;
     let show = |id: OperationId| describe(history, id);
-    let clock = history.clock();
-    let start = |id: OperationId| clock.show(history.operation(id).invoke);
-    let end = |id: OperationId| clock.show(history.operation(id).end());
+    let start = |id: OperationId| history.show_time(history.operation(id).invoke);
+    let end = |id: OperationId| history.show_time(history.operation(id).end());
     match conflict.anomaly {
         Anomaly::NeverWritten => format!("{}, but that value was never written", show(ids[0])),
         Anomaly::AbortedRead => {
@@ -129,7 +127,6 @@ pub(crate) fn explain_conflict(history: &History, conflict: &Conflict) -> String
 
 /// Explains two blocks of operations that must each precede the other. The usual case is a stale read.
 fn explain_overlap(history: &History, ids: &[OperationId]) -> String {
-    let clock = history.clock();
     let is_write = |id: &OperationId| matches!(history.operation(*id).kind, Kind::Write | Kind::Cas);
     let stale = ids.iter().find_map(|read| {
         let operation = history.operation(*read);
@@ -160,7 +157,7 @@ fn explain_overlap(history: &History, ids: &[OperationId]) -> String {
             "{}, but {}'s {newer_write} was acknowledged at {} and nothing {restoring_action} after that",
             describe(history, read),
             client_label(history, newer.client),
-            clock.show(newer.ret),
+            history.show_time(newer.ret),
         );
     }
     let mut text = String::from("these operations cannot be ordered: ");
@@ -171,7 +168,7 @@ fn explain_overlap(history: &History, ids: &[OperationId]) -> String {
         text.push_str(&format!(
             "{} (invoked at {})",
             describe(history, *id),
-            clock.show(history.operation(*id).invoke)
+            history.show_time(history.operation(*id).invoke)
         ));
     }
     text

@@ -8,7 +8,7 @@ use crate::model::rules::Rules;
 use crate::report::Anomaly;
 
 fn invoke_time(history: &History, id: OperationId) -> String {
-    history.clock().show(history.operation(id).invoke)
+    history.show_time(history.operation(id).invoke)
 }
 
 /// Explains a result that contains an element that was never inserted.
@@ -104,10 +104,9 @@ pub(crate) fn overtaken(history: &History, calls: &[OperationId], elements: &[Va
 
 /// Explains a dequeue that returned empty while the queue held an element.
 pub(crate) fn never_empty(history: &History, calls: &[OperationId], elements: &[Value]) -> String {
-    let clock = history.clock();
     let (from, enqueue_text) = (invoke_time(history, calls[0]), describe(history, calls[1]));
     let client = client_label(history, history.operation(calls[0]).client);
-    let until = clock.show(history.operation(calls[0]).ret);
+    let until = history.show_time(history.operation(calls[0]).ret);
     let listed: Vec<String> = elements.iter().take(LISTED_MAX).map(Value::to_string).collect();
     let more =
         if elements.len() > LISTED_MAX { format!(" and {} more", elements.len() - LISTED_MAX) } else { String::new() };

@@ -63,8 +63,8 @@ pub fn timeline(history: &History, operations: &[OperationId]) -> String {
             columns[end..].iter_mut().for_each(|column| *column += needed - have);
         }
     }
-    let clock = history.clock();
-    let names: Vec<&str> = operations.iter().map(|id| history.client_name(history.operation(*id).client)).collect();
+    let names: Vec<String> =
+        operations.iter().map(|id| crate::escape(history.client_name(history.operation(*id).client))).collect();
     let name_width = names.iter().map(|name| name.chars().count()).max().unwrap_or(0);
     let mut bars: Vec<String> = Vec::new();
     for id in &operations {
@@ -86,7 +86,7 @@ pub fn timeline(history: &History, operations: &[OperationId]) -> String {
         let operation = history.operation(*id);
         let pad = " ".repeat(bar_width - bar.chars().count());
         let gap = " ".repeat(name_width - name.chars().count());
-        let (from, to) = (clock.show(operation.invoke), clock.show(operation.end()));
+        let (from, to) = (history.show_time(operation.invoke), history.show_time(operation.end()));
         let line = if operation.line > 0 { format!("  line {}", operation.line) } else { String::new() };
         let _ = writeln!(text, "{name}{gap}  {bar}{pad}  {from} – {to}{line}"); // writing to a String cannot fail
     }

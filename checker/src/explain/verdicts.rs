@@ -24,7 +24,7 @@ pub(crate) fn lost_or_stale(
     anomaly: Anomaly,
     count: usize,
 ) -> String {
-    let from = history.clock().show(history.operation(read).invoke);
+    let from = history.show_time(history.operation(read).invoke);
     let origin = add.map_or("it was in the initial value".to_string(), |add| describe(history, add));
     let more = match (count, anomaly) {
         (..=1, _) => String::new(),

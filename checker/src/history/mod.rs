@@ -43,6 +43,8 @@ pub struct KeyId(pub u32);
 #[derive(Clone, Debug, Default)]
 pub struct History {
     clock: Clock,
+    /// Decimal places that the input had, if its times have no unit and were scaled to integers.
+    time_decimals: u32,
     operations: Vec<Operation>,
     clients: Names,
     keys: Names,
@@ -65,6 +67,22 @@ impl History {
     /// Sets the unit of the history's times.
     pub fn set_clock(&mut self, clock: Clock) {
         self.clock = clock;
+    }
+
+    pub(crate) fn set_time_decimals(&mut self, decimals: u32) {
+        self.time_decimals = decimals;
+    }
+
+    /// Formats a time like [`Clock::show`], but with the decimal point where the input had it.
+    pub fn show_time(&self, time: Time) -> String {
+        if self.clock != Clock::Ticks || self.time_decimals == 0 || time == NEVER {
+            return self.clock.show(time);
+        }
+        let places = self.time_decimals as usize;
+        let digits = format!("{:0width$}", time.unsigned_abs(), width = places + 1);
+        let (whole, fraction) = digits.split_at(digits.len() - places);
+        let text = format!("{}{whole}.{fraction}", if time < 0 { "-" } else { "" });
+        text.trim_end_matches('0').trim_end_matches('.').to_string()
     }
 
     /// Returns the semantics that the history's format implies: the initial value and the meaning of failed swaps.
@@ -175,6 +193,7 @@ impl History {
         let operations = operations.iter().map(|id| self.operation(*id).clone()).collect();
         History {
             clock: self.clock,
+            time_decimals: self.time_decimals,
             operations,
             clients: self.clients.clone(),
             keys: self.keys.clone(),

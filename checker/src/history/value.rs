@@ -312,13 +312,13 @@ impl fmt::Display for Value {
             Value::Any => f.write_str("?"),
             Value::Int(number) => write!(f, "{number}"),
             Value::Fill { byte, len } => write!(f, "{len} x {byte:#04x}"),
-            Value::Token(token) => f.write_str(token),
+            Value::Token(token) => f.write_str(&crate::escape(token)),
             Value::Short(_) | Value::Long(_) => {
                 let bytes = self.as_bytes().expect("both variants are byte strings");
                 let shown = &bytes[..bytes.len().min(SHOWN_BYTES_MAX)];
                 match std::str::from_utf8(bytes) {
                     Ok("") => f.write_str("\"\"")?,
-                    Ok(_) => f.write_str(&String::from_utf8_lossy(shown).replace(['\n', '\r', '\t'], " "))?,
+                    Ok(_) => f.write_str(&crate::escape(&String::from_utf8_lossy(shown)))?,
                     Err(_) => shown.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?,
                 }
                 if shown.len() < bytes.len() { write!(f, "…({} bytes)", bytes.len()) } else { Ok(()) }

@@ -161,7 +161,7 @@ pub fn check_end(history: &History, dump: &Dump, conflicts: Conflicts, options: 
     let empty_replica = BTreeMap::new();
     let contents = replicas.values().next().unwrap_or(&empty_replica);
     for key in 0..history.keys().len() as u32 {
-        let name = history.key_name(KeyId(key));
+        let name = &*crate::escape(history.key_name(KeyId(key)));
         let empty = BTreeSet::new();
         report.check_key(&relation, KeyId(key), name, contents.get(name).unwrap_or(&empty), conflicts);
     }

@@ -141,6 +141,8 @@ fn check_source(
     let mut memory = ReadLimits::new(&options.options);
     let mut recorded = read::read_within(input, &options.reading, &mut memory)?;
     recorded.notes.splice(0..0, opened.notes);
+    recorded.notes.extend(remarks::unused_options(&recorded.history, options));
+    recorded.notes.iter_mut().for_each(|note| *note = crate::escape(note));
     if options.options.model == ModelKind::MultiRegister {
         recorded.reinterpret_nil_in_transactions();
     }

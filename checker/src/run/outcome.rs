@@ -146,15 +146,17 @@ impl RunReport {
             match &file.outcome {
                 Ok(found) => text.push_str(&found.text),
                 Err(error) if file.verdict().is_some() => {
-                    text.push_str(&format!("UNKNOWN  {}: {error}\n", file.name));
+                    text.push_str(&format!("UNKNOWN  {}\n", crate::escape(&format!("{}: {error}", file.name))));
                 }
                 Err(error @ (RunError::Certificate { .. } | RunError::Transactions(_))) => {
-                    text.push_str(&format!("OUR FAULT  {}: {error}\n", file.name));
+                    text.push_str(&format!("OUR FAULT  {}\n", crate::escape(&format!("{}: {error}", file.name))));
                 }
                 Err(error @ RunError::Nothing { .. }) => {
-                    text.push_str(&format!("NOTHING  {}: {error}\n", file.name));
+                    text.push_str(&format!("NOTHING  {}\n", crate::escape(&format!("{}: {error}", file.name))));
                 }
-                Err(error) => text.push_str(&format!("BAD INPUT  {}: {error}\n", file.name)),
+                Err(error) => {
+                    text.push_str(&format!("BAD INPUT  {}\n", crate::escape(&format!("{}: {error}", file.name))))
+                }
             }
         }
         text

@@ -27,6 +27,9 @@ pub(super) fn remarks(
     {
         remarks.push("no answer was observed".to_string());
     }
+    if verdict == Verdict::Violation && options.init.is_none() {
+        remarks.extend(suggest_init(history, options, effective, started));
+    }
     let count = recorded.nil_reads();
     let Some(nil) = recorded.nil.filter(|_| count > 0) else { return remarks };
     let plural = if count == 1 { "" } else { "s" };
@@ -51,6 +54,53 @@ pub(super) fn remarks(
     }
     remarks.push(remark);
     remarks
+}
+
+/// Suggests `--init` if the history is valid when every key starts with the value of the earliest read.
+fn suggest_init(history: &History, options: &RunOptions, effective: &Options, started: Instant) -> Option<String> {
+    let reads = history
+        .operations()
+        .iter()
+        .filter(|read| read.kind == Kind::Read && is_observation(read, effective.failed_cas));
+    let first = reads.min_by_key(|read| read.ret).filter(|read| read.value != effective.init)?;
+    let is_written = |write: &Operation| {
+        write.key == first.key
+            && write.kind != Kind::Read
+            && write.outcome != Outcome::Fail
+            && write.invoke <= first.ret
+            && write.value == first.value
+    };
+    if history.operations().iter().any(is_written) {
+        return None;
+    }
+    let text = match &first.value {
+        Value::Int(number) => number.to_string(),
+        Value::Absent => "null".to_string(),
+        value => {
+            // Only suggest text that needs no shell quoting and that the flag does not parse as another type.
+            let text = std::str::from_utf8(value.as_bytes()?).ok()?;
+            let is_plain = text.starts_with(char::is_alphabetic) && text.chars().all(char::is_alphanumeric);
+            (is_plain && text != "null").then(|| text.to_string())?
+        }
+    };
+    let time = options.options.budget.time.map(|time| time.saturating_sub(started.elapsed()));
+    let budget = Budget { time, ..effective.budget };
+    let alternative = Options { init: first.value.clone(), budget, certificates: false, ..effective.clone() };
+    (operations_verdict(history, &alternative, options.asked) == Verdict::Ok)
+        .then(|| format!("with --init {text} the verdict is ok"))
+}
+
+/// Returns a warning for each option that cannot affect this history.
+pub(super) fn unused_options(history: &History, options: &RunOptions) -> Vec<String> {
+    let has_registers_option = !matches!(options.registers, crate::txn::RegisterOrder::Free);
+    [
+        (options.failed_cas.is_some(), Kind::Cas, "--failed-cas", "compare-and-set"),
+        (has_registers_option, Kind::Txn, "--registers", "transaction"),
+    ]
+    .into_iter()
+    .filter(|(is_given, kind, ..)| *is_given && !history.contains_kind(*kind))
+    .map(|(_, _, flag, needed)| format!("warning: {flag} has no effect, because the history has no {needed}"))
+    .collect()
 }
 
 /// Returns only the verdict on the client operations, without evidence.

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
+use crate::escape;
 use crate::explain::describe;
 use crate::explain::timeline::{label, timeline};
 use crate::format::print::{format_duration, pluralize};
 use crate::format::read::{Format, StreamReport};
 use crate::format::write::{push_json_operation, push_quoted};
-use crate::history::{Clock, History, KeyId, NEVER, OperationId};
+use crate::history::{History, KeyId, NEVER, OperationId};
 use crate::levels::Ladder;
 use crate::levels::eventual::EndReport;
 use crate::model::rules::Identity;
@@ -58,7 +59,7 @@ pub(crate) struct HistoryView<'a> {
 fn key_prefix(history: &History, key: KeyId) -> String {
     match history.key_name(key) {
         "" => String::new(),
-        name => format!("key {name}  "),
+        name => format!("key {}  ", escape(name)),
     }
 }
 
@@ -86,7 +87,7 @@ impl HistoryView<'_> {
         let _ = writeln!(
             text,
             "{}  {}  {}, {}, {}  (near-linear {zones}, search {search})",
-            self.name,
+            escape(self.name),
             self.format.name(),
             pluralize(history.len(), "operation"),
             pluralize(report.keys.len(), "key"),
@@ -113,7 +114,7 @@ impl HistoryView<'_> {
             let _ = writeln!(text, "  … and {} more keys", violations.len() - SHOWN_MAX);
         }
         for (key, blocked) in self.blocked().take(SHOWN_MAX) {
-            let until = describe_proven_prefix(history.clock(), blocked.proven_until);
+            let until = describe_proven_prefix(history, blocked.proven_until);
             let calls = pluralize(key.operations, "operation");
             let _ = write!(text, "UNKNOWN  {}{calls}: {}", key_prefix(history, key.key), blocked.reason_text());
             if key.states > 0 {
@@ -143,7 +144,7 @@ impl HistoryView<'_> {
         let _ = writeln!(
             text,
             "{verdict_label}  {}: {}{remarks}, {}",
-            self.name,
+            escape(self.name),
             self.conclusion(),
             format_duration(self.elapsed)
         );
@@ -350,10 +351,10 @@ impl HistoryView<'_> {
     }
 }
 
-fn describe_proven_prefix(clock: Clock, until: i64) -> String {
+fn describe_proven_prefix(history: &History, until: i64) -> String {
     match until {
         i64::MIN => "no prefix was proven linearizable".to_string(),
-        until => format!("operations that returned up to {} are linearizable", clock.show(until)),
+        until => format!("operations that returned up to {} are linearizable", history.show_time(until)),
     }
 }
 
@@ -370,6 +371,7 @@ pub(crate) fn error_json(name: &str, exit_code: u8, error: &str) -> String {
 
 /// Renders the result of a streaming check as text.
 pub(crate) fn stream_text(name: &str, report: &StreamReport, elapsed: Duration) -> String {
+    let name = escape(name);
     let mut text = String::new();
     let _ = writeln!(
         text,
@@ -384,7 +386,7 @@ pub(crate) fn stream_text(name: &str, report: &StreamReport, elapsed: Duration) 
         let _ = writeln!(
             text,
             "FAIL  key {}  ({})\n  the operation that began on line {} and returned at {} cannot be ordered with {}",
-            report.keys.name(illegal.key.0),
+            escape(report.keys.name(illegal.key.0)),
             illegal.anomaly.name(),
             illegal.call,
             illegal.at,

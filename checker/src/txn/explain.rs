@@ -233,7 +233,6 @@ fn describe_edge(
     evidence: &Evidence,
 ) -> String {
     let (one, other) = (transaction_name(history, from), transaction_name(history, to));
-    let clock = history.clock();
     match evidence {
         Evidence::Appended { key, first, then, read } => format!(
             "{one} appended {first} to key {key} and {other} appended {then} later, as the read on {} shows",
@@ -255,13 +254,13 @@ fn describe_edge(
             transaction_name(history, *later),
         ),
         Evidence::SameClient => {
-            let client = history.client_name(history.operation(from).client);
+            let client = crate::escape(history.client_name(history.operation(from).client));
             format!("client {client} ran {one} before {other}")
         }
         Evidence::RealTime => format!(
             "{one} completed at {}, before {other} began at {}",
-            clock.show(history.operation(from).end()),
-            clock.show(history.operation(to).invoke)
+            history.show_time(history.operation(from).end()),
+            history.show_time(history.operation(to).invoke)
         ),
     }
 }

@@ -101,7 +101,7 @@ impl TxnReportView<'_> {
     }
 
     pub(crate) fn text(&self) -> String {
-        let mut text = format!("{}  {}  {}\n", self.name, self.format.name(), self.counts());
+        let mut text = format!("{}  {}  {}\n", crate::escape(self.name), self.format.name(), self.counts());
         for note in self.notes {
             let _ = writeln!(text, "  {note}");
         }
@@ -142,7 +142,13 @@ impl TxnReportView<'_> {
             Verdict::Violation => "FAIL",
             Verdict::Unknown => "UNKNOWN",
         };
-        let _ = writeln!(text, "{word}  {}: {}, {}", self.name, self.conclusion(), format_duration(self.took));
+        let _ = writeln!(
+            text,
+            "{word}  {}: {}, {}",
+            crate::escape(self.name),
+            self.conclusion(),
+            format_duration(self.took)
+        );
         text
     }
 
@@ -179,7 +185,7 @@ impl TxnReportView<'_> {
     /// Formats a transaction on one line.
     fn format_transaction(&self, id: OperationId) -> String {
         let operation = self.history.operation(id);
-        let client = self.history.client_name(operation.client);
+        let client = crate::escape(self.history.client_name(operation.client));
         let mops = if let Value::List(mops) = &operation.value { &mops[..] } else { &[] };
         let mut shown: Vec<String> = mops.iter().take(MAX_MOPS_SHOWN).map(format_mop).collect();
         if mops.len() > MAX_MOPS_SHOWN {

@@ -3,6 +3,8 @@
 //! This is a thin wrapper around [`quorate_checker::run`]. It collects the sources, shows progress, prints the reports
 //! and selects the exit code.
 
+mod memory;
+
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,7 +15,7 @@ use quorate_checker::levels::eventual::Conflicts;
 use quorate_checker::txn::RegisterOrder;
 use quorate_checker::{
     Budget, FailedCas, FileReport, FileVerdict, Format as HistoryFormat, Keys, ModelKind, NilReads, Options, Order,
-    Progress, ReadOptions, RequestedLevel, RunOptions, RunReport, Source, Stop, Value, run,
+    Progress, ReadOptions, RequestedLevel, RunOptions, RunReport, Source, Stop, Value, escape, run,
 };
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -217,7 +219,7 @@ impl Check {
         display.end();
         for file in &report.files {
             if let Err(error) = &file.outcome {
-                console.print_diagnostic("error", format!("{}: {error}", file.name));
+                console.print_diagnostic("error", escape(&format!("{}: {error}", file.name)));
             }
         }
         if let (Some(file), [FileReport { name, outcome: Ok(file_verdict) }]) = (&self.html, &report.files[..]) {
@@ -248,7 +250,8 @@ impl Check {
     }
 
     fn options(&self) -> RunOptions {
-        let bytes = usize::try_from(self.mem).unwrap_or(usize::MAX);
+        let bytes =
+            usize::try_from(memory::budget_limit().map_or(self.mem, |limit| limit.min(self.mem))).unwrap_or(usize::MAX);
         RunOptions {
             options: Options {
                 model: self.model,
@@ -309,7 +312,7 @@ fn render_report(report: &RunReport, console: &Console) -> String {
             .iter()
             .filter_map(|file| file.outcome.as_ref().ok())
             .flat_map(|file_verdict| file_verdict.text.lines())
-            .map(|line| console.color_verdict(line) + "\n")
+            .map(|line| console.color_verdict(&escape(line)) + "\n")
             .collect(),
         Format::Jsonl => report.json(),
         Format::Json => {

@@ -19,11 +19,30 @@ const DECIMALS_MAX: u32 = 12;
 const UNIX_EPOCH: Date = Date::constant(1970, 1, 1);
 
 impl RawTime {
-    /// Parses a timestamp. Scientific notation (`1.6E+12`) is rejected, because it means that a spreadsheet rounded the
-    /// value.
+    /// Parses a timestamp. An exponent that pads the digits with zeros (`1.6E+12`) is rejected, because it means that a
+    /// spreadsheet rounded the value.
     pub(crate) fn parse(text: &str, allows_decimal_comma: bool) -> Option<Self> {
         let text = text.trim();
-        RawTime::parse_number(text, allows_decimal_comma).or_else(|| RawTime::parse_date(text))
+        RawTime::parse_number(text, allows_decimal_comma)
+            .or_else(|| RawTime::parse_date(text))
+            .or_else(|| RawTime::parse_exponent(text, allows_decimal_comma))
+    }
+
+    fn parse_exponent(text: &str, allows_decimal_comma: bool) -> Option<Self> {
+        let (mantissa, exponent) = text.split_once(['e', 'E'])?;
+        let exponent = i64::from(exponent.parse::<i8>().ok()?);
+        let RawTime::Number(number, places) = RawTime::parse_number(mantissa, allows_decimal_comma)? else {
+            return None;
+        };
+        let written_places = mantissa.split_once(['.', ',']).map_or(0, |(_, fraction)| fraction.len());
+        if exponent > written_places as i64 {
+            return None;
+        }
+        let shift = i64::from(places) - exponent;
+        match u32::try_from(shift) {
+            Ok(places) => (places <= DECIMALS_MAX).then_some(RawTime::Number(number, places)),
+            Err(_) => Some(RawTime::Number(number.checked_mul(10i128.checked_pow(u32::try_from(-shift).ok()?)?)?, 0)),
+        }
     }
 
     fn parse_number(text: &str, allows_decimal_comma: bool) -> Option<Self> {
@@ -83,6 +102,41 @@ impl RawTime {
     }
 }
 
+/// Detects times such as `1.300` whose separator may group thousands: they occur beside integers, and no other time
+/// shows that the separator is a decimal one.
+#[derive(Default)]
+pub(crate) struct DigitGrouping {
+    first_ambiguous: Option<(u64, String)>,
+    has_integer: bool,
+    decimal_separators: std::collections::BTreeSet<char>,
+}
+
+impl DigitGrouping {
+    pub(crate) fn observe(&mut self, text: &str, line: u64) {
+        let Some((whole, fraction)) = text.split_once(['.', ',']) else {
+            self.has_integer |= !text.is_empty() && text != "0";
+            return;
+        };
+        if fraction.len() == 3 && (1..=3).contains(&whole.len()) && !whole.starts_with('0') {
+            self.first_ambiguous.get_or_insert_with(|| (line, text.to_string()));
+        } else {
+            self.decimal_separators.insert(char::from(text.as_bytes()[whole.len()]));
+        }
+    }
+
+    pub(crate) fn finish(self) -> Result<(), super::ReadError> {
+        match self.first_ambiguous {
+            Some((line, text))
+                if self.has_integer && !self.decimal_separators.iter().any(|mark| text.contains(*mark)) =>
+            {
+                let advice = "write times without thousands separators, or all with decimals";
+                Err(super::ReadError::at(line, format!("the time \"{text}\" is ambiguous; {advice}")))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 /// An exact conversion of timestamps to the times of one clock, so that distinct timestamps stay distinct.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TimeScale {
@@ -118,6 +172,10 @@ impl TimeScale {
             (Some(to_ns), _) if decimals <= to_ns => TimeScale { clock: Clock::Ns, decimals: to_ns, has_dates: dates },
             _ => TimeScale { clock: Clock::Ticks, decimals, has_dates: dates },
         }
+    }
+
+    pub(crate) fn decimals(&self) -> u32 {
+        self.decimals
     }
 
     pub(crate) fn clock(&self) -> Clock {

@@ -179,3 +179,15 @@ fn complete_swap(
     }
     Ok(())
 }
+
+/// Infers the outcome of an operation that has an error field but no result. Returns `None` if the error does not say
+/// whether the operation took effect.
+pub(crate) fn outcome_of_error(error: &str) -> Option<Outcome> {
+    match error.trim().to_ascii_lowercase().as_str() {
+        "" | "-" | "0" | "false" | "none" | "null" | "nil" | "<nil>" | "ok" => Some(Outcome::Ok),
+        error if ["timeout", "timed out", "deadline exceeded"].iter().any(|word| error.contains(word)) => {
+            Some(Outcome::Unknown)
+        }
+        _ => None,
+    }
+}

@@ -197,10 +197,16 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
         Some(required_name) => Ok(required_name.to_string()),
         None => Err(error_at(format!("{name} is missing"))),
     };
-    let (phase_name, call_name) = (required_name(&phase, ":type")?, required_name(&function, ":f")?);
+    let value = value.value();
+    let phase_name = required_name(&phase, ":type")?;
+    let call_name = if function.is_none() && super::events::is_transaction(&value) {
+        "txn".to_string()
+    } else {
+        required_name(&function, ":f")?
+    };
     let phase = Phase::from_name(&phase_name).ok_or_else(|| error_at(format!("unknown :type :{phase_name}")))?;
     let kind = Kind::from_name(call_name.as_bytes()).ok_or_else(|| error_at(format!("unknown :f :{call_name}")))?;
-    let value = if kind == Kind::Txn { normalize_micro_operations(value.value()) } else { value.value() };
+    let value = if kind == Kind::Txn { normalize_micro_operations(value) } else { value };
     Ok(Some(Event {
         line,
         client,

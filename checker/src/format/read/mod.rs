@@ -21,6 +21,7 @@ mod limits;
 mod objects;
 mod stream;
 mod text;
+mod validate;
 
 use std::io::{self, Read};
 
@@ -35,7 +36,7 @@ pub use stream::{StreamReport, check_stream};
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// A line is not valid in this format.
-    #[error("{}{reason}", line_prefix(*line))]
+    #[error("{}{}", line_prefix(*line), crate::escape(reason))]
     Line {
         /// The 1-based line number, or 0 if the error has no particular line.
         line: u64,
@@ -317,6 +318,12 @@ pub(crate) fn read_within(
     options: &ReadOptions,
     limits: &mut ReadLimits,
 ) -> Result<Recorded, ReadError> {
+    let recorded = parse(input, options, limits)?;
+    validate::check_keys(&recorded.history)?;
+    Ok(recorded)
+}
+
+fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Result<Recorded, ReadError> {
     let mut notes = Vec::new();
     let mut input = archive::unpack(Box::new(input), &mut notes, limits)?;
     let prefix = archive::peek(&mut input)?;

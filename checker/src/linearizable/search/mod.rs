@@ -57,7 +57,7 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn start(budget: Budget) -> Self {
-        Clock { budget, deadline: budget.time.map(|time| Instant::now() + time), stop: Stop::default() }
+        Clock { budget, deadline: budget.time.and_then(|time| Instant::now().checked_add(time)), stop: Stop::default() }
     }
 
     /// Starts the full budget of `options` now, with their stop signal.

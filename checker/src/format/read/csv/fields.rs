@@ -11,6 +11,11 @@ pub(super) struct Field {
 }
 
 impl Field {
+    /// Returns the value, taking any spelling of an integer as that integer.
+    pub(super) fn number(&self) -> Value {
+        self.text.parse().ok().filter(|_| !self.quoted).map_or_else(|| self.value(), Value::Int)
+    }
+
     pub(super) fn value(&self) -> Value {
         let text = &self.text;
         if self.quoted {
@@ -19,10 +24,12 @@ impl Field {
         if text.is_empty() {
             return Value::Absent;
         }
+        // Values are opaque: `007` and `+7` differ from `7`.
+        let is_padded = matches!(text.trim_start_matches('-').as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..]);
         let plain = normalize_decimal(text);
         match plain.strip_suffix(".0").unwrap_or(&plain).parse() {
-            Ok(number) => Value::Int(number),
-            Err(_) => Value::text(text),
+            Ok(number) if !is_padded => Value::Int(number),
+            Ok(_) | Err(_) => Value::text(text),
         }
     }
 }

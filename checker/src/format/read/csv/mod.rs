@@ -10,7 +10,7 @@
 //!
 //! An empty field is absent, a quoted empty field is the empty string, and an unquoted number is a number. Times are
 //! integers, decimals or ISO 8601 dates. An empty `return` means that the operation never ended. Without a `result`
-//! column, every operation that ended is ok. A row without a client is its own client.
+//! column, an operation that ended without an error is ok. A row without a client is its own client.
 
 mod columns;
 mod fields;
@@ -27,7 +27,7 @@ use super::clock_time::{self, RawTime};
 use super::events::{FormatDefaults, pair_events};
 use super::limits::ReadLimits;
 use super::{NilReads, Order, ParsedHistory, ReadError, ReadOptions};
-use crate::history::{History, Meaning, NEVER, Outcome, TIME_MIN};
+use crate::history::{History, Kind, Meaning, NEVER, Outcome, TIME_MIN};
 
 pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
     let mut rows = Rows::new(bytes);
@@ -88,9 +88,10 @@ fn for_each_row(
     table: &Table,
     mut each: impl FnMut(Row<'_>, u64) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
+    let mut grouping = clock_time::DigitGrouping::default();
     loop {
         let line = rows.line;
-        let Some(mut fields) = rows.next_row()? else { return Ok(()) };
+        let Some(mut fields) = rows.next_row()? else { return grouping.finish() };
         let is_empty = |field: &Field| field.text.is_empty() && !field.quoted;
         if fields.iter().all(is_empty) {
             continue;
@@ -102,13 +103,18 @@ fn for_each_row(
             let reason = format!("the row has {} fields, but there are {} columns", fields.len(), table.columns.len());
             return Err(ReadError::at(line, reason));
         }
-        each(Row { table, fields: &fields }, line)?;
+        let row = Row { table, fields: &fields };
+        if table.allows_decimal_comma {
+            row.time_texts().into_iter().for_each(|text| grouping.observe(text, line));
+        }
+        each(row, line)?;
     }
 }
 
 fn read_operations(rows: &mut Rows<'_>, table: &Table, limits: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
     let mut history = History::new();
     let (mut raw_times, mut anonymous_rows) = (Vec::new(), 0u64);
+    let mut null_reads = Vec::new();
     for_each_row(rows, table, |row, line| {
         let client = row.text(Column::Client);
         anonymous_rows += u64::from(client.is_empty());
@@ -120,17 +126,22 @@ fn read_operations(rows: &mut Rows<'_>, table: &Table, limits: &mut ReadLimits) 
         limits.charge_operation(&operation)?;
         limits.charge(size_of::<[RawTime; 2]>(), line)?;
         limits.charge_names(&history, line)?;
+        if operation.kind == Kind::Read && row.has_null_word(Kind::Read) {
+            null_reads.push(history.len());
+        }
         history.push(operation);
         raw_times.push(times);
         Ok(())
     })?;
     let mut notes = Vec::new();
+    notes.extend(resolve_null_reads(&mut history, null_reads));
     if anonymous_rows > 0 {
         notes.push(format!("{anonymous_rows} rows have no client; each is treated as its own client"));
     }
     let all = raw_times.iter().flat_map(|(invoke, ret)| [Some(invoke), ret.as_ref()]).flatten();
     let scale = clock_time::TimeScale::of(all, table.unit);
     history.set_clock(scale.clock());
+    history.set_time_decimals(scale.decimals());
     for (operation, (invoke, ret)) in history.operations_mut().iter_mut().zip(raw_times) {
         let line = u64::from(operation.line);
         let time = |raw_time: RawTime| {
@@ -145,6 +156,24 @@ fn read_operations(rows: &mut Rows<'_>, table: &Table, limits: &mut ReadLimits) 
         operation.ret = ret.filter(|_| operation.outcome != Outcome::Unknown).unwrap_or(NEVER);
     }
     Ok(ParsedHistory { history, notes })
+}
+
+/// Treats reads of a word such as `null` as reads of an absent value, unless that word was written. Returns a note.
+fn resolve_null_reads(history: &mut History, mut reads: Vec<usize>) -> Option<String> {
+    let operations = history.operations_mut();
+    let words: std::collections::BTreeSet<_> = reads.iter().map(|at| operations[*at].value.clone()).collect();
+    for word in words {
+        if operations.iter().any(|operation| operation.kind != Kind::Read && operation.value == word) {
+            reads.retain(|at| operations[*at].value != word);
+        }
+    }
+    let first = &operations[*reads.first()?];
+    let note = format!(
+        "guessed that an unquoted {} means absent, because it was never written (first on line {})",
+        first.value, first.line
+    );
+    reads.iter().for_each(|at| operations[*at].value = crate::Value::Absent);
+    Some(note)
 }
 
 fn read_events(

@@ -4,6 +4,7 @@ use super::columns::{Column, Table};
 use super::fields::Field;
 use crate::Value;
 use crate::format::read::clock_time::RawTime;
+use crate::format::read::completion::outcome_of_error;
 use crate::format::read::events::{Event, EventExtras, Phase};
 use crate::history::{Kind, Level, Operation, Outcome};
 
@@ -45,6 +46,19 @@ impl<'a> Row<'a> {
         }
     }
 
+    /// Returns the text of each time field.
+    pub(super) fn time_texts(&self) -> [&'a str; 3] {
+        [Column::Invoke, Column::Return, Column::Time].map(|column| self.text(column))
+    }
+
+    /// Returns whether the value is an unquoted word that other programs print for a missing value.
+    pub(super) fn has_null_word(&self, kind: Kind) -> bool {
+        let uses_output = kind.value_comes_from_result() && self.table.has(Column::Output);
+        self.field(if uses_output { Column::Output } else { Column::Value }).is_some_and(|field| {
+            !field.quoted && ["null", "nil", "none", "(nil)"].iter().any(|word| field.text.eq_ignore_ascii_case(word))
+        })
+    }
+
     fn kind(&self) -> Result<Kind, String> {
         let function = self.text(Column::Function).trim_start_matches(':');
         let normalized: String =
@@ -67,7 +81,12 @@ impl<'a> Row<'a> {
 
     fn outcome(&self, has_ended: bool) -> Result<Outcome, String> {
         Ok(match self.text(Column::Result).trim_start_matches(':').to_ascii_lowercase().as_str() {
-            "" if has_ended => Outcome::Ok,
+            "" if has_ended => outcome_of_error(self.text(Column::Error)).ok_or_else(|| {
+                self.column_error(
+                    Column::Error,
+                    "the row has an error but no result; put ok, fail or info in a column \"result\"",
+                )
+            })?,
             "" | "info" | "unknown" | "timeout" | "timed out" | "indeterminate" => Outcome::Unknown,
             "ok" | "success" | "succeeded" | "true" => Outcome::Ok,
             "fail" | "failed" => Outcome::Fail,
@@ -79,7 +98,12 @@ impl<'a> Row<'a> {
     /// otherwise from the value column.
     fn value_of(&self, kind: Kind) -> Value {
         let uses_output = kind.value_comes_from_result() && self.table.has(Column::Output);
-        self.value(if uses_output { Column::Output } else { Column::Value })
+        let column = if uses_output { Column::Output } else { Column::Value };
+        // An explicit sign marks the amount that is added to a counter.
+        if kind == Kind::Add && self.text(column).starts_with('+') {
+            return self.field(column).map_or(Value::Absent, Field::number);
+        }
+        self.value(column)
     }
 
     /// Converts the row to an operation. Its times are returned separately, not yet scaled.
@@ -138,8 +162,8 @@ impl<'a> Row<'a> {
             .ok_or_else(|| self.column_error(Column::EventType, &format!("unknown event type \"{phase}\"")))?;
         let kind = self.kind()?;
         let mut value = match phase {
-            Phase::Invoke => self.value(Column::Value),
-            Phase::Completed(_) => self.value_of(kind),
+            Phase::Invoke if kind.value_comes_from_result() => self.value(Column::Value),
+            Phase::Invoke | Phase::Completed(_) => self.value_of(kind),
         };
         if kind == Kind::Cas && self.table.has(Column::Expected) && self.is_given(Column::Expected) {
             value = Value::list(vec![self.value(Column::Expected), value]);
@@ -153,7 +177,7 @@ impl<'a> Row<'a> {
             level: self.level()?,
             client: None,
         };
-        let index = match self.value(Column::Index) {
+        let index = match self.field(Column::Index).map_or(Value::Absent, Field::number) {
             Value::Int(index) => Some(index),
             _ => None,
         };

@@ -196,6 +196,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     let kind = match fields.kind {
         Some(kind) => kind,
         None if lacks_invoke => Kind::Read,
+        None if fields.value.as_ref().is_some_and(super::events::is_transaction) => Kind::Txn,
         None => return Err("\"f\" (the operation type) is missing".to_string()),
     };
     let has_completion = fields.ret.is_some() || fields.outcome.is_some();
@@ -223,7 +224,13 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     let ret = fields.ret.unwrap_or(NEVER);
     let outcome = match fields.outcome {
         Some(outcome) => outcome,
-        None if ret < NEVER => Outcome::Ok,
+        None if ret < NEVER => match &fields.error {
+            Some(error) => super::completion::outcome_of_error(&String::from_utf8_lossy(
+                error.as_bytes().unwrap_or(error.to_string().as_bytes()),
+            ))
+            .ok_or("the operation has an \"error\" but no \"r\" (result); add ok, fail or info")?,
+            None => Outcome::Ok,
+        },
         None => Outcome::Unknown,
     };
     if ret == NEVER && outcome == Outcome::Ok && has_completion {
