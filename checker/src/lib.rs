@@ -50,6 +50,7 @@ pub use compat::*;
 pub use explain::describe;
 pub use explain::timeline::{label, timeline};
 pub use format::escape::escape;
+pub use format::read::archive::read_unpacked;
 pub use format::read::{
     Format, Keys, NilReads, Order, ReadError, ReadOptions, Recorded, StreamReport, check_stream, read, read_jsonl,
     read_with,

@@ -1,5 +1,6 @@
 //! End-to-end tests of `quorate check`: consistency levels, multiple files, replica dumps, export and streaming.
 
+use std::io::Write;
 use std::path::Path;
 
 use assert_cmd::Command;
@@ -157,6 +158,7 @@ fn unusual_input_is_read_correctly_or_rejected() {
         (table("get;k;NULL;1;2;"), 0, "guessed"),
         (table("put;k;null;1;2;\nget;k;null;3;4;"), 0, "linearizable"),
         (table("put;k;1;1;2;\nput;;2;3;4;\nget;k;1;5;6;"), 2, "line 3: the operation has no key"),
+        (table("put;k;1;1;2;\nput;;2;3;4;\nget;;2;5;6;"), 0, "without a key (first on line 3)"),
         (table("get;k;5;1;2;"), 1, "with --init 5 the verdict is ok"),
         (events(":f :write :valeu 1"), 2, "line 1: the write has no value"),
         (events(":value [[:append 1 1]]"), 0, "strict-serializable"),
@@ -169,4 +171,20 @@ fn unusual_input_is_read_correctly_or_rejected() {
         assert!(exit == code && (out.contains(says) || err.contains(says)), "{text}\n{out}{err}");
     }
     assert!(check(folder.path(), "ok.jsonl --failed-cas never").1.contains("--failed-cas has no effect"));
+}
+
+#[test]
+fn dump_may_be_compressed_and_have_control_characters_in_keys() {
+    let folder = folder();
+    let rename = |text: &str| text.replace(r#""k":"k""#, r#""k":"k\n""#);
+    std::fs::write(folder.path().join("history"), rename(&STALE.replace(r#""1","inv":40"#, r#""2","inv":40"#)))
+        .unwrap();
+    for (dump, code, says) in [(DUMP.to_owned(), 0, "converged"), (DUMP.replace(r#""2""#, r#""9""#), 1, r"key k\n: ")] {
+        let file = std::fs::File::create(folder.path().join("dump")).unwrap();
+        let mut encoder = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
+        write!(encoder, "\u{feff}{}", rename(&dump)).unwrap();
+        encoder.finish().unwrap();
+        let (exit, out, err) = check(folder.path(), "history --dump dump");
+        assert!(exit == code && out.contains(says), "{out}{err}");
+    }
 }

@@ -1,6 +1,7 @@
 //! The trace commands accept snapshots, other encodings and edited traces, and report flags that have no effect.
 
 use std::fs;
+use std::io::Write;
 use std::process::Command;
 
 use tempfile::TempDir;
@@ -44,6 +45,41 @@ fn byte_order_marks_and_crlf_are_accepted() {
     let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
     for bytes in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
         expect(&folder_with(bytes), "replay t", 1, "linearizable");
+    }
+}
+
+#[test]
+fn compressed_traces_snapshots_and_recordings_are_accepted() {
+    let folder = folder_with(TRACE);
+    expect(&folder, "replay t --until 20 --save-snapshot s", 0, "after event 20");
+    expect(&folder, "trace record t --node n1 -o r", 0, "");
+    for (plain, packed) in [("t", "t.trace.jsonl.gz"), ("s", "s.gz"), ("r", "r.node.jsonl.gz")] {
+        let file = fs::File::create(folder.path().join(packed)).unwrap();
+        let mut encoder = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
+        encoder.write_all(&fs::read(folder.path().join(plain)).unwrap()).unwrap();
+        encoder.finish().unwrap();
+    }
+    expect(&folder, "replay t.trace.jsonl.gz", 1, "linearizable");
+    expect(&folder, "replay s.gz", 1, "linearizable");
+    expect(&folder, "trace show r.node.jsonl.gz", 0, "node recording");
+    expect(&folder, "trace check-all .", 0, "2 traces");
+}
+
+#[test]
+fn all_reports_of_a_sweep_show_the_same_failure() {
+    let folder = folder_with(TRACE);
+    let line = "sim --scenario unsafe-quorum --seeds 2..3 --report json,junit,html,github --out .";
+    let output = expect(&folder, line, 1, "shrunk from");
+    let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
+    let report: serde_json::Value = serde_json::from_str(&read("report.json")).unwrap();
+    let failure = report["bad"][0]["words"].as_str().unwrap();
+    let mut lines = output.lines().skip_while(|line| !line.starts_with("FAIL  seed"));
+    assert_eq!(lines.nth(1).map(str::trim), Some(failure), "{output}");
+    assert!(lines.any(|line| line.starts_with("::error") && line.contains(failure)), "{output}");
+    // Each format escapes punctuation in its own way.
+    let start = failure.split(['\'', '"', '<', '>', '&']).next().unwrap();
+    for name in ["junit.xml", "summary.md", "report.html", "2.html"] {
+        assert!(read(name).contains(start), "{name} lacks {start}");
     }
 }
 

@@ -98,19 +98,18 @@ fn format_parse_error(error: &serde_json::Error) -> String {
 
 /// Parses the non-empty lines of `text`.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = Result<Line<'_>, LineError>> {
-    text.trim_start_matches('\u{feff}').lines().enumerate().filter(|(_, text)| !text.trim().is_empty()).map(
-        |(at, text)| {
-            let number = at + 1;
-            if text.len() > LINE_BYTES_MAX {
-                return Err(LineError { line: number, problem: format!("longer than {LINE_BYTES_MAX} bytes") });
-            }
-            match serde_json::from_str(text) {
-                Ok(Value::Object(fields)) => Ok(Line { number, text, fields }),
-                Ok(_) => Err(LineError { line: number, problem: "not a JSON object".into() }),
-                Err(error) => Err(LineError { line: number, problem: format_parse_error(&error) }),
-            }
-        },
-    )
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    text.lines().enumerate().filter(|(_, text)| !text.trim().is_empty()).map(|(at, text)| {
+        let number = at + 1;
+        if text.len() > LINE_BYTES_MAX {
+            return Err(LineError { line: number, problem: format!("longer than {LINE_BYTES_MAX} bytes") });
+        }
+        match serde_json::from_str(text) {
+            Ok(Value::Object(fields)) => Ok(Line { number, text, fields }),
+            Ok(_) => Err(LineError { line: number, problem: "not a JSON object".into() }),
+            Err(error) => Err(LineError { line: number, problem: format_parse_error(&error) }),
+        }
+    })
 }
 
 /// Reads a file, subject to the size limit.
@@ -119,23 +118,7 @@ pub(crate) fn read_file(file: &std::path::Path) -> Result<String, TraceError> {
     if std::fs::metadata(file).map_err(file_error)?.len() > FILE_BYTES_MAX {
         return Err(TraceError::TooLong { file: file.to_owned() });
     }
-    decode(std::fs::read(file).map_err(file_error)?).map_err(file_error)
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte-order mark.
-pub(crate) fn decode(bytes: Vec<u8>) -> std::io::Result<String> {
-    let from_bytes: fn([u8; 2]) -> u16 = match bytes[..] {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes).map_err(|_| not_text()),
-    };
-    let (pairs, []) = bytes.as_chunks() else { return Err(not_text()) };
-    char::decode_utf16(pairs.iter().copied().map(from_bytes)).collect::<Result<_, _>>().map_err(|_| not_text())
-}
-
-fn not_text() -> std::io::Error {
-    let problem = "not UTF-8 or UTF-16 text; if the file is compressed, decompress it first";
-    std::io::Error::new(std::io::ErrorKind::InvalidData, problem)
+    std::fs::read_to_string(file).map_err(file_error)
 }
 
 /// Appends a value as one line.

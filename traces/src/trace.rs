@@ -22,7 +22,7 @@
 //! Digests are compared only by a binary built from the same sources (`core`). Verdicts are always compared.
 
 use crate::directive::Directive;
-use crate::lines::{Line, LineError, TraceError, decode, lines, push_line, read_file};
+use crate::lines::{Line, LineError, TraceError, lines, push_line, read_file};
 use crate::op::Op;
 use crate::operator::OperatorStep;
 use crate::plan::{Plan, Shape};
@@ -265,20 +265,11 @@ impl PlanTrace {
         Self::read(&text).map_err(|error| TraceError::Line { file: file.to_owned(), error })
     }
 
-    /// Parses the contents of `file`. Also returns whether the plan was changed after [`Self::save`] wrote it, in which
-    /// case the recorded digests belong to another run.
-    ///
-    /// # Errors
-    /// Fails if the contents are too large, are not text, or have an invalid line.
-    pub fn from_bytes(file: &Path, bytes: Vec<u8>) -> Result<(Self, bool), TraceError> {
-        if bytes.len() as u64 > crate::lines::FILE_BYTES_MAX {
-            return Err(TraceError::TooLong { file: file.to_owned() });
-        }
-        let text = decode(bytes).map_err(|source| TraceError::File { file: file.to_owned(), source })?;
-        let trace = Self::read(&text).map_err(|error| TraceError::Line { file: file.to_owned(), error })?;
-        let saved = lines(&text).flatten().find_map(|mut line| line.fields.remove(CHECKSUM_FIELD));
-        let is_changed = saved.is_some_and(|saved| saved != trace.plan_checksum());
-        Ok((trace, is_changed))
+    /// Returns whether `text`, from which this trace was read, was edited after [`Self::save`] wrote it. The recorded
+    /// digests then belong to another run.
+    pub fn is_plan_changed(&self, text: &str) -> bool {
+        let saved = lines(text).flatten().find_map(|mut line| line.fields.remove(CHECKSUM_FIELD));
+        saved.is_some_and(|saved| saved != self.plan_checksum())
     }
 
     /// Returns the FNV-1a hash of the plan's lines in canonical form, so that formatting does not affect it.

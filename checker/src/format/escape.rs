@@ -4,18 +4,22 @@
 ///
 /// Backslashes are kept, so escaping twice changes nothing.
 pub fn escape(text: &str) -> String {
+    let indent = text.len() - text.trim_start().len();
     let mut escaped = String::with_capacity(text.len());
     for (at, character) in text.char_indices() {
-        let is_bidi = matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        let is_command =
-            text[at..].starts_with("##[") || text[at..].starts_with("::") && text[..at].trim_start().is_empty();
+        let starts_command = text[at..].starts_with("##[") || at == indent && text[at..].starts_with("::");
         if character.is_control() {
             escaped.extend(character.escape_default());
-        } else if is_bidi || is_command || matches!(character, '\u{2028}' | '\u{2029}') {
+        } else if starts_command || changes_layout(character) {
             escaped.extend(character.escape_unicode());
         } else {
             escaped.push(character);
         }
     }
     escaped
+}
+
+/// Returns whether the character is a line separator or a bidirectional control.
+fn changes_layout(character: char) -> bool {
+    matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -24,7 +24,7 @@ use crate::Value;
 use crate::explain::describe;
 use crate::format::read::{ReadError, parse_dump_line};
 use crate::format::write::{push_json_operation, push_quoted};
-use crate::history::{Clock, History, KeyId, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time};
+use crate::history::{History, KeyId, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time};
 use crate::options::Options;
 use crate::report::Verdict;
 
@@ -72,11 +72,12 @@ impl Dump {
         let mut dump = Dump::new();
         for (at, line) in BufReader::new(input).split(b'\n').enumerate() {
             let line = line?;
+            let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
             if line.trim_ascii().is_empty() {
                 continue;
             }
             let (snapshot_time, replica, key, values) =
-                parse_dump_line(&line).map_err(|reason| ReadError::Line { line: at as u64 + 1, reason })?;
+                parse_dump_line(line).map_err(|reason| ReadError::Line { line: at as u64 + 1, reason })?;
             let snapshot_time = snapshot_time.unwrap_or(NEVER);
             dump.add_replica_at(snapshot_time, &replica);
             values.into_iter().for_each(|value| dump.add_at(snapshot_time, &replica, &key, value));
@@ -161,7 +162,7 @@ pub fn check_end(history: &History, dump: &Dump, conflicts: Conflicts, options: 
     let empty_replica = BTreeMap::new();
     let contents = replicas.values().next().unwrap_or(&empty_replica);
     for key in 0..history.keys().len() as u32 {
-        let name = &*crate::escape(history.key_name(KeyId(key)));
+        let name = history.key_name(KeyId(key));
         let empty = BTreeSet::new();
         report.check_key(&relation, KeyId(key), name, contents.get(name).unwrap_or(&empty), conflicts);
     }
@@ -190,7 +191,7 @@ const JSON_FINDINGS_MAX: usize = 100;
 const JSON_WRITES_MAX: usize = 1_000;
 
 impl EndReport {
-    pub(crate) fn text(&self, clock: Clock) -> String {
+    pub(crate) fn text(&self, history: &History) -> String {
         let mut text = String::new();
         let _ = writeln!(
             text,
@@ -199,12 +200,12 @@ impl EndReport {
             self.may_be_lost.len()
         );
         let _ = match self.converged_after {
-            Some(after) => writeln!(text, "  replicas converged {} after the last write", clock.show(after)),
+            Some(after) => writeln!(text, "  replicas converged {} after the last write", history.show_time(after)),
             None if self.verdict == Verdict::Violation => Ok(()),
             None => writeln!(text, "  replicas converged; the dump does not show when"),
         };
         for finding in self.findings.iter().take(MAX_TEXT_FINDINGS) {
-            let _ = writeln!(text, "  key {}: {}", finding.key, finding.words);
+            let _ = writeln!(text, "  key {}: {}", crate::escape(&finding.key), finding.words);
         }
         if self.findings.len() > MAX_TEXT_FINDINGS {
             let _ = writeln!(text, "  … and {} more", self.findings.len() - MAX_TEXT_FINDINGS);

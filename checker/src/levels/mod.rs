@@ -218,7 +218,7 @@ impl Ladder {
             }
         }
         if let Some(staleness) = &self.staleness {
-            text.push_str(&staleness.text(history.clock()));
+            text.push_str(&staleness.text(history));
         }
         text
     }

@@ -13,7 +13,7 @@ use std::fmt::Write;
 
 use rayon::prelude::*;
 
-use crate::history::{Clock, History, KeyId, Kind, NEVER, OperationId, TIME_MIN, Time};
+use crate::history::{History, KeyId, Kind, NEVER, OperationId, TIME_MIN, Time};
 use crate::linearizable::register;
 use crate::model::read_groups::{NONE, ReadGroups};
 use crate::model::rules::Rules;
@@ -47,20 +47,22 @@ impl Staleness {
         behind as u64 * 1_000_000 / self.reads.max(1)
     }
 
-    pub(crate) fn text(&self, clock: Clock) -> String {
+    pub(crate) fn text(&self, history: &History) -> String {
         let mut text = String::new();
         let share = |ppm: u64| format!("{}.{:04}%", ppm / 10_000, ppm % 10_000);
         let at = |percent: usize| self.times.get(self.times.len() * percent / 100).or(self.times.last()).copied();
         let _ = writeln!(text, "staleness of {} reads ({} not measured)", self.reads, self.unmeasured);
         let _ = writeln!(text, "  stale reads       {}", share(self.ppm_behind(0)));
         if let (Some(median), Some(p99), Some(most)) = (at(50), at(99), self.times.last()) {
-            let (median, p99, most) = (clock.show(median), clock.show(p99), clock.show(*most));
+            let (median, p99, most) = (history.show_time(median), history.show_time(p99), history.show_time(*most));
             let _ = writeln!(text, "  stale by          median {median}, p99 {p99}, max {most}");
             let more = [0, 1, 2, 5, 10].map(|k| format!("P(> {k} versions) {}", share(self.ppm_behind(k))));
             let _ = writeln!(text, "  {}", more.join("  "));
         }
         let delta = match self.delta {
-            Some(delta) => format!("every key would be linearizable if reads began {} earlier", clock.show(delta)),
+            Some(delta) => {
+                format!("every key would be linearizable if reads began {} earlier", history.show_time(delta))
+            }
             None => "no shift of the reads makes every key linearizable".to_string(),
         };
         let _ = writeln!(text, "  delta-atomicity   {delta}");

@@ -332,7 +332,8 @@ fn check_replica_dump(
     // Indexed by replica and key, a dump takes more memory than its text.
     const MEMORY_PER_TEXT_BYTE: usize = 4;
     let read = || -> Result<Dump, ReadError> {
-        let mut input = File::open(file)?.take((memory.remaining_bytes() / MEMORY_PER_TEXT_BYTE) as u64);
+        let input = read::archive::unpack(Box::new(File::open(file)?), &mut Vec::new(), &mut memory.clone())?;
+        let mut input = input.take((memory.remaining_bytes() / MEMORY_PER_TEXT_BYTE) as u64);
         let dump = Dump::read(&mut input);
         // A truncated dump is invalid even if it parses.
         if input.limit() == 0 { Err(memory.memory_error(0)) } else { dump }

@@ -133,7 +133,7 @@ impl HistoryView<'_> {
             text.push_str(&ladder.text(history));
         }
         if let Some(end) = self.end {
-            text.push_str(&end.text(history.clock()));
+            text.push_str(&end.text(history));
         }
         let verdict_label = match self.verdict {
             Verdict::Ok => "OK",

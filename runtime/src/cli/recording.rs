@@ -7,21 +7,22 @@ use std::fmt::Write;
 use std::path::Path;
 
 use anyhow::anyhow;
-use quorate_traces::{LoggedStep, NodeLog, NodeTrace, TraceError};
+use quorate_traces::{LoggedStep, NodeLog, NodeTrace};
 
 use super::console::Format;
-use super::escape::escape;
+use super::escape::{escape, escape_lines};
 use super::exit::{Exit, Failure};
-use super::run_file::trace_error_exit;
+use super::run_file::{has_suffix, line_failure, read_text};
 use super::version;
 
 pub(crate) fn is_recording(file: &Path) -> bool {
-    file.to_string_lossy().ends_with(".node.jsonl")
+    has_suffix(file, ".node.jsonl")
 }
 
 /// Loads a recording for replay. Fails with [`Exit::Incompatible`] if it is well formed but needs another build.
 pub(crate) fn load(file: &Path) -> Result<NodeTrace, Failure> {
-    NodeTrace::load(file).map_err(|error| match NodeLog::load(file) {
+    let text = read_text(file)?;
+    NodeTrace::read(&text).map_err(|error| match NodeLog::read(&text) {
         Ok(log) if log.core != version::core() => Failure {
             exit: Exit::Incompatible,
             error: anyhow!(
@@ -30,19 +31,19 @@ pub(crate) fn load(file: &Path) -> Result<NodeTrace, Failure> {
                  trace show {name}`",
                 writer_fingerprint(&log),
                 log.steps.len(),
-                name = file.display(),
+                name = escape(&file.to_string_lossy()),
             ),
         },
-        Ok(_) => failure(error),
-        Err(malformed) => failure(malformed),
+        Ok(_) => line_failure(file, &error),
+        Err(malformed) => line_failure(file, &malformed),
     })
 }
 
 /// Formats the steps of a recording as text, as one JSON document, or as one JSON object per line.
 pub(crate) fn show(file: &Path, format: Format) -> Result<String, Failure> {
-    let log = NodeLog::load(file).map_err(failure)?;
+    let log = NodeLog::read(&read_text(file)?).map_err(|error| line_failure(file, &error))?;
     Ok(match format {
-        Format::Text => text(&log),
+        Format::Text => escape_lines(&text(&log)),
         Format::Json => {
             let object = serde_json::json!({"schema": "quorate.recording/1", "core": log.core, "steps": log.steps});
             format!("{object}\n")
@@ -65,8 +66,4 @@ fn text(log: &NodeLog) -> String {
 /// Returns the fingerprint of the build that wrote the recording, or `unknown`: `quorate serve` does not record one.
 fn writer_fingerprint(log: &NodeLog) -> String {
     if log.core.is_empty() { "unknown".to_owned() } else { escape(&log.core) }
-}
-
-fn failure(error: TraceError) -> Failure {
-    Failure { exit: trace_error_exit(&error), error: anyhow!(escape(&error.to_string())) }
 }

@@ -1,22 +1,24 @@
-//! Loads a plan trace or a snapshot. The content decides which one a file is, not its name.
+//! Reads the files that describe a run. The content decides whether a file is a plan trace or a snapshot, not its name.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
+use quorate_checker::{ReadError, read_unpacked};
 use quorate_sim::{EVENTS_MAX, Session};
-use quorate_traces::{Origin, PlanTrace, TraceError};
+use quorate_traces::{LineError, Origin, PlanTrace};
 
 use super::console::Console;
 use super::escape::escape;
-use super::exit::{Exit, Failure, OrExit};
+use super::exit::{Exit, Failure};
 use super::{snapshot, version};
 
 /// The first bytes of a snapshot of any format.
 const SNAPSHOT_PREFIX: &[u8] = b"QSNAP";
-/// Maximum number of bytes read after the prefix of a trace. The parser reports a file that reaches it as too large.
-const TRACE_BYTES_MAX: u64 = 64 << 20;
+/// Maximum size of a trace or a node recording, after unpacking.
+const BYTES_MAX: usize = 64 << 20;
 
 /// The contents of a file that describes a run.
 pub(crate) enum RunFile {
@@ -28,13 +30,13 @@ impl RunFile {
     /// Reads the file once, so that it may be a pipe. A trace whose plan was edited loses its digests, with a warning.
     pub(crate) fn open(file: &Path, console: &Console) -> Result<Self, Failure> {
         let name = escape(&file.to_string_lossy());
-        let bytes = read(file).with_context(|| name.clone()).or_exit(Exit::Io)?;
+        let bytes = read(file)?;
         if bytes.starts_with(SNAPSHOT_PREFIX) {
             return snapshot::resume(&name, &bytes, console).map(RunFile::Snapshot);
         }
-        let (mut trace, is_changed) = PlanTrace::from_bytes(file, bytes)
-            .map_err(|error| Failure { exit: trace_error_exit(&error), error: anyhow!(escape(&error.to_string())) })?;
-        if is_changed {
+        let text = into_text(file, bytes)?;
+        let mut trace = PlanTrace::read(&text).map_err(|error| line_failure(file, &error))?;
+        if trace.is_plan_changed(&text) {
             console.print_diagnostic(
                 "warning",
                 format!("{name} was changed after it was recorded; digests are not compared"),
@@ -63,19 +65,47 @@ pub(crate) fn load_trace(file: &Path, console: &Console) -> Result<PlanTrace, Fa
     }
 }
 
-/// Returns the exit code for a trace that cannot be read.
-pub(crate) fn trace_error_exit(error: &TraceError) -> Exit {
-    match error {
-        TraceError::File { .. } => Exit::Io,
-        TraceError::Line { error, .. } if error.problem.contains("unsupported trace format") => Exit::Incompatible,
-        TraceError::TooLong { .. } | TraceError::Line { .. } => Exit::Usage,
+/// Returns the failure for an invalid line of a trace or a node recording.
+pub(crate) fn line_failure(file: &Path, error: &LineError) -> Failure {
+    let exit = if error.problem.contains("unsupported trace format") { Exit::Incompatible } else { Exit::Usage };
+    failure(exit, file, error)
+}
+
+/// Returns whether the file name ends in `suffix`, apart from the extension of a compressed file.
+pub(crate) fn has_suffix(file: &Path, suffix: &str) -> bool {
+    let name = file.to_string_lossy();
+    ["", ".gz", ".zst", ".zip"]
+        .iter()
+        .any(|packed| name.strip_suffix(packed).is_some_and(|name| name.ends_with(suffix)))
+}
+
+/// Reads a text file in any of the encodings and compressed forms that histories may have.
+pub(crate) fn read_text(file: &Path) -> Result<String, Failure> {
+    into_text(file, read(file)?)
+}
+
+fn into_text(file: &Path, bytes: Vec<u8>) -> Result<String, Failure> {
+    String::from_utf8(bytes).map_err(|_| failure(Exit::Io, file, "the file is not UTF-8 or UTF-16 text"))
+}
+
+/// Reads and unpacks a file. A snapshot that is not compressed has no size limit.
+fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    let io_failure = |error: std::io::Error| failure(Exit::Io, path, error);
+    let (mut file, mut prefix) = (File::open(path).map_err(io_failure)?, Vec::new());
+    file.by_ref().take(SNAPSHOT_PREFIX.len() as u64).read_to_end(&mut prefix).map_err(io_failure)?;
+    if prefix == SNAPSHOT_PREFIX {
+        return file.read_to_end(&mut prefix).map(|_| prefix).map_err(io_failure);
+    }
+    match read_unpacked(prefix.chain(file), BYTES_MAX) {
+        Ok(bytes) => Ok(bytes),
+        Err(ReadError::Io(error)) => Err(io_failure(error)),
+        Err(ReadError::Memory { .. }) => {
+            Err(failure(Exit::Usage, path, format!("the file is larger than the limit of {BYTES_MAX} bytes")))
+        }
+        Err(error) => Err(failure(Exit::Usage, path, error)),
     }
 }
 
-fn read(path: &Path) -> std::io::Result<Vec<u8>> {
-    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
-    file.by_ref().take(SNAPSHOT_PREFIX.len() as u64).read_to_end(&mut bytes)?;
-    let limit = if bytes == SNAPSHOT_PREFIX { u64::MAX } else { TRACE_BYTES_MAX };
-    file.take(limit).read_to_end(&mut bytes)?;
-    Ok(bytes)
+fn failure(exit: Exit, file: &Path, problem: impl Display) -> Failure {
+    Failure { exit, error: anyhow!(escape(&format!("{}: {problem}", file.display()))) }
 }

@@ -17,7 +17,7 @@ use super::events::{EventFilter, EventScope};
 use super::exit::{CommandResult, Exit, Failure, OrExit, error_message};
 use super::files::Files;
 use super::replay::find_divergence;
-use super::run_file::load_trace;
+use super::run_file::{has_suffix, load_trace};
 use super::sim::select::{Selection, Subject};
 use super::{html, panics, recording, units, version, why};
 
@@ -162,10 +162,9 @@ fn collect_traces(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure
     let with_path = |error: std::io::Error| anyhow::anyhow!("{}: {error}", folder.display());
     for entry in std::fs::read_dir(folder).map_err(with_path).or_exit(Exit::Io)? {
         let path = entry.map_err(with_path).or_exit(Exit::Io)?.path();
-        let name = path.to_string_lossy();
         if path.is_dir() {
             collect_traces(&path, files)?;
-        } else if name.ends_with(".trace.jsonl") || recording::is_recording(&path) {
+        } else if has_suffix(&path, ".trace.jsonl") || recording::is_recording(&path) {
             files.push(path);
         }
     }

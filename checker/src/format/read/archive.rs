@@ -8,11 +8,24 @@ use zip::{CompressionMethod, ZipReadOptions};
 
 use super::limits::ReadLimits;
 use super::{DETECTION_BYTES, Interrupted, ReadError, folder, jepsen_store, read_whole};
+use crate::options::{Budget, Options};
 
 /// Maximum number of nested compression and archive layers.
 const LAYERS_MAX: usize = 4;
 
 type Input<'a> = Box<dyn Read + 'a>;
+
+/// Reads a whole input as the history readers do: decompressed, extracted from its archive, and with UTF-16 converted
+/// to UTF-8.
+///
+/// # Errors
+/// Fails if the input cannot be read or unpacked, or if its layers together exceed `bytes_max`.
+pub fn read_unpacked(input: impl Read, bytes_max: usize) -> Result<Vec<u8>, ReadError> {
+    let budget = Budget { states: u64::MAX, bytes: bytes_max, time: None };
+    let mut limits = ReadLimits::new(&Options { budget, ..Options::default() });
+    let mut input = unpack(Box::new(input), &mut Vec::new(), &mut limits)?;
+    read_whole(&mut input, &mut limits)
+}
 
 /// Reads the prefix of an input that is used for format detection.
 pub(crate) fn peek(input: &mut Input<'_>) -> Result<Vec<u8>, ReadError> {
@@ -213,7 +226,6 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-    use crate::options::Options;
 
     /// Offsets of fields in an entry of a zip archive's central directory.
     const METHOD: usize = 10;

@@ -3,7 +3,7 @@
 //! A parser either accepts the whole file or reports the line that it cannot parse. A partly parsed history is never
 //! checked.
 
-mod archive;
+pub(crate) mod archive;
 mod clock_time;
 mod completion;
 mod csv;
@@ -318,8 +318,8 @@ pub(crate) fn read_within(
     options: &ReadOptions,
     limits: &mut ReadLimits,
 ) -> Result<Recorded, ReadError> {
-    let recorded = parse(input, options, limits)?;
-    validate::check_keys(&recorded.history)?;
+    let mut recorded = parse(input, options, limits)?;
+    recorded.notes.extend(validate::check_keys(&recorded.history)?);
     Ok(recorded)
 }
 

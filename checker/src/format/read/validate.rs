@@ -4,9 +4,10 @@ use super::ReadError;
 use super::events::Event;
 use crate::history::{History, Kind, Operation, Outcome};
 
-/// Fails if exactly one operation has no key while several others have one: it would be checked on its own key.
-pub(super) fn check_keys(history: &History) -> Result<(), ReadError> {
-    let Some(unnamed) = history.keys().find("").filter(|_| history.keys().len() > 1) else { return Ok(()) };
+/// Fails if exactly one operation has no key while several others have one: it would be checked on its own key. More
+/// such operations may really use the empty key, so for them it returns a warning.
+pub(super) fn check_keys(history: &History) -> Result<Option<String>, ReadError> {
+    let Some(unnamed) = history.keys().find("").filter(|_| history.keys().len() > 1) else { return Ok(None) };
     let needs_key = |operation: &&Operation| {
         operation.outcome != Outcome::Fail && !matches!(operation.kind, Kind::Txn | Kind::Send | Kind::Poll)
     };
@@ -17,7 +18,11 @@ pub(super) fn check_keys(history: &History) -> Result<(), ReadError> {
             u64::from(operation.line),
             "the operation has no key, but all others have one; add its key",
         )),
-        _ => Ok(()),
+        (Some(first), _) if operations().any(|operation| operation.key.0 != unnamed) => Ok(Some(format!(
+            "warning: operations without a key (first on line {}) are checked together, apart from all named keys",
+            first.line
+        ))),
+        _ => Ok(None),
     }
 }
 

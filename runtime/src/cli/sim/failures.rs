@@ -118,6 +118,7 @@ impl<'a> Failures<'a> {
             shrunk_from_events: Some(report.events),
         };
         let mut text = format_failure(plan, shrunk_report, &failure_context);
+        lead_with_original(&mut text, report, shrunk_report);
         if let Some(panic_location) = panic_location {
             text += &format!("  panicked at {panic_location}\n");
         }
@@ -242,6 +243,17 @@ impl<'a> Failures<'a> {
                 print_line(format_args!("… and {} more of this kind: {kind} (first seed {first:#x})", count - 1));
             }
         }
+    }
+}
+
+/// Starts the text of a shrunk failure with the violation of the seed itself, if shrinking changed it. The report files
+/// have only that one, because they must not depend on how far shrinking got in its time.
+fn lead_with_original(text: &mut String, original: &Report, shrunk: &Report) {
+    let (Some(original), Some(shrunk)) = (original.first(), shrunk.first()) else { return };
+    if let (true, Some((title, rest))) = (original.words != shrunk.words, text.split_once('\n')) {
+        let key = |key: &Option<String>| key.as_ref().map(|key| format!("  key {key}")).unwrap_or_default();
+        let title = title.strip_suffix(&key(&shrunk.key)).unwrap_or(title);
+        *text = format!("{title}{}\n  {}\n  shrunk   {}", key(&original.key), original.words, rest.trim_start());
     }
 }
 

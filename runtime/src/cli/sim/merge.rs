@@ -8,6 +8,7 @@ use quorate_sim::summary::Tally;
 
 use super::artefacts::{ALL_FORMATS, FAILURE_LIST, REPORT, report_files, write_reports};
 use crate::cli::console::{Console, Format, ResultFile};
+use crate::cli::escape::escape;
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::units::{self, grouped};
 use crate::html::sweep::SweepPage;
@@ -39,8 +40,8 @@ impl Merge {
                 )
             };
             let text = std::fs::read_to_string(&file).map_err(with_path).or_exit(Exit::Io)?;
-            let invalid_report = |error: String| Failure::usage(format!("{}: {error}", file.display()));
-            let tally = Tally::read(&text).map_err(invalid_report)?;
+            let invalid_report = |error: String| Failure::usage(escape(&format!("{}: {error}", file.display())));
+            let tally = Tally::read(text.trim_start_matches('\u{feff}')).map_err(invalid_report)?;
             match &mut merged {
                 None => merged = Some(tally),
                 Some(merged) => merged.add(&tally).map_err(invalid_report)?,
@@ -97,14 +98,15 @@ fn exit(combined: &Tally) -> Exit {
 fn text(combined: &Tally, parts: usize) -> String {
     let mut text = format!(
         "{parts} reports  scenario={}  seeds {}..{}  {} events  digest q:{:016x}\n",
-        combined.swept.scenario,
+        escape(&combined.swept.scenario),
         combined.swept.from,
         combined.swept.to,
         grouped(combined.events),
         combined.digest,
     );
     for (kind, results) in combined.kinds() {
-        text += &format!("  {kind} in {}, first {:#x}\n", units::seeds(results.len() as u64), results[0].seed);
+        text +=
+            &format!("  {} in {}, first {:#x}\n", escape(kind), units::seeds(results.len() as u64), results[0].seed);
     }
     let seeds = units::seeds(combined.seeds);
     let last = match (exit(combined), combined.failures().count()) {
