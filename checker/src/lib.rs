@@ -31,6 +31,7 @@ extern crate self as quorate_checker;
 mod certificate;
 mod check;
 mod compat;
+mod escape;
 mod explain;
 mod format;
 mod history;
@@ -47,9 +48,9 @@ pub use certificate::CertificateError;
 pub use check::{check_history, check_history_with, verify, verify_all};
 #[doc(hidden)]
 pub use compat::*;
+pub use escape::escape;
 pub use explain::describe;
 pub use explain::timeline::{label, timeline};
-pub use format::escape::escape;
 pub use format::read::archive::read_unpacked;
 pub use format::read::{
     Format, Keys, NilReads, Order, ReadError, ReadOptions, Recorded, StreamReport, check_stream, read, read_jsonl,

@@ -244,12 +244,14 @@ fn diff_in_separate_processes_finds_the_divergence() {
     let folder = TempDir::new().unwrap();
     let (code, same, _) = run(folder.path(), &["trace", "diff", "7", "7", "--apart"]);
     assert_eq!((code, same.as_str()), (0, "OK  the two runs are identical\n"));
-    // Snapshots of one run at different events are compared like two different runs.
+    // Snapshots are compared from the later one's event.
     run(folder.path(), &["replay", "7", "--until", "200", "--save-snapshot", "a.snap"]);
-    run(folder.path(), &["replay", "7", "--until", "203", "--save-snapshot", "b.snap"]);
+    run(folder.path(), &["replay", "7", "--until", "203", "--save-snapshot", "later.snap"]);
+    assert_eq!(run(folder.path(), &["trace", "diff", "a.snap", "later.snap", "--apart"]).0, 0);
+    run(folder.path(), &["replay", "8", "--until", "203", "--save-snapshot", "b.snap"]);
     let (code, diff_output, _) = run(folder.path(), &["trace", "diff", "a.snap", "b.snap", "--apart"]);
     assert_eq!(code, 1, "{diff_output}");
-    assert!(diff_output.starts_with("the runs differ from the start\n"), "{diff_output}");
+    assert!(diff_output.starts_with("the runs differ at or before event 203\n"), "{diff_output}");
     assert!(diff_output.contains(" differs\n") && diff_output.contains("      first   "), "{diff_output}");
 }
 

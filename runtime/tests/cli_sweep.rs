@@ -113,7 +113,7 @@ fn failure_on_github_writes_annotation_and_step_summary() {
     let line = stderr.lines().find(|line| line.starts_with("::error ")).expect("stderr contains an error annotation");
     assert!(line.contains("file=o/") && line.contains("replay: quorate replay o/"), "{line}");
     let summary = std::fs::read_to_string(summary).unwrap();
-    assert!(summary.starts_with("### quorate sim: **1 violations**"), "{summary}");
+    assert!(summary.starts_with("### quorate sim: **1 violation**"), "{summary}");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! History file formats: readers and writers.
 
 pub(crate) mod base64;
-pub(crate) mod escape;
 pub(crate) mod print;
 pub(crate) mod read;
 pub(crate) mod write;

@@ -8,7 +8,7 @@ use crate::audit::FaultCounts;
 use crate::oracle::Property;
 use crate::sweep::runner::{SeedResult, Summary};
 use quorate_traces::VerdictWord;
-use quorate_traces::words::escape;
+use quorate_traces::words::{counted, escape};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -264,7 +264,7 @@ impl Tally {
         let verdict = match (failures, self.diverged.len(), self.interrupted) {
             (0, 0, false) => "ok".to_owned(),
             (0, 0, true) => "interrupted".to_owned(),
-            (_, 0, _) => format!("**{failures} violations**"),
+            (_, 0, _) => format!("**{}**", counted(failures, "violation")),
             (_, diverged, _) => format!("**{diverged} seeds are not deterministic**, {failures} violations"),
         };
         let mut text = format!(
@@ -279,8 +279,8 @@ impl Tally {
             let message = first.words.as_deref().unwrap_or_default();
             write!(
                 text,
-                "\n- **{kind}** in {} seeds: {message}\n  `{}`\n",
-                results.len(),
+                "\n- **{kind}** in {}: {message}\n  `{}`\n",
+                counted(results.len(), "seed"),
                 self.rerun_command(first.seed)
             )
             .expect("writing to a String cannot fail");

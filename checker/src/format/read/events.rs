@@ -10,6 +10,7 @@ use std::borrow::Cow;
 
 use super::completion::{ValueTracker, complete};
 use super::limits::ReadLimits;
+use super::micro_operations::{is_transaction, normalize_micro_operations};
 use super::{Keys, NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
 use crate::history::value::FastMap;
@@ -103,8 +104,8 @@ pub(crate) fn pair_events(
     limits: &mut ReadLimits,
 ) -> Result<PairedHistory, ReadError> {
     let mut notes = Vec::new();
-    super::validate::check_values(&events)?;
-    recognise_transactions(&mut events);
+    check_values(&events)?;
+    recognize_transactions(&mut events);
     let nil = options.nil.unwrap_or(defaults.nil);
     if defaults.skipped_events > 0 {
         notes.push(format!("skipped {} :nemesis events", defaults.skipped_events));
@@ -142,21 +143,30 @@ pub(crate) fn pair_events(
     Ok(PairedHistory { history, notes, nil })
 }
 
-/// Returns whether the value is a non-empty list of micro-operations.
-pub(super) fn is_transaction(value: &Value) -> bool {
-    matches!(value, Value::List(steps) if !steps.is_empty() && steps.iter().all(|step| crate::history::parse_micro_op(step).is_some()))
+/// Fails if there are writes but no event has a value, as when the value field is misspelt.
+fn check_values(events: &[Event<'_>]) -> Result<(), ReadError> {
+    if events.iter().any(|event| !event.value.is_absent()) {
+        return Ok(());
+    }
+    match events.iter().find(|event| matches!(event.kind, Kind::Write | Kind::Append | Kind::Enqueue)) {
+        Some(write) => Err(ReadError::at(
+            write.line,
+            "the write has no value, and neither has any other event; the field must be named \"value\"",
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Turns reads and writes into transactions if every one is invoked with micro-operations. The read of a register is
 /// invoked without a value, so a history of writes alone stays as it is.
-fn recognise_transactions(events: &mut [Event<'_>]) {
+fn recognize_transactions(events: &mut [Event<'_>]) {
     let is_renamed = |event: &Event<'_>| matches!(event.kind, Kind::Read | Kind::Write);
     let fits = |event: &Event<'_>| event.kind == Kind::Txn || is_renamed(event) && is_transaction(&event.value);
     let invocations = || events.iter().filter(|event| event.phase == Phase::Invoke);
     if invocations().all(fits) && invocations().any(|event| event.kind != Kind::Write) {
         for event in events.iter_mut().filter(|event| is_renamed(event)) {
             event.kind = Kind::Txn;
-            event.value = super::jepsen::normalize_micro_operations(event.value.clone());
+            event.value = normalize_micro_operations(event.value.clone());
         }
     }
 }

@@ -16,6 +16,7 @@ use std::borrow::Cow;
 use super::edn::{Edn, Reader};
 use super::events::{Event, EventExtras, FormatDefaults, PairedHistory, Phase, pair_events};
 use super::limits::ReadLimits;
+use super::micro_operations::{is_transaction, normalize_micro_operations};
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
 use crate::format::print::EDN_HEADER_PREFIX;
@@ -199,11 +200,8 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
     };
     let value = value.value();
     let phase_name = required_name(&phase, ":type")?;
-    let call_name = if function.is_none() && super::events::is_transaction(&value) {
-        "txn".to_string()
-    } else {
-        required_name(&function, ":f")?
-    };
+    let call_name =
+        if function.is_none() && is_transaction(&value) { "txn".to_string() } else { required_name(&function, ":f")? };
     let phase = Phase::from_name(&phase_name).ok_or_else(|| error_at(format!("unknown :type :{phase_name}")))?;
     let kind = Kind::from_name(call_name.as_bytes()).ok_or_else(|| error_at(format!("unknown :f :{call_name}")))?;
     let value = if kind == Kind::Txn { normalize_micro_operations(value) } else { value };
@@ -240,20 +238,4 @@ fn error_name(error: &Edn<'_>) -> String {
         Edn::Sequence(parts) if !parts.is_empty() => error_name(&parts[0]),
         other => super::canonical_name(&other.value()),
     }
-}
-
-/// Converts the names of a transaction's micro-operations from keywords to strings.
-pub(crate) fn normalize_micro_operations(value: Value) -> Value {
-    let Value::List(all) = &value else { return value };
-    let normalized = all.iter().map(|micro| match micro {
-        Value::List(parts) => match parts.as_slice() {
-            [Value::Token(name), rest @ ..] => {
-                let name = Value::text(name.strip_prefix(':').unwrap_or(name));
-                Value::list([&[name], rest].concat())
-            }
-            _ => micro.clone(),
-        },
-        other => other.clone(),
-    });
-    Value::list(normalized.collect())
 }

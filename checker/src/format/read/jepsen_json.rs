@@ -5,9 +5,9 @@
 //! of Jepsen's EDN.
 
 use super::events::{Event, EventExtras, FormatDefaults, PairedHistory, Phase, pair_events};
-use super::jepsen::normalize_micro_operations;
 use super::json::Scanner;
 use super::limits::ReadLimits;
+use super::micro_operations::{is_transaction, normalize_micro_operations};
 use super::objects::ObjectSplitter;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
@@ -81,7 +81,7 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
         Some(word) => Ok(String::from_utf8_lossy(word.strip_prefix(b":").unwrap_or(word)).into_owned()),
         None => Err(format!("\"{name}\" is missing")),
     };
-    let function = function.or_else(|| super::events::is_transaction(&value).then(|| Value::text("txn")));
+    let function = function.or_else(|| is_transaction(&value).then(|| Value::text("txn")));
     let (phase, function) = (word(phase, "type")?, word(function, "f")?);
     let phase = Phase::from_name(&phase).ok_or_else(|| format!("unknown \"type\": {phase}"))?;
     let kind = Kind::from_name(function.as_bytes()).ok_or_else(|| format!("unknown \"f\": {function}"))?;

@@ -12,8 +12,8 @@
 
 use super::edn::{Edn, Reader};
 use super::events::{Event, EventExtras, FormatDefaults, PairedHistory, Phase, pair_events};
-use super::jepsen::normalize_micro_operations;
 use super::limits::ReadLimits;
+use super::micro_operations::normalize_micro_operations;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::history::value::FastSet;
 use crate::history::{Kind, Meaning};

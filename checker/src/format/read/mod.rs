@@ -18,10 +18,11 @@ mod jepsen_store;
 mod json;
 mod jsonl;
 mod limits;
+mod micro_operations;
+mod missing_keys;
 mod objects;
 mod stream;
 mod text;
-mod validate;
 
 use std::io::{self, Read};
 
@@ -319,7 +320,7 @@ pub(crate) fn read_within(
     limits: &mut ReadLimits,
 ) -> Result<Recorded, ReadError> {
     let mut recorded = parse(input, options, limits)?;
-    recorded.notes.extend(validate::check_keys(&recorded.history)?);
+    recorded.notes.extend(missing_keys::check_keys(&recorded.history)?);
     Ok(recorded)
 }
 

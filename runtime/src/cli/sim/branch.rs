@@ -352,7 +352,10 @@ mod tests {
         for text in ["", "drop", "drop m1044", "crash 2", "crash n0", "pause n1 soon", "heal n1", "crash n1 1s 1s"] {
             assert!(change(text).is_err(), "{text}");
         }
-        assert_eq!("a@b.trace.jsonl@12".parse::<BranchPoint>().map(|point| point.position), Ok(RunPosition::Step(12)));
+        assert_eq!(
+            "a@b.trace.jsonl@12".parse::<BranchPoint>().map(|point| point.position),
+            Ok(Some(RunPosition::Step(12)))
+        );
         assert!("7".parse::<BranchPoint>().is_err());
     }
 }

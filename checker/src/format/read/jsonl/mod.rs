@@ -196,7 +196,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     let kind = match fields.kind {
         Some(kind) => kind,
         None if lacks_invoke => Kind::Read,
-        None if fields.value.as_ref().is_some_and(super::events::is_transaction) => Kind::Txn,
+        None if fields.value.as_ref().is_some_and(super::micro_operations::is_transaction) => Kind::Txn,
         None => return Err("\"f\" (the operation type) is missing".to_string()),
     };
     let has_completion = fields.ret.is_some() || fields.outcome.is_some();

@@ -1,7 +1,6 @@
-//! Rejects histories that parse but are ambiguous, because a guess could hide a violation.
+//! Detects operations that lack a key although others have one. Checking them apart could hide a violation.
 
 use super::ReadError;
-use super::events::Event;
 use crate::history::{History, Kind, Operation, Outcome};
 
 /// Fails if exactly one operation has no key while several others have one: it would be checked on its own key. More
@@ -23,19 +22,5 @@ pub(super) fn check_keys(history: &History) -> Result<Option<String>, ReadError>
             first.line
         ))),
         _ => Ok(None),
-    }
-}
-
-/// Fails if there are writes but no event has a value, as when the value field is misspelt.
-pub(super) fn check_values(events: &[Event<'_>]) -> Result<(), ReadError> {
-    if events.iter().any(|event| !event.value.is_absent()) {
-        return Ok(());
-    }
-    match events.iter().find(|event| matches!(event.kind, Kind::Write | Kind::Append | Kind::Enqueue)) {
-        Some(write) => Err(ReadError::at(
-            write.line,
-            "the write has no value, and neither has any other event; the field must be named \"value\"",
-        )),
-        None => Ok(()),
     }
 }
