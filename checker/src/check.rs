@@ -18,7 +18,7 @@ use crate::model::rules::{Identity, Role, Rules, role};
 use crate::options::{Budget, Options};
 use crate::report::{Anomaly, Blocked, Conflict, KeyReport, Method, Report, Verdict, Violation};
 use crate::workloads::WorkloadResult;
-use crate::workloads::total_queue::{self, TotalQueueOutcome};
+use crate::workloads::total_queue::{self, TotalQueueOutcome, UnknownDequeue};
 use crate::{explain, workloads};
 
 /// Checks every key of a history.
@@ -105,7 +105,7 @@ fn check_key(
 /// Checks only the final accounting of a queue (the `total-queue` model), not the order of its elements.
 fn check_total_queue(history: &History, ids: &[OperationId], rules: &Rules, report: &mut KeyReport) {
     report.method = Method::Direct;
-    match total_queue::check(history, ids, rules) {
+    match total_queue::check(history, ids, rules, UnknownDequeue::DeliversNothing) {
         TotalQueueOutcome::Complete => {}
         TotalQueueOutcome::Violation(Conflict { anomaly, operations }, description) => {
             report.record_violation(Counterexample {

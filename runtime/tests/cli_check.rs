@@ -159,6 +159,7 @@ fn unusual_input_is_read_correctly_or_rejected() {
         (table("put;k;null;1;2;\nget;k;null;3;4;"), 0, "linearizable"),
         (table("put;k;1;1;2;\nput;;2;3;4;\nget;k;1;5;6;"), 2, "line 3: the operation has no key"),
         (table("put;k;1;1;2;\nput;;2;3;4;\nget;;2;5;6;"), 0, "without a key (first on line 3)"),
+        (table("enqueue;q;1;1;2;\ndequeue;q;;3;4;timeout\ndrain;q;;5;6;"), 1, "never dequeued"),
         (table("get;k;5;1;2;"), 1, "with --init 5 the verdict is ok"),
         (events(":f :write :valeu 1"), 2, "line 1: the write has no value"),
         (events(":value [[:append 1 1]]"), 0, "strict-serializable"),

@@ -14,13 +14,18 @@ fn folder_with(trace: impl AsRef<[u8]>) -> TempDir {
     folder
 }
 
-/// Checks the exit code and a part of the output, and returns the output.
-fn expect(folder: &TempDir, line: &str, code: i32, part: &str) -> String {
+/// Returns the exit code and both output streams.
+fn run(folder: &TempDir, line: &str) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.args(line.split(' ')).current_dir(folder.path()).env_remove("GITHUB_ACTIONS");
     let output = command.output().unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(output.status.code() == Some(code) && text.contains(part), "{line}: {}\n{text}", output.status);
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+/// Checks the exit code and a part of the output, and returns the output.
+fn expect(folder: &TempDir, line: &str, code: i32, part: &str) -> String {
+    let (exit, text) = run(folder, line);
+    assert!(exit == Some(code) && text.contains(part), "{line}: {exit:?}\n{text}");
     text
 }
 
@@ -127,6 +132,38 @@ fn seed_ranges_end_at_their_limits() {
     expect(&folder, &format!("sim --seed 0xfffffffffffffffe --jobs 65535 {small}"), 0, "1 seed");
     expect(&folder, &format!("sim --seeds 1..3 --shard 0/{} {small}", u64::MAX), 0, "1 seed");
     expect(&folder, "sim branch t@5 --seeds 0..0xffffffffffffffff", 2, "smaller range");
+}
+
+#[test]
+fn numeric_flags_at_their_limits_give_a_result_or_a_usage_error() {
+    const NUMBERS: &[&str] = &["0", "4294967296", "18446744073709551615", "18446744073709551616"];
+    const TIMES: &[&str] = &["0s", "18446744073709551615us", "18446744073709551615s"];
+    let folder = folder_with(TRACE);
+    fs::write(folder.path().join("h"), "op,value,start,end\nput,1,1,2\nget,2,3,4\n").unwrap();
+    let sim = "sim --set ops=1 --set nodes=3 --faults none --no-verify-determinism";
+    let sweep = format!("{sim} --seeds 0..1");
+    for (command, flags, values) in [
+        (sim, "--seed=", NUMBERS),
+        (&sweep, "--jobs= --fail-fast= --shard=0/", NUMBERS),
+        (&sweep, "--time= --shrink=", TIMES),
+        ("replay 1 --until 3", "--set=nodes= --set=ops=", NUMBERS),
+        ("replay t", "--until= --break=op= --break=node=", NUMBERS),
+        ("replay t", "--until=", TIMES),
+        ("trace show t --events", "--from= --to=", TIMES),
+        ("trace show t --events", "--node=n --follow=op", NUMBERS),
+        ("trace record t -o r", "--node=n", NUMBERS),
+        ("trace html t --why 0s", "--at= --budget=", NUMBERS),
+        ("check h", "--time=", TIMES),
+        ("check h --html page", "--mem= --html-budget= --init=", NUMBERS),
+    ] {
+        for argument in flags.split(' ').flat_map(|flag| values.iter().map(move |value| format!("{flag}{value}"))) {
+            let (code, text) = run(&folder, &format!("{command} {argument}"));
+            assert!(
+                matches!(code, Some(0..=4)) && !text.contains("panicked"),
+                "{command} {argument}: {code:?}\n{text}"
+            );
+        }
+    }
 }
 
 #[test]

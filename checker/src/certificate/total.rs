@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use super::{KeyVerifier, drained_items};
 use crate::Value;
 use crate::history::{Kind, Operation, OperationId, Outcome};
+use crate::model::ModelKind;
 use crate::report::Anomaly;
 
 /// Returns the elements in a queue operation's result.
@@ -44,8 +45,8 @@ impl KeyVerifier<'_> {
     }
 
     /// Returns whether the element of `enqueue` (or, for `None`, an initial element) is lost: it was definitely
-    /// enqueued before the last drain began, and dequeued fewer times than enqueued. It is not lost if operations with
-    /// an unknown outcome may have taken all missing elements.
+    /// enqueued before the last drain began, and dequeued fewer times than enqueued. It is not lost if a drain with an
+    /// unknown outcome may have returned it or, outside the `total-queue` model, such dequeues took all missing elements.
     fn is_definitely_lost(&self, enqueue: Option<OperationId>) -> bool {
         let all = || self.ids.iter().map(|id| self.history.operation(*id));
         let count_unknown =
@@ -74,6 +75,7 @@ impl KeyVerifier<'_> {
             None => initial_items.iter().any(missing),
         };
         let missing_count: i64 = balance.values().filter(|count| **count > 0).sum();
-        is_element_missing && count_unknown(Kind::Drain) == 0 && missing_count > count_unknown(Kind::Dequeue) as i64
+        let excused = if self.model == ModelKind::TotalQueue { 0 } else { count_unknown(Kind::Dequeue) };
+        is_element_missing && count_unknown(Kind::Drain) == 0 && missing_count > excused as i64
     }
 }

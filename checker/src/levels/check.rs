@@ -16,7 +16,7 @@ use crate::linearizable::search::Clock;
 use crate::model::rules::Rules;
 use crate::options::Options;
 use crate::report::{Conflict, Report, Verdict};
-use crate::workloads::total_queue::{self, TotalQueueOutcome};
+use crate::workloads::total_queue::{self, TotalQueueOutcome, UnknownDequeue};
 
 /// Checks the levels of one history and caches the results.
 pub(crate) struct LevelChecker<'a> {
@@ -199,11 +199,16 @@ impl<'a> LevelChecker<'a> {
         }
         let mut unknown = Ok(());
         for (_, object, ids) in self.ids_of_keys() {
+            let unknown_dequeue = if object == Object::TotalQueue {
+                UnknownDequeue::DeliversNothing
+            } else {
+                UnknownDequeue::MayRemoveOne
+            };
             let result = match object.check_method(Level::NoThinAir).expect("only defined levels are checked") {
                 CheckMethod::FinalReads => {
                     final_reads::check_final_reads(self.history, &ids, &self.rules, object == Object::Counter)
                 }
-                CheckMethod::TotalQueue => match total_queue::check(self.history, &ids, &self.rules) {
+                CheckMethod::TotalQueue => match total_queue::check(self.history, &ids, &self.rules, unknown_dequeue) {
                     TotalQueueOutcome::Complete => Ok(()),
                     TotalQueueOutcome::Violation(Conflict { operations, .. }, message) => {
                         Err(LevelFailure::Violation(LevelViolation { description: message, operations }))

@@ -1,8 +1,7 @@
 //! The `total-queue` check: every enqueued element must eventually be dequeued, in any order.
 //!
-//! Elements are lost if their enqueues were acknowledged before the last drain began, they were never dequeued, and
-//! there are more of them than dequeues with an unknown outcome could have taken. Dequeuing an element that was never
-//! enqueued is also a violation; dequeuing one twice is not.
+//! Elements are lost if their enqueues were acknowledged before the last drain began and they were never returned.
+//! Dequeuing an element that was never enqueued is also a violation; dequeuing one twice is not.
 
 use crate::Value;
 use crate::explain::describe;
@@ -22,8 +21,22 @@ pub(crate) enum TotalQueueOutcome {
     Unknown(&'static str),
 }
 
+/// The effect that a dequeue with an unknown outcome may have had.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnknownDequeue {
+    /// The `total-queue` model: the queue must deliver an element again until a client has received it.
+    DeliversNothing,
+    /// The weakest level of the other queue models. They allow this, so a level that they imply must too.
+    MayRemoveOne,
+}
+
 /// Checks one key.
-pub(crate) fn check(history: &History, ids: &[OperationId], rules: &Rules) -> TotalQueueOutcome {
+pub(crate) fn check(
+    history: &History,
+    ids: &[OperationId],
+    rules: &Rules,
+    unknown: UnknownDequeue,
+) -> TotalQueueOutcome {
     if let Some((conflict, explanation)) = find_unexpected_element(history, ids, rules) {
         return TotalQueueOutcome::Violation(conflict, explanation);
     }
@@ -68,7 +81,7 @@ pub(crate) fn check(history: &History, ids: &[OperationId], rules: &Rules) -> To
     if count_unknown(Kind::Drain) > 0 {
         return TotalQueueOutcome::Unknown("a drain has an unknown outcome, so the elements it removed are unknown");
     }
-    if remaining.len() <= count_unknown(Kind::Dequeue) {
+    if unknown == UnknownDequeue::MayRemoveOne && remaining.len() <= count_unknown(Kind::Dequeue) {
         return TotalQueueOutcome::Complete;
     }
     let origin = id.map_or("it was in the initial value".to_string(), |id| describe(history, id));

@@ -32,7 +32,7 @@ pub(crate) fn is_final_state_valid(object: Object, key: u32, calls: &[Operation]
         return Some(false);
     }
     if put == Kind::Enqueue {
-        return is_total_queue_valid(&calls);
+        return is_total_queue_valid(object, &calls);
     }
     let is_final = |read: &Operation| {
         let marked = ok(Kind::Read).any(|read| read.is_final);
@@ -73,7 +73,7 @@ pub(crate) fn is_final_state_valid(object: Object, key: u32, calls: &[Operation]
 }
 
 /// Returns whether every element enqueued before the last drain was delivered.
-fn is_total_queue_valid(calls: &[&Operation]) -> Option<bool> {
+fn is_total_queue_valid(object: Object, calls: &[&Operation]) -> Option<bool> {
     let ok = |kind: Kind| calls.iter().copied().filter(move |call| call.kind == kind && call.outcome == Outcome::Ok);
     let unknown =
         |kind: Kind| calls.iter().filter(|call| call.kind == kind && call.outcome == Outcome::Unknown).count();
@@ -93,6 +93,6 @@ fn is_total_queue_valid(calls: &[&Operation]) -> Option<bool> {
     } else if last_drain.is_none() || unknown(Kind::Drain) > 0 {
         None
     } else {
-        Some(lost <= unknown(Kind::Dequeue) as i64)
+        Some(object != Object::TotalQueue && lost <= unknown(Kind::Dequeue) as i64)
     }
 }
