@@ -404,6 +404,7 @@ mod tests {
             assert_eq!(hashes.tree(PARTITION).is_some(), is_new, "a new disk is empty");
             hashes.invalidate(PARTITION);
             assert!(hashes.needs_scan(PARTITION));
+            hashes.next_scan(PARTITION, 1);
             hashes.mark_unreadable(PARTITION);
             let mut disk = FakeDisk::default();
             disk.write(&mut hashes, 1);
