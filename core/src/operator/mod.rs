@@ -15,6 +15,7 @@
 
 mod advisor;
 mod command;
+mod evidence;
 mod ids;
 mod instruction;
 mod obstacle;
@@ -25,6 +26,7 @@ mod survey;
 
 pub use advisor::{Advice, advice};
 pub use command::{Command, Timeouts};
+pub use evidence::ServingEvidence;
 pub use ids::{first_unused_id, id_to_join_with, id_to_offer};
 pub use instruction::{Action, Instruction, Joiner, NodeView, Peer};
 pub use obstacle::Obstacle;

@@ -91,6 +91,9 @@ pub struct NodeReport {
     pub supported_version: ClusterVersion,
     /// The cluster version that its disk format allows.
     pub disk_version: ClusterVersion,
+    /// The connected members whose incarnation at `epoch` has proved that it serves; see [`super::ServingEvidence`].
+    #[serde(default)]
+    pub serving_peers: Vec<NodeId>,
 }
 
 /// Whether a node serves, and if not, why.
@@ -216,6 +219,12 @@ impl Survey {
         self.is_from_member() && others.all(|member| member.epoch() <= Some(self.epoch))
     }
 
+    /// Returns whether some member has evidence that `id` serves. One that lags may mean a replaced incarnation.
+    pub(super) fn is_seen_serving(&self, id: NodeId) -> bool {
+        let mut reports = self.members.iter().filter(|member| member.has_data()).flat_map(|member| &member.node);
+        reports.any(|report| report.epoch >= self.epoch && report.serving_peers.contains(&id))
+    }
+
     /// Returns whether the members that satisfy `counts` include a majority of the voters.
     pub(super) fn is_majority(&self, counts: impl Fn(&MemberReport) -> bool) -> bool {
         let voters = || self.members.iter().filter(|member| member.is_voter);
@@ -339,6 +348,7 @@ impl NodeReport {
             uptime: Duration::ZERO,
             supported_version,
             disk_version,
+            serving_peers: Vec::new(),
         }
     }
 }

@@ -267,6 +267,7 @@ fn node_without_a_report_is_not_presumed_to_serve_while_a_member_cannot_reach_it
         let reports = [("n2", link_from_n2), ("n1", Link::Up)].map(|(author, link)| {
             let mut report = Survey { seen_by: author.into(), ..survey(&cluster(4), &[4]) };
             report.members[3].link = link;
+            node(&mut report, 0).serving_peers = vec![NodeId(4)];
             report
         });
         Survey::merge(&reports).unwrap()
@@ -278,5 +279,21 @@ fn node_without_a_report_is_not_presumed_to_serve_while_a_member_cannot_reach_it
         }
         run.progress(&merged(Link::Up));
         assert_eq!(run.poll(&merged(Link::Up)), Outcome::Done);
+    }
+}
+
+#[test]
+fn node_without_a_report_serves_only_on_the_evidence_of_a_current_member() {
+    for command in [Command::Add("n4".into()), Command::Replace("n4".into())] {
+        let (mut run, mut survey) = (Run::new(command), survey(&admit(&cluster(3), 4), &[4]));
+        survey.members[3].link = Link::Up;
+        run.progress(&survey);
+        let no_report = Some(Obstacle::NoReport("n4".into()));
+        assert_eq!(run.progress(&survey).obstacle, no_report, "a connection is no evidence");
+        node(&mut survey, 1).serving_peers = vec![NodeId(4)];
+        node(&mut survey, 1).epoch = Epoch(survey.epoch.0 - 1);
+        assert_eq!(run.progress(&survey).obstacle, no_report, "n2 does not know of the admission");
+        node(&mut survey, 1).epoch = survey.epoch;
+        assert_eq!(run.poll(&survey), Outcome::Done);
     }
 }

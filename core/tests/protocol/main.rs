@@ -19,6 +19,7 @@ mod recovery;
 mod regions;
 mod replica_reports;
 mod scan;
+mod serving_evidence;
 mod siblings;
 mod swim;
 mod ttl;

@@ -36,7 +36,10 @@ impl Admission {
         }
         let member = survey.require_member(&self.name)?;
         self.was_member = true;
-        let is_admitted = self.is_admitted(poll, member);
+        let lacks_report = self.is_up_without_report(poll, member);
+        // Success needs the node's own report or a member's evidence, and a count of its replicas that are not in sync.
+        let is_admitted = Self::reports_serving(poll, member)
+            || lacks_report && survey.is_seen_serving(member.id) && member.rebuilding.is_some();
         // Reports lag behind an admission, so a conflict counts only if it lasts.
         let conflict = self.conflict(poll, member);
         let is_lasting = self.conflicting.has_lasted(conflict.is_some(), poll.now, poll.timeouts.detection);
@@ -57,7 +60,8 @@ impl Admission {
         }
         let unreachable = || Obstacle::Unreachable { name: self.name.clone(), address: member.address.clone() };
         let is_unreachable = member.link == Link::Down || member.link == Link::Up && member.is_partitioned;
-        poll.wait(None, Obstacle::no_majority(survey).or_else(|| is_unreachable.then(unreachable)))
+        let no_report = lacks_report.then(|| Obstacle::NoReport(self.name.clone()));
+        poll.wait(None, Obstacle::no_majority(survey).or_else(|| is_unreachable.then(unreachable)).or(no_report))
     }
 
     fn admit_newcomer(&mut self, poll: &mut Poll<'_>) -> Result<Outcome, Refusal> {
@@ -112,17 +116,19 @@ impl Admission {
         }
     }
 
-    /// Returns whether the member's admitted incarnation serves.
-    fn is_admitted(&mut self, poll: &Poll<'_>, member: &MemberReport) -> bool {
-        let is_up = member.link == Link::Up;
-        // A node that reaches only some of the members may be waiting for a majority.
-        let is_presumed_serving = is_up && member.node.is_none() && !member.is_partitioned;
+    /// Returns whether the members have reached the node for some time, while the tool has not.
+    fn is_up_without_report(&mut self, poll: &Poll<'_>, member: &MemberReport) -> bool {
+        let holds = member.link == Link::Up && member.node.is_none() && !member.is_partitioned;
         // A node that has just failed or lost its data also looks up, but only until the members notice.
-        if self.up_without_report.has_lasted(is_presumed_serving, poll.now, poll.timeouts.detection) {
-            return member.rebuilding.is_some();
-        }
+        self.up_without_report.has_lasted(holds, poll.now, poll.timeouts.detection)
+    }
+
+    /// Returns whether the member's admitted incarnation reports that it serves.
+    fn reports_serving(poll: &Poll<'_>, member: &MemberReport) -> bool {
         // A replaced incarnation serves until it learns of its successor.
         let admitted = poll.survey.state.as_ref().and_then(|state| state.admitted_incarnation(member.id));
-        is_up && member.is_serving() && admitted.map(|incarnation| incarnation.admitted) <= member.epoch()
+        member.link == Link::Up
+            && member.is_serving()
+            && admitted.map(|incarnation| incarnation.admitted) <= member.epoch()
     }
 }

@@ -170,6 +170,7 @@ fn node(status: &Status, health: &Health) -> Value {
         "supported_version": ClusterVersion::LATEST.0,
         "disk_version": metrics.disk_version().0,
         "pending_voters": metrics.pending_voters(),
+        "serving_peers": serving_peers(status),
         "uptime_us": micros(status.started.elapsed()),
         "troubles": problems,
         // Unlike troubles, these do not affect the verdict.
@@ -205,6 +206,16 @@ fn node(status: &Status, health: &Health) -> Value {
             "writes_p99_us": minute(&|second| second.writes().p99_micros),
         },
     })
+}
+
+/// Returns the ids of the members whose current incarnation has proved to this node that it serves.
+fn serving_peers(status: &Status) -> Vec<u32> {
+    let cluster = status.cluster();
+    let current = status.metrics.serving_peers().into_iter().filter(|&(peer, incarnation)| {
+        let admitted = cluster.state().admitted_incarnation(peer);
+        cluster.state().is_member(peer) && admitted.is_none_or(|admitted| admitted.incarnation == incarnation)
+    });
+    current.map(|(peer, _)| peer.0).collect()
 }
 
 fn micros(time: Duration) -> u64 {

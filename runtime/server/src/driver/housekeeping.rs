@@ -31,6 +31,7 @@ impl Driver {
         let notes = [self.peers.authentication_notes(), self.peers.version_notes()].concat();
         self.cluster.metrics.set_peer_auth(problems, notes);
         self.cluster.set_peers(self.peers.link_stats());
+        self.cluster.metrics.set_serving_peers(self.peers.serving_peers());
         self.cluster.set_awaited(self.node.awaited_members());
         self.cluster.set_standing(self.node.standing());
         let health = self.cluster.metrics.health();

@@ -25,8 +25,9 @@ use bytes::BytesMut;
 use quorate_console::{info, warn};
 use quorate_core::io::message::{Body, HintMessage, Message};
 use quorate_core::io::wire::{Decoder, FrameError, Heartbeat, Limits, Names};
+use quorate_core::operator::ServingEvidence;
 use quorate_core::types::config::BootstrapConfig;
-use quorate_core::types::id::NodeId;
+use quorate_core::types::id::{Incarnation, NodeId};
 use quorate_core::types::time::{Duration, Instant, WallTime};
 use tokio::sync::Notify;
 
@@ -105,6 +106,7 @@ struct Link {
     is_non_member: bool,
     /// Why the peer was refused the last time, unless a connection has been established since.
     refusal: Option<String>,
+    evidence: ServingEvidence,
 }
 
 impl Link {
@@ -120,6 +122,7 @@ impl Link {
             join_request,
             is_non_member: false,
             refusal: None,
+            evidence: ServingEvidence::default(),
         }
     }
 }
@@ -413,15 +416,22 @@ impl Peers {
         })
     }
 
+    /// Returns the connected peers whose messages prove that they serve.
+    pub(crate) fn serving_peers(&self) -> Vec<(NodeId, Incarnation)> {
+        let connected = self.links.iter().filter(|(_, link)| link.state() == PeerState::Up);
+        connected.filter_map(|(&peer, link)| Some((peer, link.evidence.serving_incarnation()?))).collect()
+    }
+
     fn now(&self) -> Instant {
         Instant::from_micros(self.started_at.elapsed().as_micros() as u64)
     }
 
-    /// Records that bytes arrived, containing `messages` complete messages. Returns true if the peer was silent before.
-    fn on_bytes_received(&mut self, peer: NodeId, number: u64, messages: usize) -> bool {
-        self.counters.received += messages as u64;
-        let connection = self.link(peer, number).and_then(|link| link.connection.as_mut());
-        connection.is_some_and(|connection| connection.liveness.on_bytes_received())
+    /// Records that bytes arrived, containing these complete messages. Returns true if the peer was silent before.
+    fn on_bytes_received(&mut self, peer: NodeId, number: u64, messages: &[Message]) -> bool {
+        self.counters.received += messages.len() as u64;
+        let Some(link) = self.link(peer, number) else { return false };
+        messages.iter().for_each(|message| link.evidence.on_message(message));
+        link.connection.as_mut().is_some_and(|connection| connection.liveness.on_bytes_received())
     }
 
     /// Records a heartbeat. Returns an upper bound on the age of the peer's wall-clock reading, and the reading, if the
@@ -458,6 +468,7 @@ impl Peers {
         self.counters.connected += 1;
         link.outbox.clear();
         (link.disconnected_ticks, link.refusal) = (0, None);
+        link.evidence.on_connected();
         let connection = Connection {
             number: self.last_number,
             stream,
@@ -658,7 +669,7 @@ fn decode_and_deliver<H: PeerHost>(
             Err(error) => break Some(CloseCause::Malformed(error)),
         }
     };
-    if host.peers(|peers| peers.on_bytes_received(peer, number, messages.len())) {
+    if host.peers(|peers| peers.on_bytes_received(peer, number, messages)) {
         info!(ev = "peer.up", peer = %peer, "peer is responding again");
         host.connected(peer);
     }

@@ -72,8 +72,8 @@ fn read_node(entry: &Value, epoch: Epoch) -> Option<NodeReport> {
     };
     let mut node = NodeReport::new(condition, epoch);
     node.leader = entry["leader"].as_str().map(str::to_owned);
-    node.pending_voters =
-        entry["pending_voters"].as_array().into_iter().flatten().filter_map(read_u32).map(NodeId).collect();
+    [node.pending_voters, node.serving_peers] = ["pending_voters", "serving_peers"]
+        .map(|key| entry[key].as_array().into_iter().flatten().filter_map(read_u32).map(NodeId).collect());
     node.rebuilding = u64_field(entry, "refilling");
     node.uptime = Duration::from_micros(u64_field(entry, "uptime_us"));
     node.supported_version = read_version(&entry["supported_version"]);

@@ -45,6 +45,7 @@ use prometheus_client::registry::Registry;
 use quorate_console::failure_counts::FailureCounts;
 use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::effect::Outcome;
+use quorate_core::types::id::{Incarnation, NodeId};
 use quorate_storage::Space;
 use quorate_storage::alarms::{AlarmKind, Alarms};
 use requests::RequestSeries;
@@ -90,6 +91,7 @@ macro_rules! metrics {
             /// Describes a change of this node's address that is not in effect.
             address_note: Mutex<Option<String>>,
             pending_voters: Mutex<Vec<u32>>,
+            serving_peers: Mutex<Vec<(NodeId, Incarnation)>>,
             pub(crate) security: SecurityMetrics,
             /// The problems with the authentication and the versions of the members, and the notes about them.
             peer_auth: Mutex<(Vec<String>, Vec<String>)>,
@@ -125,6 +127,7 @@ macro_rules! metrics {
                     admission_notes: OnceLock::new(),
                     address_note: Mutex::new(None),
                     pending_voters: Mutex::default(),
+                    serving_peers: Mutex::default(),
                     troubles: Alarms::default(),
                     load: Load::default(),
                     bad_ends: FailureCounts::default(),
@@ -395,6 +398,14 @@ impl Metrics {
 
     pub(crate) fn pending_voters(&self) -> Vec<u32> {
         self.pending_voters.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_serving_peers(&self, peers: Vec<(NodeId, Incarnation)>) {
+        *self.serving_peers.lock().unwrap_or_else(PoisonError::into_inner) = peers;
+    }
+
+    pub(crate) fn serving_peers(&self) -> Vec<(NodeId, Incarnation)> {
+        self.serving_peers.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn set_peer_auth(&self, problems: Vec<String>, notes: Vec<String>) {
