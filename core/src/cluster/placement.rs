@@ -92,38 +92,34 @@ impl Placement {
     pub fn of(members: &[Member], partitions: u16, n: u8, regions: &BTreeMap<String, u8>) -> Self {
         assert!((1..=members.len()).contains(&usize::from(n)), "n must be between 1 and the number of members");
         let domains = domains(members);
-        let all_members = (0..members.len()).collect();
-        let members_in = |region: &String| (0..members.len()).filter(|&at| members[at].region == *region).collect();
-        let mut quotas: Vec<(Vec<usize>, u8)> =
-            regions.iter().map(|(region, &copies)| (members_in(region), copies)).collect();
+        let racks_in = |region: &String| Rack::all(&domains, |at| members[at].region == *region);
+        let mut quotas: Vec<(Vec<Rack>, u8)> =
+            regions.iter().map(|(region, &copies)| (racks_in(region), copies)).collect();
         if quotas.is_empty() {
-            quotas.push((all_members, n));
+            quotas.push((Rack::all(&domains, |_| true), n));
         }
-        let mut load = alloc::vec![Load::default(); members.len()];
+        let mut first_replicas = alloc::vec![0u32; members.len()];
         let mut replicas = Vec::with_capacity(usize::from(partitions) * usize::from(n));
-        let mut chosen: Vec<usize> = Vec::with_capacity(usize::from(n));
-        // For each member, the number of already chosen replicas that share its region, zone and rack.
-        let mut conflicts = alloc::vec![Domains::default(); members.len()];
+        let (mut chosen, mut taken) = (Vec::new(), Vec::new());
         for partition in 0..partitions {
             chosen.clear();
-            conflicts.fill(Domains::default());
-            for (members, copies) in &quotas {
-                for _ in 0..*copies {
-                    let next = next_replica(members, &conflicts, &load, &chosen, partition);
-                    load[next].replicas += 1;
-                    chosen.push(next);
-                    for (conflict, own) in conflicts.iter_mut().zip(&domains) {
-                        (0..own.len())
-                            .for_each(|level| conflict[level] += usize::from(own[level] == domains[next][level]));
-                    }
+            // Rotate the tie-break, so that adjacent members do not always share partitions.
+            let offset = usize::from(partition) % members.len();
+            for (racks, copies) in &mut quotas {
+                racks.iter_mut().for_each(|rack| rack.conflicts = Domains::default());
+                taken.extend((0..*copies).map(|_| take_replica(racks, offset)));
+                for (rack, (load, index)) in taken.drain(..) {
+                    chosen.push(index);
+                    let free = &mut racks[rack].free;
+                    free.insert(free.partition_point(|other| *other < (load + 1, index)), (load + 1, index));
                 }
             }
             assert!(chosen.len() == usize::from(n), "the per-region replica counts must add up to n");
             // Put first the chosen member that has been first least often.
             let preferred =
-                (0..chosen.len()).min_by_key(|&at| (load[chosen[at]].first_replicas, at)).expect("n is at least 1");
+                (0..chosen.len()).min_by_key(|&at| (first_replicas[chosen[at]], at)).expect("n is at least 1");
             chosen.swap(0, preferred);
-            load[chosen[0]].first_replicas += 1;
+            first_replicas[chosen[0]] += 1;
             replicas.extend(chosen.iter().map(|&index| members[index].id));
         }
         Self { n, replicas }
@@ -143,10 +139,31 @@ pub fn partition_of_slot(slot: u16, partitions: u16) -> PartitionId {
     PartitionId((u32::from(slot) * u32::from(partitions) / u32::from(SLOTS)) as u16)
 }
 
-#[derive(Clone, Copy, Default)]
-struct Load {
-    replicas: u32,
-    first_replicas: u32,
+/// The members of one rack. They have the same conflicts, so a choice costs one search per rack.
+#[derive(Default)]
+struct Rack {
+    domains: Domains,
+    /// The number of the partition's chosen replicas that share its region, zone and rack.
+    conflicts: Domains,
+    /// The replica count and index of each member that has not been chosen for the partition, sorted.
+    free: Vec<(u32, usize)>,
+}
+
+impl Rack {
+    fn all(domains: &[Domains], includes: impl Fn(usize) -> bool) -> Vec<Self> {
+        let mut racks = BTreeMap::new();
+        for (index, &domains) in domains.iter().enumerate().filter(|(index, _)| includes(*index)) {
+            racks.entry(domains).or_insert(Self { domains, ..Self::default() }).free.push((0, index));
+        }
+        racks.into_values().collect()
+    }
+
+    /// Returns the position in `free` of the least loaded member. Ties go to the next index from `offset`, cyclically.
+    fn least_loaded(&self, offset: usize) -> Option<usize> {
+        let (least, _) = *self.free.first()?;
+        let at = self.free.partition_point(|member| *member < (least, offset));
+        Some(if self.free.get(at).is_some_and(|(load, _)| *load == least) { at } else { 0 })
+    }
 }
 
 /// The failure domains of a member, widest first.
@@ -167,15 +184,20 @@ fn domains(members: &[Member]) -> Vec<Domains> {
     members.iter().map(domain).collect()
 }
 
-/// Picks the next replica from `members`: the least loaded of those with the fewest failure-domain conflicts. A domain
-/// may be shared if necessary, but never a node.
-fn next_replica(members: &[usize], conflicts: &[Domains], load: &[Load], chosen: &[usize], partition: u16) -> usize {
-    // Rotate the tie-break, so that adjacent members do not always share partitions.
-    let offset = usize::from(partition) % conflicts.len();
-    let rotated = |index: usize| if index < offset { index + conflicts.len() - offset } else { index - offset };
-    let free = members.iter().copied().filter(|index| !chosen.contains(index));
-    free.min_by_key(|&index| (conflicts[index], load[index].replicas, rotated(index)))
-        .expect("there are at least as many members as replicas")
+/// Takes the next replica: the least loaded of the members with the fewest failure-domain conflicts. A domain may be
+/// shared if necessary, but never a node. Returns its rack and its entry.
+fn take_replica(racks: &mut [Rack], offset: usize) -> (usize, (u32, usize)) {
+    let offers = racks.iter().enumerate().filter_map(|(number, rack)| Some((number, rack.least_loaded(offset)?)));
+    let rank = |&(number, at): &(usize, usize)| {
+        let (load, index) = racks[number].free[at];
+        (racks[number].conflicts, load, index.wrapping_sub(offset))
+    };
+    let (number, at) = offers.min_by_key(rank).expect("there are at least as many members as replicas");
+    let taken = racks[number].domains;
+    for Rack { domains, conflicts, .. } in racks.iter_mut() {
+        (0..taken.len()).for_each(|level| conflicts[level] += usize::from(domains[level] == taken[level]));
+    }
+    (number, racks[number].free.remove(at))
 }
 
 #[cfg(test)]
@@ -290,5 +312,55 @@ mod tests {
             counts[usize::from(partition_of_slot(slot, 64).0)] += 1;
         }
         assert!(counts.iter().all(|&count| count == 256));
+    }
+
+    /// The frozen definition of the table, which compares all members for every replica.
+    fn reference_table(members: &[Member], quotas: &[(Option<&str>, u8)]) -> Vec<NodeId> {
+        let (domains, count) = (domains(members), members.len());
+        let (mut load, mut first, mut table) = (alloc::vec![0; count], alloc::vec![0; count], Vec::new());
+        for partition in 0..64 {
+            let mut chosen: Vec<usize> = Vec::new();
+            for region in quotas.iter().flat_map(|&(region, copies)| (0..copies).map(move |_| region)) {
+                let is_free = |at: &usize| !chosen.contains(at) && region.is_none_or(|it| members[*at].region == it);
+                let rank = |&at: &usize| {
+                    let conflicts =
+                        |level: usize| chosen.iter().filter(|it| domains[**it][level] == domains[at][level]).count();
+                    ([0, 1, 2].map(conflicts), load[at], (at + count - partition % count) % count)
+                };
+                let next = (0..count).filter(is_free).min_by_key(rank).unwrap();
+                load[next] += 1;
+                chosen.push(next);
+            }
+            let preferred = (0..chosen.len()).min_by_key(|&at| first[chosen[at]]).unwrap();
+            chosen.swap(0, preferred);
+            first[chosen[0]] += 1;
+            table.extend(chosen.iter().map(|&at| members[at].id));
+        }
+        table
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn table_equals_its_definition(
+            places in proptest::collection::vec([0..2usize, 0..3, 0..3], 1..40),
+            copies in 1..6usize,
+            is_pinned: bool,
+        ) {
+            let names = ["", "a", "b"];
+            let member = |(id, [region, zone, rack]): (u32, [usize; 3])| Member {
+                region: names[region].into(),
+                ..Member::new(NodeId(id), names[zone], names[rack])
+            };
+            let members: Vec<Member> = (1..).zip(places).map(member).collect();
+            let quota = |region: Option<&'static str>| {
+                let available = members.iter().filter(|it| region.is_none_or(|region| it.region == region)).count();
+                (available > 0).then_some((region, copies.min(available) as u8))
+            };
+            let scopes = if is_pinned { &[Some(""), Some("a")][..] } else { &[None] };
+            let quotas: Vec<_> = scopes.iter().copied().filter_map(quota).collect();
+            let regions = quotas.iter().filter_map(|&(region, n)| Some((region?.into(), n))).collect();
+            let table = Placement::of(&members, 64, quotas.iter().map(|(_, n)| n).sum(), &regions);
+            proptest::prop_assert_eq!(table.replicas, reference_table(&members, &quotas));
+        }
     }
 }
