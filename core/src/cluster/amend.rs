@@ -186,12 +186,20 @@ impl ClusterState {
         found.ok_or_else(|| AmendmentError::NoSuchKeyspace(prefix.clone()))
     }
 
+    /// Returns whether the metadata could exceed 8 MiB once every partition has changed. A host should not create such
+    /// a cluster. One that exists keeps running, but accepts no amendment that enlarges it.
+    pub fn is_oversized(&self) -> bool {
+        self.metadata_bytes(self.layout()) > METADATA_BYTES_MAX
+    }
+
+    fn metadata_bytes(&self, layout: &Layout) -> usize {
+        let row_bytes = layout.shapes().map(|shape| PARTITION_BYTES + REPLICA_BYTES * usize::from(shape.n));
+        row_bytes.sum::<usize>() * usize::from(self.partitions()) + 2 * codec::encoded_size(layout)
+    }
+
     /// Checks a layout that may have more replicas than the current one.
     fn check_growth(&self, layout: &Layout) -> Result<(), AmendmentError> {
-        let bytes = |layout: &Layout| {
-            let row_bytes = layout.shapes().map(|shape| PARTITION_BYTES + REPLICA_BYTES * usize::from(shape.n));
-            row_bytes.sum::<usize>() * usize::from(self.partitions()) + 2 * codec::encoded_size(layout)
-        };
+        let bytes = |layout| self.metadata_bytes(layout);
         let fits = bytes(layout) <= METADATA_BYTES_MAX.max(bytes(self.layout()));
         require(fits, "the cluster metadata could exceed 8 MiB; use fewer keyspaces or replicas")?;
         self.check_capacity(layout, None)

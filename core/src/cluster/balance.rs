@@ -4,8 +4,11 @@
 //!
 //! The plan is a pure function of the cluster metadata and of which members are up.
 
+use super::move_slots::MoveSlots;
 use super::planner::Planner;
-use super::{Change, ClusterState, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step};
+use super::{
+    Change, ClusterState, ClusterVersion, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step,
+};
 use crate::types::id::{Epoch, GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Versions};
 use alloc::vec::Vec;
@@ -25,21 +28,39 @@ pub(crate) fn sources_needed(keyspace: &Keyspace, replica_count: usize, in_sync_
 }
 
 impl ClusterState {
-    /// Returns the next change toward equal shares and drained leaving members, or `None` if there is nothing to do. At
-    /// most `moves_max` partitions move concurrently, and only members that are up receive replicas.
+    /// Returns the next change toward equal shares and drained leaving members, or `None` if there is nothing to do. A
+    /// member takes part in at most `moves_max` moves at a time; at cluster version 1, that limit is for the whole
+    /// cluster. Only members that are up receive replicas.
     pub fn next_moves(&self, moves_max: usize, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
+        self.next_moves_with_grace(moves_max, is_up, |_| false)
+    }
+
+    /// Like [`Self::next_moves`], but keeps the moves to a target that `may_return`, if requests can do without it.
+    pub(crate) fn next_moves_with_grace(
+        &self,
+        moves_max: usize,
+        is_up: impl Fn(NodeId) -> bool,
+        may_return: impl Fn(NodeId) -> bool,
+    ) -> Option<Change> {
         if moves_max == 0 || self.has_bootstrap_placement() {
             return None;
         }
         let moving = self.rows.partitions.values().filter(|config| config.stage() == Stage::WriteBoth);
         let (mut in_progress, mut aborts) = (0, Vec::new());
+        let mut slots = MoveSlots::new(moves_max);
         for config in moving {
             // A move that is waiting for a source that is down does not count against the limit.
             let can_stream = |replica: ReplicaSlot| !replica.counted || is_up(replica.node);
-            in_progress += usize::from(config.replicas().old_replicas().all(can_stream));
-            // Abort a move whose target is gone or down: every quorum depends on it. Another target will be chosen.
+            if config.replicas().old_replicas().all(can_stream) {
+                in_progress += 1;
+                slots.take(config.replicas().replicas().map(|replica| replica.node));
+            }
+            // Abort a move whose target is gone or down, since quorums depend on it. Another target will be chosen.
             let is_gone = |replica: ReplicaSlot| {
-                !self.is_member(replica.node) || self.is_draining(replica.node) || !is_up(replica.node)
+                let is_awaited = || may_return(replica.node) && self.has_quorums_without(config, replica.node, &is_up);
+                !self.is_member(replica.node)
+                    || self.is_draining(replica.node)
+                    || !(is_up(replica.node) || is_awaited())
             };
             // A smaller set may have no quorum without one of its replicas, while the old set still has.
             let is_weakened = config.replicas().is_shrinking() && !config.replicas().new_replicas().all(can_stream);
@@ -56,10 +77,11 @@ impl ClusterState {
             aborts.truncate(moves_max);
             return Some(Change::Partitions(aborts));
         }
-        let free_slots = moves_max.saturating_sub(in_progress);
+        let is_per_node = self.version() > ClusterVersion::INITIAL;
+        let steps_max = if is_per_node { moves_max } else { moves_max.saturating_sub(in_progress) };
         let mut steps = Vec::new();
         for (group, _) in self.groups().filter(|_| !self.is_rebalancing_paused()) {
-            Planner::new(self, group, &is_up).plan(free_slots, &mut steps);
+            Planner::new(self, group, &is_up).plan(steps_max, &mut slots, &mut steps);
         }
         if !steps.is_empty() {
             return Some(Change::Partitions(steps));
@@ -68,6 +90,23 @@ impl ClusterState {
         // writes.
         let mut lost = self.rows.members.keys().filter(|node| self.is_lost(**node) && self.has_handed_over(**node));
         lost.next().map(|&node| Change::Remove { node })
+    }
+
+    /// Returns whether the new replica set of a move meets every majority and default level without `target`.
+    fn has_quorums_without(&self, config: &PartitionConfig, target: NodeId, is_up: impl Fn(NodeId) -> bool) -> bool {
+        let (group, new) = (config.group, &config.new);
+        let has_spare =
+            |keyspace: &Keyspace| usize::from(keyspace.n) == new.len() && keyspace.r.max(keyspace.w) < keyspace.n;
+        // A chain waits for its joining member. A regional level needs a majority in the target's region.
+        !self.is_chain(group)
+            && new.iter().all(|replica| replica.counted && (replica.node == target || is_up(replica.node)))
+            && new.iter().filter(|replica| self.region(replica.node) == self.region(target)).count() >= 3
+            && self.keyspaces_of(group).all(has_spare)
+    }
+
+    /// Returns the target of each move.
+    pub(crate) fn move_targets(&self) -> impl Iterator<Item = NodeId> {
+        self.rows.partitions.values().flat_map(|config| config.replicas().move_targets()).map(|target| target.node)
     }
 
     /// Returns a change that forces partitions back into service when too many replicas were lost to rebuild them. It
@@ -137,7 +176,7 @@ impl ClusterState {
     pub(super) fn ideal_moves(&self, moves_max: usize) -> Vec<PartitionChange> {
         let mut steps = Vec::new();
         for (group, _) in self.groups().filter(|_| !self.has_bootstrap_placement()) {
-            Planner::ideal(self, group).plan(moves_max, &mut steps);
+            Planner::ideal(self, group).plan(moves_max, &mut MoveSlots::new(usize::MAX), &mut steps);
         }
         steps
     }

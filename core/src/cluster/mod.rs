@@ -19,11 +19,13 @@
 mod amend;
 mod amendment;
 mod balance;
+mod census;
 mod chain;
 mod change;
 mod envelope;
 mod layout;
 mod level;
+mod move_slots;
 mod partition;
 pub mod placement;
 mod planner;
@@ -56,6 +58,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use census::Census;
 use core::cmp::Reverse;
 use layout::{Layout, ResolvedLayout};
 use serde::{Deserialize, Serialize};
@@ -69,6 +72,8 @@ pub struct ClusterState {
     /// Derived from the other fields.
     #[serde(skip_serializing)]
     resolved: Shared<ResolvedLayout>,
+    #[serde(skip_serializing)]
+    census: Census,
 }
 
 #[derive(Deserialize)]
@@ -83,7 +88,8 @@ impl TryFrom<StoredState> for ClusterState {
     fn try_from(StoredState { base, rows }: StoredState) -> Result<Self, Self::Error> {
         let initial = || Some(Layout::bootstrapped(&base)).filter(Layout::is_well_formed);
         let layout = rows.layout_row().map_or_else(initial, MemberRow::layout).ok_or("the layout is malformed")?;
-        Ok(Self { base, rows, resolved: Shared::new(layout.resolve()) })
+        let state = Self { base, rows, resolved: Shared::new(layout.resolve()), census: Census::default() };
+        Ok(Self { census: Census::of(&state), ..state })
     }
 }
 
@@ -405,7 +411,11 @@ impl ClusterState {
     /// Merges a row; see [`ClusterRows::learn`].
     pub fn learn(&mut self, row: ClusterRow) {
         let is_layout = matches!(&row, ClusterRow::Member(row) if row.is_envelope());
+        let is_member = matches!(row, ClusterRow::Member(_));
         self.rows.make_mut().learn(row);
+        if is_member {
+            self.census = Census::of(self);
+        }
         if is_layout && let Some(row) = self.rows.layout_row() {
             self.resolved = Shared::new(row.layout().expect("a layout is validated before it is learned").resolve());
         }
@@ -429,13 +439,7 @@ impl ClusterState {
 
     /// Returns the number of members.
     pub fn members_len(&self) -> usize {
-        // Called after every input, so it visits only the rows. A bootstrap member that has a row is counted by that
-        // row.
-        let bootstrap = &self.base.bootstrap;
-        let count = |count: usize, (node, row): (&NodeId, &MemberRow)| {
-            count + usize::from(row.is_member()) - usize::from(bootstrap.has_member(*node))
-        };
-        self.rows.members.iter().fold(bootstrap.members().len(), count)
+        self.census.members
     }
 
     /// Returns a member's row, or `None` for a bootstrap member that no change has affected.
@@ -651,5 +655,7 @@ fn merge_sorted<'a>(
 
 #[cfg(test)]
 mod layout_tests;
+#[cfg(test)]
+mod scale_tests;
 #[cfg(test)]
 mod tests;

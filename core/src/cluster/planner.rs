@@ -6,12 +6,17 @@
 //! domains. The sum cannot fall forever, so rebalancing ends.
 
 use super::layout::GroupShape;
+use super::move_slots::MoveSlots;
 use super::{ClusterState, PartitionChange, ReplicaSlot, Replicas, Stage, Step};
 use crate::types::config::{BootstrapConfig, Member};
 use crate::types::id::{GroupId, NodeId, PartitionId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::{Ordering, Reverse};
+
+/// The number of moves that one plan may find and put off because their target has no free slot. Finding one takes a pass
+/// over all members, and the leader plans again after every change.
+const DEFERRED_MAX: usize = 64;
 
 /// A member that could hold replicas.
 struct Candidate<'a> {
@@ -45,6 +50,16 @@ impl Candidate<'_> {
     }
 }
 
+/// Totals over the candidates, which rule out most partitions without a pass over all members.
+#[derive(Default)]
+struct Totals<'a> {
+    load: u64,
+    /// The weight of the members that can accept replicas.
+    weight: u64,
+    /// For each rack, the lowest cost of one more replica and a member of that rack. Cheapest first.
+    racks: Vec<(u64, &'a Member)>,
+}
+
 pub(super) struct Planner<'a> {
     cluster: &'a ClusterState,
     group: GroupId,
@@ -52,6 +67,8 @@ pub(super) struct Planner<'a> {
     candidates: BTreeMap<NodeId, Candidate<'a>>,
     /// Whether to plan as if every rebuild had finished.
     ignores_rebuilds: bool,
+    totals: Totals<'a>,
+    deferred: usize,
 }
 
 impl<'a> Planner<'a> {
@@ -73,7 +90,7 @@ impl<'a> Planner<'a> {
             }
         }
         let shape = &cluster.layout().groups[usize::from(group.0)];
-        Self { cluster, group, shape, candidates, ignores_rebuilds: false }
+        Self { cluster, group, shape, candidates, ignores_rebuilds: false, totals: Totals::default(), deferred: 0 }
     }
 
     /// Creates a planner that assumes every member to be up and in sync.
@@ -82,7 +99,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Appends moves to `steps` until it has `steps_max`, or the group needs no more for now.
-    pub(super) fn plan(mut self, steps_max: usize, steps: &mut Vec<PartitionChange>) {
+    pub(super) fn plan(mut self, steps_max: usize, slots: &mut MoveSlots, steps: &mut Vec<PartitionChange>) {
+        self.update_totals();
         let partitions = (0..self.cluster.partitions()).map(PartitionId);
         let is_resizing = self.cluster.layout().was_resized && partitions.clone().any(|at| !self.has_shape(at));
         if is_resizing {
@@ -90,11 +108,14 @@ impl<'a> Planner<'a> {
                 if steps.len() >= steps_max {
                     return;
                 }
+                if !self.has_slots(partition, slots) {
+                    continue;
+                }
                 // Loads are in flux, so move only what has to move anyway.
                 let must_drain = || self.holders(partition).iter().any(|holder| holder.is_draining);
                 let drained = || must_drain().then(|| self.improved(partition, true)).flatten();
                 let nodes = self.resized(partition).or_else(drained);
-                steps.extend(nodes.map(|nodes| self.start_move(partition, nodes)));
+                steps.extend(nodes.and_then(|nodes| self.start_move(partition, nodes, slots)));
             }
             return;
         }
@@ -110,20 +131,58 @@ impl<'a> Planner<'a> {
                 if steps.len() >= steps_max || !only_to_least_loaded && steps.len() > before {
                     return;
                 }
+                if !self.has_slots(partition, slots) {
+                    continue;
+                }
                 let nodes = self.improved(partition, only_to_least_loaded);
-                steps.extend(nodes.map(|nodes| self.start_move(partition, nodes)));
+                steps.extend(nodes.and_then(|nodes| self.start_move(partition, nodes, slots)));
+            }
+            // A better move may only be waiting for a slot.
+            if slots.is_any_full() {
+                return;
             }
         }
     }
 
-    fn start_move(&mut self, partition: PartitionId, nodes: Vec<NodeId>) -> PartitionChange {
+    fn update_totals(&mut self) {
+        let mut racks = BTreeMap::new();
+        for candidate in self.acceptors() {
+            let Member { region, zone, rack, .. } = candidate.member;
+            let (cost, _) = racks.entry((rack, zone, region)).or_insert((u64::MAX, candidate.member));
+            *cost = candidate.next_cost().min(*cost);
+        }
+        let mut racks: Vec<_> = racks.into_values().collect();
+        racks.sort_by_key(|(cost, _)| *cost);
+        let load = self.candidates.values().map(|candidate| candidate.load).sum();
+        self.totals = Totals { load, weight: self.acceptors().map(|candidate| candidate.weight).sum(), racks };
+    }
+
+    /// Returns whether the partition's replicas have free slots, and a target with one is still worth searching for.
+    fn has_slots(&self, partition: PartitionId, slots: &MoveSlots) -> bool {
+        self.deferred < DEFERRED_MAX && !self.replicas(partition).old_replicas().any(|it| slots.is_full(it.node))
+    }
+
+    /// Starts a move, unless its target has no free slot. Another target would have to pass the replica on later.
+    fn start_move(
+        &mut self,
+        partition: PartitionId,
+        nodes: Vec<NodeId>,
+        slots: &mut MoveSlots,
+    ) -> Option<PartitionChange> {
+        if nodes.iter().any(|node| slots.is_full(*node)) {
+            self.deferred += 1;
+            return None;
+        }
+        let sources = self.replicas(partition).old_replicas().map(|replica| replica.node);
+        slots.take(sources.filter(|node| !nodes.contains(node)).chain(nodes.iter().copied()));
         for replica in self.replicas(partition).old_replicas() {
             self.candidates.entry(replica.node).and_modify(|candidate| candidate.load -= 1);
         }
         for node in &nodes {
             self.candidates.entry(*node).and_modify(|candidate| candidate.load += 1);
         }
-        PartitionChange { group: self.group, partition, step: Step::WriteBoth { homes: nodes } }
+        self.update_totals();
+        Some(PartitionChange { group: self.group, partition, step: Step::WriteBoth { homes: nodes } })
     }
 
     fn replicas(&self, partition: PartitionId) -> Replicas<'a> {
@@ -198,22 +257,28 @@ impl<'a> Planner<'a> {
         let mut by_priority = holders.clone();
         by_priority.sort_unstable_by_key(|one| (Reverse((one.is_draining, one.last_cost())), one.member.id));
         let is_region_pinned = !self.shape.regions.is_empty();
-        let least = self.acceptors().map(Candidate::next_cost).min()?;
-        let total_load: u64 = self.candidates.values().map(|candidate| candidate.load).sum();
-        let total_weight: u64 = self.acceptors().map(|candidate| candidate.weight).sum();
+        let (least, _) = *self.totals.racks.first()?;
         let replacement = |source: &Candidate<'_>| {
             let rest = || holders.iter().map(|holder| holder.member).filter(|member| member.id != source.member.id);
+            let has_surplus = source.load > self.totals.load * source.weight / self.totals.weight;
+            let improves_balance = |cost: u64, target: &Member| {
+                cost < source.last_cost()
+                    && (cost == least && has_surplus || !only_to_least_loaded)
+                    && (!is_region_pinned || target.region == source.member.region)
+                    && domain_conflicts(target, rest()) <= domain_conflicts(source.member, rest())
+            };
+            let mut cheaper = self.totals.racks.iter().take_while(|(cost, _)| *cost < source.last_cost());
+            if !source.is_draining && !cheaper.any(|&(cost, member)| improves_balance(cost, member)) {
+                return None;
+            }
             let is_eligible = |candidate: &&Candidate<'_>| {
                 let is_new = holders.iter().all(|holder| holder.member.id != candidate.member.id);
                 is_new && (!is_region_pinned || candidate.member.region == source.member.region)
             };
             let rank = |one: &&Candidate<'_>| (domain_conflicts(one.member, rest()), one.next_cost(), one.member.id);
             let target = self.acceptors().filter(is_eligible).min_by_key(rank)?;
-            let keeps_spread = domain_conflicts(target.member, rest()) <= domain_conflicts(source.member, rest());
-            let is_direct = target.next_cost() == least && source.load > total_load * source.weight / total_weight;
-            let improves_balance =
-                target.next_cost() < source.last_cost() && keeps_spread && (is_direct || !only_to_least_loaded);
-            (source.is_draining || improves_balance).then_some((source.member.id, target.member.id))
+            (source.is_draining || improves_balance(target.next_cost(), target.member))
+                .then_some((source.member.id, target.member.id))
         };
         let (source, target) = by_priority.into_iter().find_map(replacement)?;
         Some(holders.iter().map(|holder| if holder.member.id == source { target } else { holder.member.id }).collect())

@@ -8,36 +8,34 @@
 //! out).
 
 use super::level::Scaling;
-use super::{ClusterState, MemberRow, ReplicaSlot, Replicas, Stage};
+use super::{ClusterState, ReplicaSlot, Replicas, Stage};
 use crate::cluster::quorum::{Requirement, Tally, Target};
 use crate::types::config::Member;
 use crate::types::id::{GroupId, NodeId, PartitionId};
 use crate::types::keyspace::{Need, Regional};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 impl ClusterState {
     /// Returns a node's region, or `None` for an unknown node.
     pub fn region(&self, node: NodeId) -> Option<&str> {
-        let member = match self.rows.members.get(&node) {
+        self.known_member(node).map(|member| &member.region[..])
+    }
+
+    /// Returns a current or former member.
+    fn known_member(&self, node: NodeId) -> Option<&Member> {
+        match self.rows.members.get(&node) {
             Some(row) => Some(&row.member),
             None => {
                 let bootstrap_members = self.base.bootstrap.members();
                 bootstrap_members.binary_search_by_key(&node, |member| member.id).ok().map(|at| &bootstrap_members[at])
             }
-        };
-        member.map(|member| &member.region[..])
+        }
     }
 
     /// Returns whether the members span more than one region. Most clusters can skip all region lookups.
     pub fn has_regions(&self) -> bool {
-        let first = self.base.bootstrap.members().first().map(|member| &member.region);
-        let is_elsewhere = |row: &MemberRow| row.is_member() && Some(&row.member.region) != first;
-        self.base.has_regions || self.rows.members.values().any(is_elsewhere) && self.regions().len() > 1
-    }
-
-    fn regions(&self) -> BTreeSet<&str> {
-        self.members().map(|member| &member.region[..]).collect()
+        self.census.has_regions
     }
 
     /// Returns the tally for a request phase run by `coordinator`. All replicas are targets, except for a read that
@@ -123,27 +121,34 @@ impl ClusterState {
     pub fn fallbacks(&self, group: GroupId, partition: PartitionId) -> Vec<NodeId> {
         let replicas = self.replicas(group, partition);
         let replicas: Vec<NodeId> = replicas.replicas().map(|replica| replica.node).collect();
-        let domain = |member: &Member| (member.region.clone(), member.zone.clone(), member.rack.clone());
-        let taken: Vec<_> = self.members().filter(|member| replicas.contains(&member.id)).map(domain).collect();
-        let rank = |member: &Member| {
+        let holders: Vec<&Member> =
+            replicas.iter().filter(|node| self.is_member(**node)).filter_map(|node| self.known_member(*node)).collect();
+        let shares_rack = |member: &Member| {
+            holders.iter().any(|it| it.rack == member.rack && it.zone == member.zone && it.region == member.region)
+        };
+        let hash = |member: &Member| {
             let mut hash_input = [0; 7];
             hash_input[..4].copy_from_slice(&member.id.0.to_le_bytes());
             hash_input[4] = group.0;
             hash_input[5..].copy_from_slice(&partition.0.to_le_bytes());
-            (taken.contains(&domain(member)), xxhash_rust::xxh3::xxh3_64(&hash_input))
+            xxhash_rust::xxh3::xxh3_64(&hash_input)
         };
         // A leaving member must not be given more data to hand over.
         let is_eligible = |member: &&Member| !replicas.contains(&member.id) && !self.is_leaving(member.id);
-        let others = self.members().filter(is_eligible);
-        let mut ranked: Vec<_> = others.map(|member| (rank(member), member.id, &member.region[..])).collect();
+        // Requests call this, so keep only the best of each region instead of sorting all members.
+        let per_region = replicas.len() + 2;
+        let mut by_region: BTreeMap<Option<&str>, Vec<(bool, u64, NodeId)>> = BTreeMap::new();
+        for member in self.members().filter(is_eligible) {
+            let best = by_region.entry(self.has_regions().then_some(&member.region)).or_default();
+            let rank = (shares_rack(member), hash(member), member.id);
+            if best.get(per_region - 1).is_none_or(|last| rank < *last) {
+                best.insert(best.partition_point(|other| *other < rank), rank);
+                best.truncate(per_region);
+            }
+        }
+        let mut ranked: Vec<_> = by_region.into_values().flatten().collect();
         ranked.sort_unstable();
-        let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
-        ranked.retain(|(.., region)| {
-            let region_count = taken.entry(region).or_default();
-            *region_count += 1;
-            *region_count <= replicas.len() + 2
-        });
-        ranked.into_iter().map(|(_, node, _)| node).collect()
+        ranked.into_iter().map(|(.., node)| node).collect()
     }
 
     /// Returns whether the coordinator's region has a replica of the partition, on either side of a move.

@@ -3,6 +3,9 @@
 //! The new replicas have all the data by then, or the move would not have completed. Pending hints for the partition
 //! are replayed first, because key-only hints refer to this copy.
 //!
+//! From cluster version 2 on, the deletion is paced like a rebuild: after each chunk the node pauses, so that deleting
+//! takes `Config::refill_share` of the time.
+//!
 //! A leaving member proposes its own removal once it has nothing left. Only it knows which writes it holds as a
 //! fallback for unreachable replicas, and it may have the only copy of them. A member that will not come back is not
 //! waited for.
@@ -10,7 +13,7 @@
 //! State: the partitions still to be deleted, and the deletion in flight. After a restart, every changed partition that
 //! this node does not replicate is cleared again; clearing an empty one costs almost nothing.
 
-use crate::cluster::Change;
+use crate::cluster::{Change, ClusterVersion};
 use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::CleanupTimer;
 use crate::state::context::{Context, NodeState};
@@ -20,15 +23,38 @@ use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Owner, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::RowRange;
+use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+/// The size of a paced chunk. The host applies it in one turn of its event loop.
+const CHUNK_BYTES: u32 = 128 << 10;
 
 /// The progress of cleanup on this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Cleanup {
     to_clear: BTreeSet<PartitionRef>,
-    in_flight: Option<(StoreToken, PartitionRef)>,
+    deletion: Deletion,
+}
+
+/// The deletion of one partition. Node recordings of release 0.1.0 contain the first two variants.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+enum Deletion {
+    #[default]
+    Idle,
+    /// A chunk is in flight, and the next one follows at once.
+    Unpaced(StoreToken, PartitionRef),
+    /// A chunk has been in flight since this time.
+    Paced(StoreToken, PartitionRef, Instant),
+    /// The timer continues after this key.
+    Paused(PartitionRef, Bytes),
+}
+
+impl Deletion {
+    fn is_in_flight(&self) -> bool {
+        matches!(self, Self::Unpaced(..) | Self::Paced(..))
+    }
 }
 
 impl Cleanup {
@@ -40,7 +66,7 @@ impl Cleanup {
         // again.
         let to_clear =
             shared.cluster.changed_partitions().chain(shared.cluster.learned_partitions()).filter(is_foreign).collect();
-        Self { to_clear, in_flight: None }
+        Self { to_clear, deletion: Deletion::Idle }
     }
 
     pub(crate) fn has_work(&self, shared: &NodeState) -> bool {
@@ -52,6 +78,10 @@ impl Cleanup {
             match cx.shared.cluster.replicas(partition.0, partition.1).replica_on(cx.shared.me) {
                 None => drop(self.to_clear.insert(partition)),
                 Some(_) => {
+                    // New rows may sort before the cursor, so a later deletion must start again.
+                    if matches!(self.deletion, Deletion::Paused(paused, _) if paused == partition) {
+                        self.deletion = Deletion::Idle;
+                    }
                     if self.to_clear.remove(&partition) {
                         // Part of the data may already be deleted.
                         cx.shared.merkle.invalidate(partition);
@@ -63,20 +93,22 @@ impl Cleanup {
     }
 
     fn schedule_check(&self, cx: &mut Context<'_>) {
-        if self.has_work(cx.shared) && self.in_flight.is_none() && !cx.shared.timers.is_set(CleanupTimer::Look) {
+        if self.has_work(cx.shared) && !self.deletion.is_in_flight() && !cx.shared.timers.is_set(CleanupTimer::Look) {
             let at = cx.instant() + cx.shared.config.request_timeout;
             cx.shared.timers.set(CleanupTimer::Look, at);
         }
     }
 
-    /// Starts deleting the next partition. `is_needed` returns whether a partition still has hints to replay.
+    /// Deletes the next chunk. `is_needed` returns whether a partition still has hints to replay.
     pub(crate) fn on_timeout(
         &mut self,
         cx: &mut Context<'_>,
         CleanupTimer::Look: CleanupTimer,
         is_needed: impl Fn(PartitionRef) -> bool,
     ) {
-        if self.in_flight.is_none()
+        if let Deletion::Paused(partition, after) = &self.deletion {
+            self.clear(cx, *partition, Some(after.clone()));
+        } else if !self.deletion.is_in_flight()
             && let Some(&partition) = self.to_clear.iter().find(|partition| !is_needed(**partition))
         {
             self.clear(cx, partition, None);
@@ -97,19 +129,29 @@ impl Cleanup {
         // Range deletions do not update the Merkle hashes, so the partition must be scanned again.
         cx.shared.merkle.invalidate(partition);
         let is_first = after.is_none();
-        let clear = |range, after| Step::DeleteRange { range, after, bytes_max: SCAN_BYTES_MAX };
-        let mut steps = NonEmpty::one(clear(RowRange::data(partition.0, partition.1), after));
+        let is_paced = cx.shared.cluster.version() > ClusterVersion::INITIAL;
+        let chunk_bytes = if is_paced { CHUNK_BYTES } else { SCAN_BYTES_MAX };
+        let clear = |range, after, bytes_max| Step::DeleteRange { range, after, bytes_max };
+        let mut steps = NonEmpty::one(clear(RowRange::data(partition.0, partition.1), after, chunk_bytes));
         if is_first && cx.shared.cluster.is_chain(partition.0) {
             // The update log describes the data rows, so it is deleted with them.
-            steps.more.push(clear(update_range(partition.0, partition.1), None));
+            steps.more.push(clear(update_range(partition.0, partition.1), None, SCAN_BYTES_MAX));
         }
         let token = cx.store(Owner::Vacate, StoreOp::Apply { steps });
-        self.in_flight = Some((token, partition));
+        self.deletion = if is_paced {
+            Deletion::Paced(token, partition, cx.instant())
+        } else {
+            Deletion::Unpaced(token, partition)
+        };
         cx.shared.clearing = Some(partition);
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let (expected, partition) = self.in_flight.take().expect("each storage operation completes exactly once");
+        let (expected, partition, busy) = match core::mem::take(&mut self.deletion) {
+            Deletion::Unpaced(token, partition) => (token, partition, Duration::ZERO),
+            Deletion::Paced(token, partition, since) => (token, partition, cx.instant().since(since)),
+            Deletion::Idle | Deletion::Paused(..) => unreachable!("each storage operation completes exactly once"),
+        };
         assert!(expected == token, "only one partition is cleared at a time");
         cx.shared.clearing = None;
         match outcome {
@@ -123,7 +165,15 @@ impl Cleanup {
                 done: NonEmpty { first: StepOutcome::Cleared { resume: Some(after) }, .. },
                 ..
             } => {
-                return self.clear(cx, partition, Some(after));
+                let share = u64::from(cx.shared.config.refill_share);
+                // Cap the pause: a stalled disk has already been idle.
+                let pause = Duration::from_micros(busy.as_micros() * (100 - share) / share)
+                    .min(cx.shared.config.request_timeout);
+                if pause == Duration::ZERO {
+                    return self.clear(cx, partition, Some(after));
+                }
+                self.deletion = Deletion::Paused(partition, after);
+                cx.shared.timers.set(CleanupTimer::Look, cx.instant() + pause);
             }
             StoreOutcome::Applied { .. } => {
                 sometimes!(cx, "cleanup: a partition that moved away is cleared");
@@ -142,7 +192,7 @@ impl Cleanup {
     }
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {
-        let will_progress = || self.in_flight.is_some() || shared.timers.is_set(CleanupTimer::Look);
+        let will_progress = || self.deletion.is_in_flight() || shared.timers.is_set(CleanupTimer::Look);
         assert!(!self.has_work(shared) || will_progress(), "pending cleanup needs a deletion in flight or a timer");
     }
 }

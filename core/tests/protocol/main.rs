@@ -10,6 +10,7 @@ mod handshakes;
 mod harness;
 mod hints;
 mod leases;
+mod moves;
 mod online_changes;
 mod quorum;
 mod raft;

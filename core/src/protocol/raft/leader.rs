@@ -4,6 +4,7 @@
 //! An entry is committed once it is durable on a majority and belongs to the leader's own term. Entries of earlier
 //! terms commit with the first entry of the current one, so a new leader immediately appends a no-op.
 
+use super::balance_check::BalanceCheck;
 use super::leases::LeaseGrants;
 use super::{Raft, Role};
 use crate::cluster::{Change, Entry};
@@ -33,8 +34,7 @@ pub(super) struct LeaderState {
     voters: BTreeMap<NodeId, Progress>,
     /// The read leases granted to chain members.
     pub(super) granted: LeaseGrants,
-    /// The epoch of the last rebalancing check, and the time until which its result holds.
-    last_balance_check: Option<(Epoch, Instant)>,
+    last_balance_check: BalanceCheck,
 }
 
 /// The leader's view of one voter's progress.
@@ -63,7 +63,7 @@ impl Raft {
             first_index: first,
             voters: BTreeMap::new(),
             granted: LeaseGrants::new(cx.instant()),
-            last_balance_check: None,
+            last_balance_check: BalanceCheck::Due,
         });
         cx.shared.timers.cancel(ConfigLogTimer::Election);
         cx.notice(ConfigLogNotice::Leads { term, last });
@@ -88,7 +88,7 @@ impl Raft {
             first_index: last.epoch.next(),
             voters: BTreeMap::new(),
             granted: LeaseGrants::new(cx.instant()),
-            last_balance_check: None,
+            last_balance_check: BalanceCheck::Due,
         });
         cx.shared.timers.cancel(ConfigLogTimer::Election);
         cx.notice(ConfigLogNotice::Leads { term, last });
@@ -339,7 +339,7 @@ impl Raft {
 
     /// Proposes the next voter change or partition moves. Steps down if this node is no longer a voter.
     pub(super) fn maintain_cluster(&mut self, cx: &mut Context<'_>) {
-        let Role::Leader(LeaderState { first_index: first, last_balance_check, .. }) = self.role else { return };
+        let Role::Leader(LeaderState { first_index: first, .. }) = self.role else { return };
         if first > self.committed || cx.shared.cluster.epoch() < self.log.last().epoch {
             return;
         }
@@ -366,18 +366,13 @@ impl Raft {
         if cx.shared.cluster.is_leaving(me) && self.transfer_leadership(cx) {
             return;
         }
-        let now = cx.instant();
-        // Checking all partitions is slow. Do it once per change, and periodically in case a member has come back.
-        if last_balance_check.is_some_and(|(at, until)| at == epoch && now < until) {
+        let Role::Leader(LeaderState { last_balance_check, .. }) = &self.role else { return };
+        if !last_balance_check.is_due(epoch, cx.instant()) {
             return;
         }
-        let change = cx.shared.cluster.next_moves(usize::from(cx.shared.config.moves_max), |node| self.is_up(cx, node));
-        // A chain that shrinks may have to wait for a read lease, and must retry before that can be renewed.
-        let may_wait = change.as_ref().is_some_and(|change| !cx.shared.cluster.excluded_by(change).is_empty());
-        if let Role::Leader(leader) = &mut self.role
-            && !may_wait
-        {
-            leader.last_balance_check = Some((epoch, now + cx.shared.config.request_timeout));
+        let (check, change) = last_balance_check.next(cx, |node| self.is_up(cx, node));
+        if let Role::Leader(leader) = &mut self.role {
+            leader.last_balance_check = check;
         }
         if let Some(change) = change {
             sometimes!(cx, "leader: partition moves are proposed");

@@ -8,6 +8,7 @@
 //! | log | the local log and vote, and which parts of them are durable |
 //! | election | pre-votes, votes and election timeouts |
 //! | leader | replication, commit, and maintenance of the voter set |
+//! | balance_check | when the leader plans moves, and how long it waits for their targets |
 //! | follower | handling of the leader's messages |
 //! | leases | read leases for chain members |
 //! | catch_up | fetching committed entries and snapshots |
@@ -28,6 +29,7 @@
 //! a shorter log at a higher term block each other forever. openraft#2080: a leader that has lost contact with a
 //! majority must stop sending altogether, or it keeps voters from starting an election.
 
+mod balance_check;
 mod catch_up;
 mod election;
 mod follower;

@@ -1,0 +1,57 @@
+//! The leader's periodic rebalancing check, and the grace period for a move target that is down.
+//!
+//! Aborting a move discards all that was copied, so from cluster version 2 on a target gets time to restart. The state
+//! is volatile: a new leader starts the grace period again.
+
+use crate::cluster::{Change, ClusterVersion};
+use crate::state::context::Context;
+use crate::types::id::{Epoch, NodeId};
+use crate::types::time::{Duration, Instant};
+use alloc::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
+
+/// The grace period in request timeouts: 30 s by default.
+const GRACE_REQUEST_TIMEOUTS: u64 = 30;
+
+/// The result of the last check. Node recordings of release 0.1.0 contain the first two variants.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum BalanceCheck {
+    Due,
+    /// The result holds at this epoch, until this time.
+    Done(Epoch, Instant),
+    /// Like `Done`, with the end of the grace period of each target that is down.
+    AwaitingTargets(Epoch, Instant, BTreeMap<NodeId, Instant>),
+}
+
+impl BalanceCheck {
+    /// Checking all partitions is slow. It is due once per change, and periodically in case a member has come back.
+    pub(super) fn is_due(&self, epoch: Epoch, now: Instant) -> bool {
+        match *self {
+            Self::Due => true,
+            Self::Done(at, until) | Self::AwaitingTargets(at, until, _) => at != epoch || now >= until,
+        }
+    }
+
+    /// Runs the next check. Returns its result, and the change to propose.
+    pub(super) fn next(&self, cx: &Context<'_>, is_up: impl Fn(NodeId) -> bool) -> (Self, Option<Change>) {
+        let (cluster, config, now) = (&cx.shared.cluster, &cx.shared.config, cx.instant());
+        let grace = Duration::from_micros(GRACE_REQUEST_TIMEOUTS * config.request_timeout.as_micros());
+        let down = cluster.move_targets().filter(|node| cluster.version() > ClusterVersion::INITIAL && !is_up(*node));
+        let awaited: BTreeMap<_, _> = down.map(|node| (node, self.end_of_grace(node).unwrap_or(now + grace))).collect();
+        let may_return = |node| awaited.get(&node).is_some_and(|end| now < *end);
+        let change = cluster.next_moves_with_grace(usize::from(config.moves_max), is_up, may_return);
+        // A chain that shrinks may have to wait for a read lease, and must retry before that can be renewed.
+        let may_wait = change.as_ref().is_some_and(|change| !cluster.excluded_by(change).is_empty());
+        let (epoch, until) = (cluster.epoch(), if may_wait { now } else { now + config.request_timeout });
+        let result =
+            if awaited.is_empty() { Self::Done(epoch, until) } else { Self::AwaitingTargets(epoch, until, awaited) };
+        (result, change)
+    }
+
+    fn end_of_grace(&self, node: NodeId) -> Option<Instant> {
+        match self {
+            Self::Due | Self::Done(..) => None,
+            Self::AwaitingTargets(.., awaited) => awaited.get(&node).copied(),
+        }
+    }
+}
