@@ -298,11 +298,14 @@ impl Identity {
 
     /// Lets a restarted node start serving once enough peers have confirmed that it has lost no data.
     fn complete_return(&mut self, cx: &mut Context<'_>) {
+        if self.status != IdentityStatus::Returning {
+            return;
+        }
         let is_majority = cx.shared.cluster.is_member_majority(self.accepted_by.iter().copied().chain([cx.shared.me]));
         let have_all_replied =
             self.peers(cx).all(|peer| self.accepted_by.contains(&peer) || !cx.shared.reachability.is_reachable(peer));
         let is_write_pending = self.pending.values().any(|purpose| matches!(purpose, PendingWrite::Return));
-        if self.status != IdentityStatus::Returning || !is_majority || is_write_pending {
+        if !is_majority || is_write_pending {
             return;
         }
         if self.catch_up_source(cx).is_some() {
@@ -563,10 +566,15 @@ impl Identity {
     fn complete_bootstrap(&mut self, cx: &mut Context<'_>) {
         // Only bootstrap members must confirm; members admitted since then need not.
         let (me, cluster) = (cx.shared.me, &cx.shared.cluster);
+        // Every acceptance leads here, so count before visiting all members. Only one with a row can have left.
+        let accounted_for = self.accepted_by.len() + 1 + cluster.member_rows().count();
+        if self.status != IdentityStatus::Founding || accounted_for < cluster.bootstrap().members().len() {
+            return;
+        }
         let mut bootstrap_members = cluster.bootstrap().members().iter().map(|member| member.id);
         let have_all_accepted =
             bootstrap_members.all(|id| id == me || !cluster.is_member(id) || self.accepted_by.contains(&id));
-        if self.status != IdentityStatus::Founding || !have_all_accepted {
+        if !have_all_accepted {
             return;
         }
         if self.is_completing() {
