@@ -27,6 +27,11 @@ impl Budget {
         Self::divide(limit.unwrap_or(usize::MAX), open_tables_max())
     }
 
+    /// Returns the connections that are left for clients. A member has two while one replaces the other.
+    pub(crate) fn clients(self, members: usize) -> usize {
+        self.remainder.saturating_sub(2 * members).max(1)
+    }
+
     fn divide(limit: usize, tables: usize) -> Self {
         let admin = (limit / 16).clamp(8, 1_024);
         let peer_handshakes = (limit / 32).clamp(4, 256);

@@ -122,6 +122,14 @@ impl ProcessCluster {
         assert!(Command::new("kill").args([format!("-{signal}"), pid.to_string()]).status().unwrap().success());
     }
 
+    /// Lowers the running node's limit on open files.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn limit_open_files(&self, at: usize, limit: u64) {
+        use rustix::process::{Pid, Resource, Rlimit, prlimit};
+        let pid = Pid::from_child(self.processes[at].as_ref().expect("the node is running"));
+        prlimit(Some(pid), Resource::Nofile, Rlimit { current: Some(limit), maximum: Some(limit) }).unwrap();
+    }
+
     /// Runs `quorate cluster` with the admin address of the node `at`. Returns the exit code and output.
     pub(crate) fn run_cluster_command(&self, at: usize, line: &str) -> (i32, String) {
         let line = format!("cluster {line} --admin {}", self.admins[at]);

@@ -97,3 +97,18 @@ fn changed_region_of_a_joined_member_is_named() {
     wait_until("n4 is known at its new address", || machines.peer_address_of("n4") != known_at);
     machines.wait_for_status("n4 names the difference", |_, output| output.contains("with the region \"Default\""));
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn each_new_member_takes_two_descriptors_from_the_clients() {
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
+    machines.limit_open_files(0, 512);
+    let [with_four, with_five] = ["n4", "n5"].map(|name| {
+        start(&mut machines, name, &[]);
+        add(&machines, name);
+        wait_until("n1 knows the member", || machines.http_get(0, "/v1/ring").contains(name));
+        let reply = machines.send_command(0, "CONFIG GET maxclients");
+        reply.rsplit(' ').next().unwrap().parse::<usize>().unwrap()
+    });
+    assert_eq!(with_four - with_five, 2);
+}

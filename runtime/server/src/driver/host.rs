@@ -104,6 +104,7 @@ impl Host {
             listings: Listings::default(),
             cluster: Rc::clone(&endpoint.cluster),
             clients: Clients::new(endpoint, security),
+            client_slots: Arc::clone(&service.slots),
             service_calls: ServiceCalls::new(queue),
             effects: Effects::without_tracing(),
             recorder: None,

@@ -5,6 +5,7 @@ use quorate_console::warn;
 use quorate_core::io::effect::{ConfigurationNotice, IdentityNotice};
 
 use super::Driver;
+use crate::descriptors::Budget;
 use crate::join_request::JoinRequest;
 use crate::view::MemberView;
 
@@ -49,10 +50,23 @@ impl Driver {
             let rows = state.member_rows().map(|row| row.member.id);
             self.peers.set_former_members(rows.filter(|node| !state.is_member(*node)).collect());
         }
+        self.reserve_descriptors(members.len());
         self.cluster.set_members(members);
         self.replica_requests.on_members_changed();
         self.cluster.set_peers(self.peers.link_stats());
         self.peers.set_invitation(self.cluster.view().invitation().encode());
+    }
+
+    /// Lowers the limit on clients if the members need their file descriptors. A reload or restart raises it again.
+    fn reserve_descriptors(&self, members: usize) {
+        let allowed = Budget::current().clients(members);
+        self.clients.shared.update_facts(|facts| {
+            if facts.clients_max.is_some_and(|current| current > allowed) {
+                warn!(ev = "client.limit", allowed, "fewer clients may connect now; raise the open file limit");
+                facts.clients_max = Some(allowed);
+                self.client_slots.set_max(allowed);
+            }
+        });
     }
 
     /// Handles an identity notice: another node has sent a join request, or this node has been admitted.

@@ -60,6 +60,7 @@ use quorate_storage::{Engine, StorageStats};
 use crate::peer::{PeerCounters, Peers};
 use crate::recorder::Recorder;
 use crate::resp::{CallRequest, SessionCall};
+use crate::service::ClientSlots;
 use crate::view::Cluster;
 use admission::AdmissionControl;
 use clients::Clients;
@@ -121,6 +122,7 @@ struct Driver {
     replica_requests: ReplicaRequestTracker,
     listings: Listings,
     clients: Clients,
+    client_slots: Arc<ClientSlots>,
     service_calls: ServiceCalls,
     cluster: Rc<Cluster>,
     effects: Effects,

@@ -33,6 +33,7 @@ use tokio::sync::Notify;
 
 use super::handshake::Established;
 use super::liveness::{ConnectionLiveness, PeerLinkStats, PeerState, SILENT_AFTER};
+use super::queue_budget::QueueBudget;
 use super::trust::PeerCredentials;
 use super::{Outbox, PeerCounters};
 use crate::security::Security;
@@ -74,6 +75,7 @@ pub struct Peers {
     /// The port of this node's listener for cluster clients.
     cluster_port: Option<u16>,
     outbox_bytes_max: usize,
+    queue_budget: Arc<QueueBudget>,
     links: BTreeMap<NodeId, Link>,
     /// Peers with newly queued output.
     dirty: Vec<NodeId>,
@@ -166,6 +168,7 @@ impl Peers {
             relocation: relocation::Relocation::default(),
             cluster_port: None,
             outbox_bytes_max,
+            queue_budget: Arc::default(),
             links: BTreeMap::new(),
             dirty: Vec::new(),
             last_number: 0,
@@ -226,7 +229,7 @@ impl Peers {
             let (cluster, bytes_max, number) = (self.bootstrap.cluster(), self.outbox_bytes_max, self.last_number + 1);
             self.links.entry(peer).or_insert_with(|| {
                 self.last_number = number;
-                Link::new(number, address, Outbox::new(cluster, bytes_max))
+                Link::new(number, address, Outbox::new(cluster, bytes_max, &self.queue_budget))
             });
         }
         self.changed.notify_one();
@@ -270,7 +273,7 @@ impl Peers {
         let (cluster, bytes_max, number) = (self.bootstrap.cluster(), self.outbox_bytes_max, self.last_number + 1);
         let link = self.links.entry(peer).or_insert_with(|| {
             self.last_number = number;
-            Link { is_non_member: true, ..Link::new(number, "", Outbox::new(cluster, bytes_max)) }
+            Link { is_non_member: true, ..Link::new(number, "", Outbox::new(cluster, bytes_max, &self.queue_budget)) }
         });
         join_request.clone_into(&mut link.join_request);
     }

@@ -8,6 +8,7 @@
 //! | file           | contents                                                               |
 //! |----------------|------------------------------------------------------------------------|
 //! | `outbox`       | the bounded send queue of one peer; urgent frames go before large ones |
+//! | `queue_budget` | the limit on all send queues together                                  |
 //! | `link`         | per-peer state: socket, outbox, and which connection is current        |
 //! | `socket`       | name resolution, connecting, and socket options                        |
 //! | `handshake`    | the hellos, and the proof of the cluster secret                        |
@@ -37,6 +38,7 @@ mod handshake;
 mod link;
 mod liveness;
 mod outbox;
+mod queue_budget;
 mod socket;
 mod trust;
 

@@ -9,11 +9,14 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_core::io::message::Message;
 use quorate_core::io::wire::{self, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
 use quorate_core::types::id::ClusterId;
+
+use super::queue_budget::{QueueBudget, QueueShare};
 
 /// Maximum bytes of lower-priority data ahead of a control message: half a millisecond at 1 Gbit/s.
 const AHEAD_BYTES_MAX: usize = FRAME_BYTES_MAX;
@@ -27,6 +30,7 @@ const BATCH_BYTES: usize = AHEAD_BYTES_MAX - Priority::SMALL_BYTES_MAX - (1 << 1
 pub(super) struct Outbox {
     cluster: ClusterId,
     bytes_max: usize,
+    share: QueueShare,
     /// The latest heartbeat, until it is written.
     heartbeat: Bytes,
     control: BytesMut,
@@ -47,11 +51,12 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// Creates an empty outbox that holds at most `bytes_max` bytes.
-    pub(super) fn new(cluster: ClusterId, bytes_max: usize) -> Self {
+    /// Creates an empty outbox that holds at most `bytes_max` bytes, as far as `budget` allows.
+    pub(super) fn new(cluster: ClusterId, bytes_max: usize, budget: &Arc<QueueBudget>) -> Self {
         Self {
             cluster,
             bytes_max,
+            share: QueueShare::new(budget),
             heartbeat: Bytes::new(),
             control: BytesMut::new(),
             small: VecDeque::new(),
@@ -78,7 +83,7 @@ impl Outbox {
         self.stream = self.stream.wrapping_add(1).max(1);
         let encoded = wire::encode(self.cluster, self.stream, message);
         let bytes = encoded.len();
-        if self.len() + bytes > self.bytes_max {
+        if self.len() + bytes > self.bytes_max || !self.share.admits(bytes, self.bytes_max) {
             self.dropped += 1;
             return 0;
         }
@@ -97,6 +102,7 @@ impl Outbox {
                 self.bulk.extend(encoded.into_frames());
             }
         }
+        self.share.set(self.len());
         bytes
     }
 
@@ -120,7 +126,7 @@ impl Outbox {
     /// Discards all queued data because its connection is gone. A partly written frame must not be continued on another
     /// connection.
     pub(super) fn clear(&mut self) {
-        let before = std::mem::replace(self, Self::new(self.cluster, self.bytes_max));
+        let before = std::mem::replace(self, Self::new(self.cluster, self.bytes_max, self.share.budget()));
         self.dropped = before.dropped;
     }
 
@@ -146,7 +152,10 @@ impl Outbox {
             }
             match write(&slices[..filled]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(written) => self.advance(written),
+                Ok(written) => {
+                    self.advance(written);
+                    self.share.set(self.len());
+                }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
@@ -273,7 +282,7 @@ mod tests {
     #[test]
     fn messages_arrive_intact_despite_partial_writes() {
         for per_call in [7, 5_000, 1 << 20] {
-            let mut outbox = Outbox::new(CLUSTER, 16 << 20);
+            let mut outbox = Outbox::new(CLUSTER, 16 << 20, &Arc::default());
             let sent = [store(1, 10), store(2, 200_000), control_message(), store(3, 20_000), store(4, 0)];
             assert!(sent.iter().all(|message| outbox.push(message) > 0));
             let mut written = Vec::new();
@@ -290,7 +299,7 @@ mod tests {
     fn latest_heartbeat_is_sent_whatever_is_queued() {
         let (heard, kept, wall) = (Instant::ZERO, Duration::ZERO, WallTime::default());
         let heartbeat = |micros| Heartbeat { sent: Instant::from_micros(micros), heard, kept, wall };
-        let mut outbox = Outbox::new(CLUSTER, 16 << 20);
+        let mut outbox = Outbox::new(CLUSTER, 16 << 20, &Arc::default());
         outbox.push(&control_message());
         outbox.push_heartbeat(&heartbeat(1));
         let bytes = outbox.len();
@@ -306,7 +315,7 @@ mod tests {
 
     #[test]
     fn control_message_waits_for_at_most_one_frame() {
-        let mut outbox = Outbox::new(CLUSTER, 16 << 20);
+        let mut outbox = Outbox::new(CLUSTER, 16 << 20, &Arc::default());
         outbox.push(&store(1, 1 << 20));
         let (mut written, mut first) = (Vec::new(), 10);
         assert!(
@@ -339,7 +348,7 @@ mod tests {
             sizes in proptest::collection::vec(proptest::prop_oneof![0usize..300, 300usize..17_000, 17_000usize..200_000], 1..60),
             written_before in 0usize..400_000,
         ) {
-            let mut outbox = Outbox::new(CLUSTER, 64 << 20);
+            let mut outbox = Outbox::new(CLUSTER, 64 << 20, &Arc::default());
             for (counter, bytes) in sizes.iter().enumerate() {
                 outbox.push(&store(counter as u64 + 1, *bytes));
             }
@@ -357,7 +366,7 @@ mod tests {
 
     #[test]
     fn full_outbox_drops_and_counts_messages() {
-        let mut outbox = Outbox::new(CLUSTER, 100_000);
+        let mut outbox = Outbox::new(CLUSTER, 100_000, &Arc::default());
         for counter in 0..10 {
             outbox.push(&store(counter, 30_000));
         }
@@ -370,5 +379,29 @@ mod tests {
         let mut written = Vec::new();
         assert!(outbox.write(socket(&mut written, usize::MAX, &mut 1_000)).unwrap());
         assert_eq!(decoded(&written), [control_message()], "nothing queued before the clear is sent");
+    }
+
+    #[test]
+    fn stalled_peers_share_one_budget_and_do_not_block_the_others() {
+        let budget = Arc::default();
+        let mut stalled: Vec<Outbox> = (0..100).map(|_| Outbox::new(CLUSTER, 1 << 20, &budget)).collect();
+        let mut healthy = Outbox::new(CLUSTER, 1 << 20, &budget);
+        let fill = |outbox: &mut Outbox| {
+            while outbox.push(&store(1, 10_000)) > 0 {}
+            outbox.len()
+        };
+        let total: usize = stalled.iter_mut().map(fill).sum();
+        assert!((4 << 20..9 << 20).contains(&total), "{total}");
+        assert!(healthy.push(&store(1, 500_000)) > 0, "an empty queue accepts a message larger than its share");
+        assert_eq!(healthy.push(&control_message()), 0);
+
+        // Bytes return to the budget when they are written, and when the connection or the peer is gone.
+        for outbox in &mut stalled[..4] {
+            assert!(outbox.write(|slices| Ok(slices[0].len())).unwrap());
+        }
+        stalled[4..50].iter_mut().for_each(Outbox::clear);
+        stalled.truncate(50);
+        healthy.clear();
+        assert!(stalled[4..8].iter_mut().all(|outbox| fill(outbox) > 1_000_000));
     }
 }

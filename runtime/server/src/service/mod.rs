@@ -36,4 +36,4 @@ pub(crate) use client::{Client, Entry, Options, Written};
 pub(crate) use error::{ErrorKind, ServiceError};
 pub(crate) use queue::{Call, Service};
 pub(crate) use scan::{Listing, ScanOptions};
-pub(crate) use slots::ClientSlot;
+pub(crate) use slots::{ClientSlot, ClientSlots};
