@@ -67,6 +67,7 @@ impl Serve {
             return Ok(Exit::Ok);
         }
         let settings = config.check().map_err(invalid_config)?;
+        settings.check_metadata_size().map_err(invalid_config)?;
         let Sections { auth, cluster, record, listen, .. } = &settings.sections;
         Files::default()
             .reads([self.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE))])

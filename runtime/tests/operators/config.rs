@@ -151,3 +151,32 @@ fn node_joins_a_tls_cluster_with_only_the_configuration_files() {
         assert_eq!(run(&format!("cluster status --config n1.toml -o {input}")).0, 2, "{input}");
     }
 }
+
+#[test]
+fn new_cluster_has_sixteen_partitions_per_planned_node() {
+    for (members, planned, partitions) in [(3, 1, 256), (3, 16, 256), (3, 100, 2_048), (3, 1_024, 16_384), (17, 3, 512)]
+    {
+        let (folder, members) = (TempDir::new().unwrap(), vec!["127.0.0.1"; members].join(","));
+        assert_eq!(run(folder.path(), &format!("config new --members {members} --planned-nodes {planned}")).0, 0);
+        let file = fs::read_to_string(folder.path().join("n1.toml")).unwrap();
+        assert!(file.contains(&format!("\npartitions = {partitions}\n")), "{file}");
+    }
+}
+
+#[test]
+fn oversized_metadata_is_refused_only_for_a_new_cluster() {
+    let (folder, members) = (TempDir::new().unwrap(), ["127.0.0.1"; 8].join(","));
+    assert_eq!(run(folder.path(), &format!("config new --members {members} --planned-nodes 1000")).0, 0);
+    let check = |bootstrap: bool| {
+        run(folder.path(), &format!("serve --config n1.toml --check-config --set cluster.bootstrap={bootstrap}"))
+    };
+    assert_eq!(check(true).0, 0);
+    let path = folder.path().join("n1.toml");
+    let keyspaces: String = (1..8).map(|n| format!("\n[[keyspace]]\nprefix = '{n}:'\nn = {n}\n")).collect();
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("rf = 3", "rf = 8") + &keyspaces).unwrap();
+    let (code, output) = check(true);
+    assert!(code == 2 && output.contains("with 16384 partitions each could exceed 8 MiB"), "{output}");
+    assert_eq!(check(false).0, 0, "a member that has lost its disk can rejoin");
+    fs::create_dir_all(folder.path().join("n1.data/log")).unwrap();
+    assert_eq!(check(true).0, 0, "a member with a log can start");
+}

@@ -14,6 +14,7 @@ mod check;
 mod joining;
 mod keys;
 mod load;
+mod metadata_size;
 mod new;
 mod print;
 mod security;

@@ -3,6 +3,7 @@
 use super::addresses::is_loopback;
 use super::load::{Config, KeyspaceEntry, Problems};
 use super::print::{KEYSPACES, print_keyspace};
+use quorate_core::cluster::placement::SLOTS;
 use quorate_core::types::keyspace::Mode;
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -20,12 +21,16 @@ pub(super) const PORTS: [u16; 3] = [6379, 7400, 7401];
 pub(super) const PORT_STEP: u16 = 10;
 /// Replication factor, if there are at least this many members.
 const REPLICATION_FACTOR: usize = 3;
+/// With this many partitions per node, one partition more or less changes a node's share by a few percent.
+const PARTITIONS_PER_NODE: usize = 16;
+const PARTITIONS_MIN: usize = 256;
 
 /// The description of a cluster that has not been bootstrapped yet.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
     name: String,
     members: Vec<Member>,
+    planned_nodes: usize,
     uses_tls: bool,
     default_mode: Mode,
     allows_non_atomic_multi: bool,
@@ -63,6 +68,7 @@ impl NewCluster {
         let cluster = Self {
             name: name.to_owned(),
             members: placed,
+            planned_nodes: 0,
             uses_tls: false,
             default_mode: Mode::Lww,
             allows_non_atomic_multi: false,
@@ -94,6 +100,17 @@ impl NewCluster {
     #[must_use]
     pub fn with_cluster_clients(self) -> Self {
         Self { has_cluster_clients: true, ..self }
+    }
+
+    /// Sets the number of nodes that the cluster may grow to, which determines its number of partitions.
+    #[must_use]
+    pub fn with_planned_nodes(self, planned_nodes: usize) -> Self {
+        Self { planned_nodes, ..self }
+    }
+
+    fn partitions(&self) -> usize {
+        let wanted = self.planned_nodes.max(self.members.len()).saturating_mul(PARTITIONS_PER_NODE);
+        wanted.clamp(PARTITIONS_MIN, SLOTS.into()).next_power_of_two()
     }
 
     /// Runs the validation that a node runs at startup, except for the checks on files that have not been written yet.
@@ -172,6 +189,7 @@ impl NewCluster {
             ("{auth}", auth),
             ("{redis}", if self.allows_non_atomic_multi { REDIS_TEMPLATE } else { "" }.to_owned()),
             ("{secret}", secret),
+            ("{partitions}", self.partitions().to_string()),
             ("{rf}", self.replication_factor().to_string()),
             ("{cluster}", format!("{:?}", self.name)),
         ] {
@@ -231,9 +249,9 @@ admin = "{admin}"
 [cluster]
 # Nodes with different cluster names never communicate.
 name = {cluster}
-{secret}# Number of partitions, and number of replicas of each. Neither these nor the keyspaces can be changed
-# later.
-partitions = 256
+{secret}# Number of partitions, and initial number of replicas of each. The partitions cannot be changed later:
+# allow 16 or more for each node that the cluster may grow to.
+partitions = {partitions}
 rf = {rf}
 
 # The initial members and their advertised addresses. Do not edit this list: change the membership with

@@ -51,6 +51,9 @@ struct New {
     /// Output directory
     #[arg(long, default_value = ".", value_name = "DIR")]
     out: PathBuf,
+    /// Number of nodes that the cluster may grow to; it gets at least 16 partitions for each
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1_024), value_name = "N")]
+    planned_nodes: u16,
     /// Mode of keys without a known prefix, lww by default; with chain, Redis libraries can use locks and counters on
     /// any key
     #[arg(long, value_parser = units::mode(), value_name = "MODE")]
@@ -95,6 +98,7 @@ impl New {
         });
         let cluster = NewCluster::new(&self.cluster, &named.collect::<Vec<_>>())
             .map_err(|problems| Failure::usage(format!("invalid cluster: {problems}")))?;
+        let cluster = cluster.with_planned_nodes(self.planned_nodes.into());
         let cluster = if self.tls { cluster.with_tls() } else { cluster };
         let cluster = if let Some(mode) = self.default_mode { cluster.with_default_mode(mode) } else { cluster };
         let cluster = if self.non_atomic_multi { cluster.with_non_atomic_multi() } else { cluster };
