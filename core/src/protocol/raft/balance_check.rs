@@ -10,7 +10,7 @@ use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
-/// The grace period in request timeouts: 30 s by default.
+/// The grace period in request timeouts: a minute with the server's defaults.
 const GRACE_REQUEST_TIMEOUTS: u64 = 30;
 
 /// The result of the last check. Node recordings of release 0.1.0 contain the first two variants.
