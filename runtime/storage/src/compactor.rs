@@ -12,12 +12,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use lsm_tree::{AbstractTree, AnyTree, SeqNo, SequenceNumberCounter};
+use lsm_tree::{AbstractTree, AnyTree, KeyRange, SeqNo, SequenceNumberCounter};
 use quorate_console::debug;
 
 use crate::alarms::{Alarm, AlarmKind, Alarms};
 use crate::fault::{Fault, FaultKind, catch_faults};
+use crate::garbage;
 use crate::incremental_sync::with_incremental_sync;
+use crate::interrupt::Interrupt;
 use crate::metadata_backup::MetadataBackup;
 use crate::scrub::{report_corruption, table_path, tables};
 use crate::table_index::TableIndex;
@@ -25,6 +27,38 @@ use crate::table_index::TableIndex;
 /// With this many overlapping tables at the top level, a flush waits for the compaction step in progress. That stalls
 /// writes before reads have to search ever more tables.
 const OVERLAPPING_TABLES_MAX: usize = 12;
+/// The size of the tables that a merge writes, as in leveled compaction.
+const TABLE_BYTES: u64 = 64 << 20;
+/// The most dead tables that one step verifies and drops, because leveled compaction waits meanwhile.
+const DROPS_MAX: usize = 8;
+
+/// One step of compaction. A merge of all tables may write up to `spare_bytes`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CompactionJob {
+    /// Keeps the levels within their sizes.
+    Level,
+    /// Determines whether `Reclaim` would free space after a flush.
+    Survey { spare_bytes: u64 },
+    /// Frees the space of rows whose deletion has been flushed.
+    Reclaim { spare_bytes: u64 },
+}
+
+/// The result of a [`CompactionJob`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Unchanged,
+    /// The tree has changed, so more may be due.
+    Changed,
+    GarbageFound,
+    /// The step lacked space, failed or was interrupted.
+    Postponed,
+}
+
+/// Returns the sequence number below which a tree at `position` drops shadowed rows. No scan needs them,
+/// because each keeps the tables of its snapshot.
+pub(super) fn gc_watermark(position: LogPosition) -> SeqNo {
+    position.0 + 1
+}
 
 /// See the module documentation.
 pub(super) struct Compactor {
@@ -37,6 +71,7 @@ pub(super) struct Compactor {
     /// Held shared while tables are written, and exclusively to wait until none are.
     writers: RwLock<()>,
     version_counter: SequenceNumberCounter,
+    interrupt: Interrupt,
 }
 
 impl Compactor {
@@ -48,6 +83,7 @@ impl Compactor {
             table_index: Mutex::new(TableIndex::read(folder)),
             writers: RwLock::default(),
             version_counter: SequenceNumberCounter::default(),
+            interrupt: Interrupt::default(),
         }
     }
 
@@ -56,12 +92,18 @@ impl Compactor {
         Self { version_counter, ..self }
     }
 
+    /// Sets the tree's compaction filter. Required if space is reclaimed.
+    pub(super) fn with_interrupt(self, interrupt: Interrupt) -> Self {
+        Self { interrupt, ..self }
+    }
+
     /// Flushes the rotated memtables, and may drop overwritten rows with a sequence number below `gc_watermark`. After a
     /// failure, the same flush can be retried.
     ///
     /// The metadata backup is written first: the tree may lag behind it, because the log has the rest.
     pub(super) fn flush(&self, backup: MetadataBackup, gc_watermark: SeqNo) -> Result<(), Fault> {
         if catch_faults(|| Ok(self.tree.l0_run_count()))? >= OVERLAPPING_TABLES_MAX {
+            self.interrupt.request();
             drop(self.writers.write());
         }
         backup.write(&self.folder)?;
@@ -87,32 +129,93 @@ impl Compactor {
         self.alarms.active().iter().any(is_in_this_tree)
     }
 
-    /// Runs one compaction step. Returns whether the tree has changed, so that more may be due.
-    pub(super) fn compact(&self, gc_watermark: SeqNo) -> bool {
+    /// Runs one compaction step.
+    pub(super) fn compact(&self, job: CompactionJob, gc_watermark: SeqNo) -> Progress {
         if self.is_damaged() {
-            return false;
+            return Progress::Unchanged;
         }
-        let version = |tree: &AnyTree| catch_faults(|| Ok(tree.current_version().id())).ok();
-        let before = version(&self.tree);
-        let strategy = Arc::new(lsm_tree::compaction::Leveled::default());
-        match self.with_cleanup_on_failure(|tree| tree.compact(strategy, gc_watermark)) {
-            Ok(()) if version(&self.tree) != before => {
-                let mut table_index = self.table_index.lock().unwrap_or_else(PoisonError::into_inner);
-                let position = table_index.as_ref().map_or(LogPosition::ZERO, |before| before.cut);
-                self.update_table_index(&mut table_index, position);
-                return true;
+        let result = match job {
+            CompactionJob::Level => {
+                self.rewrite(|tree| tree.compact(Arc::new(lsm_tree::compaction::Leveled::default()), gc_watermark))
             }
-            Ok(()) => {}
-            Err(fault) => match fault.kind {
+            CompactionJob::Survey { spare_bytes } => catch_faults(|| self.survey(spare_bytes)),
+            CompactionJob::Reclaim { spare_bytes } => self.reclaim(spare_bytes, gc_watermark),
+        };
+        result.unwrap_or_else(|fault| {
+            match fault.kind {
                 FaultKind::Passing => {
                     self.alarms.raise(AlarmKind::SpaceLow, &self.folder, None, format!("compaction failed: {fault}"));
                 }
                 FaultKind::Damaged | FaultKind::Refused => {
                     report_corruption(&self.tree, &self.folder, &tables(&self.tree), &fault, &self.alarms);
                 }
-            },
+            }
+            Progress::Postponed
+        })
+    }
+
+    fn survey(&self, spare_bytes: u64) -> lsm_tree::Result<Progress> {
+        Ok(match garbage::worthwhile_merge_bytes(&self.tree, SeqNo::MAX)? {
+            Some(bytes) if fits(bytes, spare_bytes) => Progress::GarbageFound,
+            _ if !garbage::dead_tables(&self.tree, SeqNo::MAX, 1)?.is_empty() => Progress::GarbageFound,
+            Some(_) => Progress::Postponed,
+            None => Progress::Unchanged,
+        })
+    }
+
+    /// Drops dead tables, which needs no space. If there are none, merges all tables if that is worthwhile.
+    fn reclaim(&self, spare_bytes: u64, gc_watermark: SeqNo) -> Result<Progress, Fault> {
+        // Deletions in the memtable do not count: the tables must stay a snapshot of the position that they record.
+        let Some(flushed) = catch_faults(|| Ok(self.tree.get_highest_persisted_seqno()))? else {
+            return Ok(Progress::Unchanged);
+        };
+        let dead = catch_faults(|| garbage::dead_tables(&self.tree, flushed + 1, DROPS_MAX))?;
+        if !dead.is_empty() {
+            return dead.iter().try_for_each(|keys| self.drop_table(keys, gc_watermark)).map(|()| Progress::Changed);
         }
-        false
+        match catch_faults(|| garbage::worthwhile_merge_bytes(&self.tree, flushed + 1))? {
+            Some(bytes) if fits(bytes, spare_bytes) => {
+                let merge = || self.rewrite(|tree| tree.major_compact(TABLE_BYTES, gc_watermark));
+                match self.interrupt.allow_during(merge) {
+                    // If the error had another cause, the next attempt reports it.
+                    Err(_) if self.interrupt.is_requested() => Ok(Progress::Postponed),
+                    merged => merged,
+                }
+            }
+            Some(_) => Ok(Progress::Postponed),
+            None => Ok(Progress::Unchanged),
+        }
+    }
+
+    fn drop_table(&self, keys: &KeyRange, gc_watermark: SeqNo) -> Result<(), Fault> {
+        // The lock keeps a flush from adding a table within the range, which would be dropped too.
+        let mut table_index = self.table_index.lock().unwrap_or_else(PoisonError::into_inner);
+        self.with_cleanup_on_failure(|tree| {
+            if garbage::has_one_table(tree, keys) {
+                tree.drop_range(keys.min().clone()..=keys.max().clone())?;
+            }
+            // Unlike a compaction, a drop keeps the earlier versions of the tree, and with them the file.
+            tree.get_version_history_lock().maintenance(&self.folder, gc_watermark)
+        })?;
+        self.refresh_table_index(&mut table_index);
+        Ok(())
+    }
+
+    /// Runs a compaction, and records its tables in the table index.
+    fn rewrite(&self, compact: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> Result<Progress, Fault> {
+        let version = || catch_faults(|| Ok(self.tree.current_version().id()));
+        let before = version()?;
+        self.with_cleanup_on_failure(compact)?;
+        if version()? == before {
+            return Ok(Progress::Unchanged);
+        }
+        self.refresh_table_index(&mut self.table_index.lock().unwrap_or_else(PoisonError::into_inner));
+        Ok(Progress::Changed)
+    }
+
+    fn refresh_table_index(&self, table_index: &mut Option<TableIndex>) {
+        let position = table_index.as_ref().map_or(LogPosition::ZERO, |before| before.cut);
+        self.update_table_index(table_index, position);
     }
 
     /// Runs an operation that writes tables, and deletes its partial output if it fails. The library leaves those files
@@ -144,6 +247,11 @@ impl Compactor {
     }
 }
 
+/// Returns whether there is space for the output of a merge, with a margin for the error of the estimate.
+fn fits(estimated_bytes: u64, spare_bytes: u64) -> bool {
+    estimated_bytes + estimated_bytes / 4 <= spare_bytes
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -171,7 +279,7 @@ mod tests {
             // Each flush and each compaction creates a version.
             assert!(tree.rotate_memtable());
             compactor.flush(MetadataBackup { cut: position, own: tree.metadata_rows() }, 0).unwrap();
-            compactor.compact(0);
+            compactor.compact(CompactionJob::Level, 0);
         }
     }
 

@@ -19,6 +19,7 @@
 //! being flushed; and whether the disk is full or has failed. Nothing is acknowledged until
 //! [`DiskStore::collect`] or an inline commit has reported it.
 
+mod compaction;
 mod flush;
 mod maintenance;
 
@@ -27,7 +28,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use lsm_tree::SeqNo;
 use quorate_core::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use quorate_core::storage::store::{Opened, Piece, Store};
 use quorate_core::storage::wal::{Batch, Disk, DiskError, Prepared};
@@ -35,7 +35,7 @@ use quorate_core::types::id::{LogPosition, StoreToken};
 use quorate_core::types::non_empty::NonEmpty;
 
 use crate::alarms::{AlarmKind, Alarms};
-use crate::compactor::Compactor;
+use crate::compactor::{CompactionJob, Compactor, Progress, gc_watermark};
 use crate::disk::{DirectoryError, DirectoryGuard};
 use crate::expiring::ExpiringKeys;
 use crate::fault::Fault;
@@ -46,7 +46,8 @@ use crate::reserve::{Reserve, Space};
 use crate::scrub::Scrub;
 use crate::segments::{AllocatorJob, AllocatorResult, SegmentAllocator};
 use crate::worker::{Priority, Wake, Worker};
-use flush::{Compaction, FlushJob, FlushResult};
+use compaction::Compaction;
+use flush::{FlushJob, FlushResult};
 
 /// A storage failure that must stop the process. All other faults are tolerated; see the module documentation.
 #[derive(Debug, thiserror::Error)]
@@ -109,14 +110,13 @@ pub struct DiskStore<D> {
     synced: Option<SyncResult<D>>,
     read_pool: Option<ReadPool>,
     flusher: Worker<FlushJob, FlushResult>,
-    compactor: Worker<SeqNo, bool>,
+    /// Dropped before `compactor`, to interrupt a long merge before its thread is joined.
     compaction: Compaction,
+    compactor: Worker<(CompactionJob, LogPosition), Progress>,
     scrubber: Worker<(), ()>,
     scanner: Worker<ScanJob, ScanEnd>,
     /// The WAL position covered by the memtable that is being flushed.
     flushing: Option<LogPosition>,
-    /// The WAL position covered by the last completed flush.
-    flushed: LogPosition,
     /// The WAL position of the last applied batch.
     applied: LogPosition,
     options: DiskOptions,
@@ -186,7 +186,8 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         claim.add(tree_folder)?;
         let tree = store.tree();
         let compacting = Compactor::new(tree.inner(), tree_folder, alarms).with_version_counter(tree.version_counter());
-        let compacting = Arc::new(compacting);
+        let compacting = Arc::new(compacting.with_interrupt(tree.interrupt()));
+        let compaction = Compaction::new(tree.interrupt());
         let (flushing, folder) = (Arc::clone(&compacting), tree_folder.to_owned());
         let mut scrub = Scrub::new(tree.inner(), tree_folder, alarms);
         let reserve = Reserve::beside(tree_folder, options.memtable_bytes + u64::from(options.log.segment_bytes));
@@ -200,7 +201,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             Worker::start("log-segments", Priority::Foreground, Arc::clone(wake), allocate).map_err(start)?;
         let flush = move |job: FlushJob| job.run(&flushing, &folder);
         let flusher = Worker::start("tree-flush", Priority::Background, Arc::clone(wake), flush).map_err(start)?;
-        let compact = move |gc_watermark| compacting.compact(gc_watermark);
+        let compact = move |(job, applied)| compacting.compact(job, gc_watermark(applied));
         let compactor =
             Worker::start("tree-compact", Priority::Background, Arc::clone(wake), compact).map_err(start)?;
         let scrub = move |()| scrub.advance();
@@ -215,11 +216,10 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             read_pool: None,
             flusher,
             compactor,
-            compaction: Compaction::default(),
+            compaction,
             scrubber,
             scanner,
             flushing: None,
-            flushed: LogPosition::ZERO,
             applied,
             options,
             stalled: false,
@@ -365,6 +365,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             }
         }
         self.collect_flushes(completions);
+        self.advance_compaction();
         self.scrubbing &= self.scrubber.take().is_none();
         if Instant::now() >= self.next_check {
             self.run_periodic_checks();

@@ -8,6 +8,8 @@
 //! | `last_segment`     | records the newest log segment, so that its loss is detected               |
 //! | `lsm`              | rows, the record cache and snapshots, on top of the `lsm-tree` crate       |
 //! | `compactor`        | flushes and compactions                                                    |
+//! | `garbage`          | estimates the space of deleted rows, and finds tables that hold no others  |
+//! | `interrupt`        | stops a merge of all tables                                                |
 //! | `scrub`            | verifies the checksums of tables                                           |
 //! | `read_pool`        | threads for reads that need the disk, and the prefetch for writes          |
 //! | `sizing`           | the default size of the block cache                                        |
@@ -46,8 +48,10 @@ mod disk_store;
 mod expiring;
 mod fault;
 mod format_1;
+mod garbage;
 mod incremental_sync;
 pub mod inspect;
+mod interrupt;
 mod last_segment;
 mod loss;
 mod lsm;
@@ -222,5 +226,7 @@ mod corruption_tests;
 mod disk_full_tests;
 #[cfg(test)]
 mod read_pool_tests;
+#[cfg(test)]
+mod reclaim_tests;
 #[cfg(test)]
 mod tests;

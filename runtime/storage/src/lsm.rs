@@ -47,6 +47,7 @@ use crate::alarms::{AlarmKind, Alarms};
 use crate::descriptors::open_tables_max;
 use crate::expiring::ExpiringKeys;
 use crate::fault::{Fault, catch_faults};
+use crate::interrupt::Interrupt;
 use crate::loss::LostRange;
 use crate::metadata_backup::{MetadataBackup, POSITION_MAX};
 pub(crate) use cache::Prefetched;
@@ -116,6 +117,9 @@ pub struct LsmTree {
     key_buffer: RefCell<BytesMut>,
     applied: LogPosition,
     version_counter: SequenceNumberCounter,
+    interrupt: Interrupt,
+    /// The number of rows and values that were deleted since the tree was opened.
+    deletions: u64,
 }
 
 impl LsmTree {
@@ -125,7 +129,12 @@ impl LsmTree {
     /// Returns a `TreeOpenError`. Nothing was modified.
     pub fn open(folder: &Path, options: &LsmOptions, alarms: &Alarms) -> Result<Self, TreeOpenError> {
         let version_counter = SequenceNumberCounter::default();
-        let tree = catch_faults(|| config_with_counter(folder, options, version_counter.clone()).open())?;
+        let interrupt = Interrupt::default();
+        let tree = catch_faults(|| {
+            config_with_counter(folder, options, version_counter.clone())
+                .with_compaction_filter_factory(Some(Arc::new(interrupt.clone())))
+                .open()
+        })?;
         let (applied, keys, expiring) = check_format(&tree)?;
         // A tree from a release that did not store the key count needs one full count.
         let is_uncounted = keys.is_none() && applied > LogPosition::ZERO;
@@ -143,6 +152,8 @@ impl LsmTree {
             key_buffer: RefCell::default(),
             applied,
             version_counter,
+            interrupt,
+            deletions: 0,
         };
         tree.metadata_rows = tree.read_metadata_rows()?;
         tree.lost = Arc::new(tree.read_lost()?);
@@ -338,6 +349,14 @@ impl LsmTree {
         self.version_counter.clone()
     }
 
+    pub(crate) fn interrupt(&self) -> Interrupt {
+        self.interrupt.clone()
+    }
+
+    pub(crate) fn deletions(&self) -> u64 {
+        self.deletions
+    }
+
     /// Returns a second handle to the library's tree, for the compactor thread.
     pub fn inner(&self) -> AnyTree {
         self.tree.clone()
@@ -462,6 +481,8 @@ impl Tree for LsmTree {
         let mut expiring = self.expiring;
         for (row, value) in &rows {
             expiring.update(row, value.is_some(), || self.has_expiry_row(row));
+            self.deletions +=
+                u64::from(value.as_ref().is_none_or(|value| value.record().is_some_and(Record::is_deleted)));
         }
         let (tree, cache, own) = (&self.tree, self.cache.get_mut(), &mut self.metadata_rows);
         cache.forget_prefetched();

@@ -33,6 +33,12 @@ impl Space {
             > u128::from(self.total_bytes) * u128::from(percent)
     }
 
+    /// Returns how much can be written before usage exceeds `percent`. There is no limit if the space is unknown.
+    pub(super) fn free_bytes_below(self, percent: u8) -> u64 {
+        let kept_free = self.total_bytes / 100 * u64::from(100u8.saturating_sub(percent));
+        if self.total_bytes == 0 { u64::MAX } else { self.free_bytes.saturating_sub(kept_free) }
+    }
+
     /// Returns whether to warn about low space: usage is within 5 percentage points of `full_percent`, at which writes
     /// are rejected. If that is 100, the free space must also be less than 64 times the reserve.
     pub(super) fn is_low(self, full_percent: u8, reserve_bytes: u64) -> bool {
@@ -101,6 +107,7 @@ mod tests {
     #[test]
     fn usage_thresholds_trigger_before_disk_is_full() {
         let with_free = |free_bytes| Space { free_bytes, total_bytes: 1_000 };
+        assert_eq!([100, 90, 50].map(|percent| with_free(300).free_bytes_below(percent)), [300, 200, 0]);
         assert!(with_free(99).is_used_beyond(90) && !with_free(100).is_used_beyond(90));
         assert!(
             with_free(149).is_low(90, 0) && !with_free(150).is_low(90, 0),

@@ -1,16 +1,15 @@
-//! The store's scheduling of flushes and compactions, and the write stall while a flush lags.
+//! The store's scheduling of flushes, and the write stall while a flush lags.
 
 use std::path::Path;
 use std::time::Duration;
 
-use lsm_tree::SeqNo;
 use quorate_console::{debug, warn};
 use quorate_core::io::storage_op::StoreOutcome;
 use quorate_core::storage::wal::Disk;
 use quorate_core::types::id::{LogPosition, StoreToken};
 
 use super::{DiskStore, Failure};
-use crate::compactor::Compactor;
+use crate::compactor::{Compactor, gc_watermark};
 use crate::fault::{Fault, FaultKind};
 use crate::metadata_backup::MetadataBackup;
 use crate::segments::AllocatorJob;
@@ -33,14 +32,6 @@ pub(super) enum FlushResult {
     MetadataBackedUp(bool),
 }
 
-/// The state of compaction, which runs one step at a time.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Compaction {
-    is_running: bool,
-    /// Whether the tree has changed since the last step began.
-    is_due: bool,
-}
-
 impl FlushJob {
     pub(super) fn run(self, compactor: &Compactor, folder: &Path) -> FlushResult {
         match self {
@@ -53,14 +44,8 @@ impl FlushJob {
     }
 }
 
-/// Returns the sequence number below which a tree flushed up to `position` drops shadowed rows. No scan needs them,
-/// because each keeps the tables of its snapshot.
-fn gc_watermark(position: LogPosition) -> SeqNo {
-    position.0 + 1
-}
-
 impl<D: Disk + Send + 'static> DiskStore<D> {
-    /// Handles the results of flushes and compactions, and starts the next compaction step.
+    /// Handles the results of flushes.
     pub(super) fn collect_flushes(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
         while let Some(result) = self.flusher.take() {
             match result {
@@ -68,15 +53,6 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
                 FlushResult::Failed(fault) => self.on_flush_failed(&fault, completions),
                 FlushResult::MetadataBackedUp(is_written) => self.has_metadata_backup = is_written,
             }
-        }
-        if let Some(has_changed) = self.compactor.take() {
-            self.stats.compactions += u64::from(has_changed);
-            self.compaction = Compaction { is_running: false, is_due: self.compaction.is_due || has_changed };
-        }
-        let is_flush_running = self.flushing.is_some() && !self.must_retry_flush;
-        if self.compaction.is_due && !self.compaction.is_running && !is_flush_running {
-            self.compaction = Compaction { is_running: true, is_due: false };
-            self.compactor.send(gc_watermark(self.flushed));
         }
     }
 
@@ -86,7 +62,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         for segment in self.store.flushed(position) {
             self.preparer.send(AllocatorJob::Delete(segment));
         }
-        (self.flushed, self.compaction.is_due) = (position, true);
+        self.compaction.on_flushed();
     }
 
     /// Handles a failed flush. The memtable is kept, and so is the part of the WAL that it covers.
