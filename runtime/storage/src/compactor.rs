@@ -16,6 +16,7 @@ use lsm_tree::{AbstractTree, AnyTree, KeyRange, SeqNo, SequenceNumberCounter};
 use quorate_console::debug;
 
 use crate::alarms::{Alarm, AlarmKind, Alarms};
+use crate::backend::{CompactionJob, OVERLAPPING_TABLES_MAX, Progress};
 use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::garbage;
 use crate::incremental_sync::with_incremental_sync;
@@ -24,41 +25,10 @@ use crate::metadata_backup::MetadataBackup;
 use crate::scrub::{report_corruption, table_path, tables};
 use crate::table_index::TableIndex;
 
-/// With this many overlapping tables at the top level, a flush waits for the compaction step in progress. That stalls
-/// writes before reads have to search ever more tables.
-const OVERLAPPING_TABLES_MAX: usize = 12;
 /// The size of the tables that a merge writes, as in leveled compaction.
 const TABLE_BYTES: u64 = 64 << 20;
 /// The most dead tables that one step verifies and drops, because leveled compaction waits meanwhile.
 const DROPS_MAX: usize = 8;
-
-/// One step of compaction. A merge of all tables may write up to `spare_bytes`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum CompactionJob {
-    /// Keeps the levels within their sizes.
-    Level,
-    /// Determines whether `Reclaim` would free space after a flush.
-    Survey { spare_bytes: u64 },
-    /// Frees the space of rows whose deletion has been flushed.
-    Reclaim { spare_bytes: u64 },
-}
-
-/// The result of a [`CompactionJob`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
-    Unchanged,
-    /// The tree has changed, so more may be due.
-    Changed,
-    GarbageFound,
-    /// The step lacked space, failed or was interrupted.
-    Postponed,
-}
-
-/// Returns the sequence number below which a tree at `position` drops shadowed rows. No scan needs them,
-/// because each keeps the tables of its snapshot.
-pub(super) fn gc_watermark(position: LogPosition) -> SeqNo {
-    position.0 + 1
-}
 
 /// See the module documentation.
 pub(super) struct Compactor {
@@ -75,26 +45,28 @@ pub(super) struct Compactor {
 }
 
 impl Compactor {
-    pub(super) fn new(tree: AnyTree, folder: &Path, alarms: &Alarms) -> Self {
+    /// `version_counter` numbers the tree's versions, and `interrupt` is its compaction filter.
+    pub(super) fn new(
+        tree: AnyTree,
+        folder: &Path,
+        alarms: &Alarms,
+        version_counter: SequenceNumberCounter,
+        interrupt: Interrupt,
+    ) -> Self {
         Self {
             tree,
             folder: folder.to_owned(),
             alarms: alarms.clone(),
             table_index: Mutex::new(TableIndex::read(folder)),
             writers: RwLock::default(),
-            version_counter: SequenceNumberCounter::default(),
-            interrupt: Interrupt::default(),
+            version_counter,
+            interrupt,
         }
     }
 
-    /// Sets the counter that numbers the tree's versions. Required if snapshots of the tree are read.
-    pub(super) fn with_version_counter(self, version_counter: SequenceNumberCounter) -> Self {
-        Self { version_counter, ..self }
-    }
-
-    /// Sets the tree's compaction filter. Required if space is reclaimed.
-    pub(super) fn with_interrupt(self, interrupt: Interrupt) -> Self {
-        Self { interrupt, ..self }
+    /// Writes the table index of a tree that is flushed up to `position`.
+    pub(super) fn index_tables(&self, position: LogPosition) {
+        self.update_table_index(&mut self.table_index.lock().unwrap_or_else(PoisonError::into_inner), position);
     }
 
     /// Flushes the rotated memtables, and may drop overwritten rows with a sequence number below `gc_watermark`. After a
@@ -268,8 +240,7 @@ mod tests {
     fn snapshot_sees_the_latest_rows_when_there_are_more_versions_than_log_positions() {
         let (folder, alarms) = (tempfile::tempdir().unwrap(), Alarms::default());
         let mut tree = LsmTree::open(folder.path(), &OPTIONS, &alarms).unwrap();
-        let compactor =
-            Compactor::new(tree.inner(), folder.path(), &alarms).with_version_counter(tree.version_counter());
+        let backend = tree.backend();
         let range = RowRange::data(GroupId(0), PartitionId(0));
         let value = RowValue::Record(Record::versioned("7.n1.i2.3".parse().unwrap(), Content::Value("v".into())));
         for number in 1..=12 {
@@ -278,8 +249,8 @@ mod tests {
             assert_eq!(tree.snapshot().scan(range, None, 1 << 20).unwrap().rows.len() as u64, number);
             // Each flush and each compaction creates a version.
             assert!(tree.rotate_memtable());
-            compactor.flush(MetadataBackup { cut: position, own: tree.metadata_rows() }, 0).unwrap();
-            compactor.compact(CompactionJob::Level, 0);
+            backend.flush(MetadataBackup { cut: position, own: tree.metadata_rows() }).unwrap();
+            backend.compact(CompactionJob::Level, position);
         }
     }
 
@@ -289,7 +260,13 @@ mod tests {
         let tree = library_config(folder.path(), &OPTIONS).open().unwrap();
         tree.insert("key", "value", 1);
         tree.rotate_memtable().expect("the memtable is not empty");
-        let compactor = Compactor::new(tree.clone(), folder.path(), &alarms);
+        let compactor = Compactor::new(
+            tree.clone(),
+            folder.path(),
+            &alarms,
+            SequenceNumberCounter::default(),
+            Interrupt::default(),
+        );
         let result = compactor.with_cleanup_on_failure(|tree| {
             fs::write(table_path(folder.path(), tree.get_next_table_id()), "partial").unwrap();
             let backup = MetadataBackup { cut: LogPosition(1), own: Vec::new() };

@@ -33,16 +33,17 @@ impl StoreUnderTest for MemoryStore {
 
 /// A disk store in its own temporary directory.
 struct FileBackedStore {
-    folder: TempDir,
+    engine: DiskEngine,
     /// `None` only while the store is being reopened.
     store: Option<DiskStore<FileDisk>>,
+    folder: TempDir,
     read_threads: usize,
     in_flight: usize,
     /// Flushes before the last simulated restart.
     flushes: u64,
 }
 
-fn open(folder: &TempDir, read_threads: usize) -> DiskStore<FileDisk> {
+fn open(engine: DiskEngine, folder: &TempDir, read_threads: usize) -> DiskStore<FileDisk> {
     let log = wal::Options {
         segment_bytes: 1 << 20,
         batch_bytes_max: 512 << 10,
@@ -55,9 +56,9 @@ fn open(folder: &TempDir, read_threads: usize) -> DiskStore<FileDisk> {
     let disk = FileDisk::open(&folder.path().join("log")).unwrap();
     let second = disk.clone_handle();
     let wake: Wake = Arc::new(|| {});
-    let (mut store, opened) = DiskStore::open(
-        disk,
-        second,
+    let (mut store, opened) = DiskStore::open_with_engine(
+        engine,
+        [disk, second],
         &folder.path().join("tree"),
         options,
         &wake,
@@ -73,10 +74,10 @@ fn open(folder: &TempDir, read_threads: usize) -> DiskStore<FileDisk> {
 }
 
 impl FileBackedStore {
-    fn new(read_threads: usize) -> Self {
+    fn new(engine: DiskEngine, read_threads: usize) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let store = Some(open(&folder, read_threads));
-        Self { folder, store, read_threads, in_flight: 0, flushes: 0 }
+        let store = Some(open(engine, &folder, read_threads));
+        Self { engine, folder, store, read_threads, in_flight: 0, flushes: 0 }
     }
 
     fn store(&mut self) -> &mut DiskStore<FileDisk> {
@@ -110,7 +111,7 @@ impl StoreUnderTest for FileBackedStore {
         }
         self.flushes += self.store().stats().flushes;
         drop(self.store.take());
-        self.store = Some(open(&self.folder, self.read_threads));
+        self.store = Some(open(self.engine, &self.folder, self.read_threads));
         self.in_flight = 0;
         true
     }
@@ -129,12 +130,24 @@ proptest! {
 
     #[test]
     fn disk_store_matches_model(steps in action_sequences()) {
-        check_actions(FileBackedStore::new(0), steps);
+        check_actions(FileBackedStore::new(DiskEngine::Lsm, 0), steps);
     }
 
     #[test]
     fn disk_store_with_a_read_pool_matches_model(steps in action_sequences()) {
-        check_actions(FileBackedStore::new(3), steps);
+        check_actions(FileBackedStore::new(DiskEngine::Lsm, 3), steps);
+    }
+
+    #[cfg(feature = "rocksdb")]
+    #[test]
+    fn rocksdb_store_matches_model(steps in action_sequences()) {
+        check_actions(FileBackedStore::new(DiskEngine::RocksDb, 0), steps);
+    }
+
+    #[cfg(feature = "rocksdb")]
+    #[test]
+    fn rocksdb_store_with_a_read_pool_matches_model(steps in action_sequences()) {
+        check_actions(FileBackedStore::new(DiskEngine::RocksDb, 3), steps);
     }
 
     #[test]
@@ -148,9 +161,10 @@ fn memory_store_scans_large_partition_during_writes() {
     assert!(scan_with_concurrent_writes(MemoryStore::default(), 100_000).keys() > 80_000);
 }
 
-#[test]
-fn disk_store_scans_large_partition_during_writes() {
-    let mut subject = scan_with_concurrent_writes(FileBackedStore::new(3), 100_000);
+crate::tests::test_each_engine!(disk_store_scans_large_partition_during_writes);
+
+fn disk_store_scans_large_partition_during_writes(engine: DiskEngine) {
+    let mut subject = scan_with_concurrent_writes(FileBackedStore::new(engine, 3), 100_000);
     subject.crash(0);
     assert!(
         subject.flushes > 20,

@@ -34,6 +34,8 @@ use crate::last_segment::LastSegmentMarker;
 
 /// The entry in a log directory that keeps release 0.1.0 from opening it. The module `marker` creates it.
 pub(crate) const VERSION_GUARD: &str = "cluster-version-2.new";
+/// A similar entry for the RocksDB engine. The module `disk_engine` creates it.
+pub(crate) const ROCKSDB_GUARD: &str = "engine-rocksdb.new";
 /// Chunks up to this length are gathered in one buffer before they are written.
 const GATHER_BYTES_MAX: usize = 2_048;
 /// Chunk size for zero-filling a segment. Each chunk is synced separately, because log writes stall while the disk is
@@ -256,7 +258,8 @@ impl FileDisk {
         let lock = DirectoryLock::acquire(path)?;
         for entry in fs::read_dir(path).map_err(|error| io_error("list", error))? {
             let entry = entry.map_err(|error| io_error("list", error))?.path();
-            if entry.extension().is_some_and(|extension| extension == "new") && !entry.ends_with(VERSION_GUARD) {
+            let is_guard = entry.ends_with(VERSION_GUARD) || entry.ends_with(ROCKSDB_GUARD);
+            if entry.extension().is_some_and(|extension| extension == "new") && !is_guard {
                 fs::remove_file(&entry).map_err(|error| io_error("clean up", error))?;
             }
         }

@@ -1,4 +1,4 @@
-//! The disk engine (`engine = "lsm"`): a write-ahead log (WAL), the LSM tree below it, and the threads that do their
+//! The disk engines (`lsm` and `rocksdb`): a write-ahead log (WAL), the LSM tree below it, and the threads that do their
 //! blocking work.
 //!
 //! The driver collects writes into batches (group commit). The sync thread writes and syncs one batch at a time, and a
@@ -35,15 +35,15 @@ use quorate_core::types::id::{LogPosition, StoreToken};
 use quorate_core::types::non_empty::NonEmpty;
 
 use crate::alarms::{AlarmKind, Alarms};
-use crate::compactor::{CompactionJob, Compactor, Progress, gc_watermark};
+use crate::backend::{CompactionJob, Progress};
 use crate::disk::{DirectoryError, DirectoryGuard};
+use crate::disk_engine::DiskEngine;
 use crate::expiring::ExpiringKeys;
 use crate::fault::Fault;
 use crate::lsm::{Cursor, LsmTree, TreeSnapshot};
 use crate::read_pool::ReadPool;
 use crate::recovery::{self, DiskOptions, StartError};
 use crate::reserve::{Reserve, Space};
-use crate::scrub::Scrub;
 use crate::segments::{AllocatorJob, AllocatorResult, SegmentAllocator};
 use crate::worker::{Priority, Wake, Worker};
 use compaction::Compaction;
@@ -109,9 +109,9 @@ pub struct DiskStore<D> {
     /// A batch that is synced, and waits for its prefetched rows.
     synced: Option<SyncResult<D>>,
     read_pool: Option<ReadPool>,
-    flusher: Worker<FlushJob, FlushResult>,
-    /// Dropped before `compactor`, to interrupt a long merge before its thread is joined.
+    /// Dropped before the next two, to interrupt their long jobs before their threads are joined.
     compaction: Compaction,
+    flusher: Worker<FlushJob, FlushResult>,
     compactor: Worker<(CompactionJob, LogPosition), Progress>,
     scrubber: Worker<(), ()>,
     scanner: Worker<ScanJob, ScanEnd>,
@@ -174,22 +174,35 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     /// # Errors
     /// Returns a [`StartError`] if the node must not serve.
     pub fn open(
-        mut disk: D,
+        disk: D,
         second: D,
+        tree_folder: &Path,
+        options: DiskOptions,
+        wake: &Wake,
+        claim: DirectoryGuard,
+        alarms: &Alarms,
+    ) -> Result<(Self, Opened), StartError> {
+        Self::open_with_engine(DiskEngine::Lsm, [disk, second], tree_folder, options, wake, claim, alarms)
+    }
+
+    /// Like [`Self::open`], with a choice of engine. Call [`DiskEngine::record`] first, so that releases without that
+    /// engine refuse the data directory.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    pub fn open_with_engine(
+        engine: DiskEngine,
+        [mut disk, second]: [D; 2],
         tree_folder: &Path,
         options: DiskOptions,
         wake: &Wake,
         mut claim: DirectoryGuard,
         alarms: &Alarms,
     ) -> Result<(Self, Opened), StartError> {
-        let (store, opened) = recovery::open(&mut disk, tree_folder, &options, alarms)?;
+        let (store, opened) = recovery::open(engine, &mut disk, tree_folder, &options, alarms)?;
         claim.add(tree_folder)?;
-        let tree = store.tree();
-        let compacting = Compactor::new(tree.inner(), tree_folder, alarms).with_version_counter(tree.version_counter());
-        let compacting = Arc::new(compacting.with_interrupt(tree.interrupt()));
-        let compaction = Compaction::new(tree.interrupt());
-        let (flushing, folder) = (Arc::clone(&compacting), tree_folder.to_owned());
-        let mut scrub = Scrub::new(tree.inner(), tree_folder, alarms);
+        let [flushing, compacting, scrubbing] = [(); 3].map(|()| store.tree().backend());
+        let (compaction, folder) = (Compaction::new(store.tree().backend()), tree_folder.to_owned());
         let reserve = Reserve::beside(tree_folder, options.memtable_bytes + u64::from(options.log.segment_bytes));
         let mut allocator = SegmentAllocator { disk: second, folder: tree_folder.to_owned(), claim, reserve };
         let applied = store.applied();
@@ -199,12 +212,12 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         let allocate = move |job| allocator.run_job(job);
         let preparer =
             Worker::start("log-segments", Priority::Foreground, Arc::clone(wake), allocate).map_err(start)?;
-        let flush = move |job: FlushJob| job.run(&flushing, &folder);
+        let flush = move |job: FlushJob| job.run(&*flushing, &folder);
         let flusher = Worker::start("tree-flush", Priority::Background, Arc::clone(wake), flush).map_err(start)?;
-        let compact = move |(job, applied)| compacting.compact(job, gc_watermark(applied));
+        let compact = move |(job, applied)| compacting.compact(job, applied);
         let compactor =
             Worker::start("tree-compact", Priority::Background, Arc::clone(wake), compact).map_err(start)?;
-        let scrub = move |()| scrub.advance();
+        let scrub = move |()| scrubbing.scrub();
         let scrubber = Worker::start("tree-scrub", Priority::Background, Arc::clone(wake), scrub).map_err(start)?;
         let scanner = Worker::start("tree-scans", Priority::Background, Arc::clone(wake), scan).map_err(start)?;
         let store = Self {

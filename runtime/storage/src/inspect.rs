@@ -14,6 +14,7 @@ use quorate_core::types::row::{Row, RowRange, RowValue};
 
 use crate::alarms::Alarms;
 use crate::disk::DirectoryError;
+use crate::disk_engine::DiskEngine;
 use crate::fault::{Fault, FaultKind};
 use crate::format_1::OldStore;
 use crate::last_segment::LastSegmentMarker;
@@ -68,9 +69,18 @@ pub fn has_store(data_dir: &Path) -> bool {
 /// # Errors
 /// Returns the error with which startup would fail.
 pub fn inspect(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
+    inspect_with_engine(DiskEngine::Lsm, data_dir, options)
+}
+
+/// Like [`inspect`], for a node with the given engine.
+///
+/// # Errors
+/// Returns the error with which startup would fail.
+pub fn inspect_with_engine(engine: DiskEngine, data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
+    engine.check(data_dir)?;
     match Stage::of(data_dir)? {
         Stage::Current if !has_store(data_dir) => Ok(Contents::default()),
-        Stage::Current => inspect_current(data_dir, options),
+        Stage::Current => inspect_current(engine, data_dir, options),
         Stage::Committed => {
             Ok(Contents { has_keys: true, task: Some(StartupTask::FinishMigration), ..Contents::default() })
         }
@@ -88,14 +98,19 @@ pub fn inspect(data_dir: &Path, options: &DiskOptions) -> Result<Contents, Start
 }
 
 /// Makes the same decisions as startup recovery, without carrying them out.
-fn inspect_current(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
+fn inspect_current(engine: DiskEngine, data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
     let (log, tree) = (data_dir.join("log"), data_dir.join("tree"));
     check_last_segment(&log)?;
     let backup = MetadataBackup::read(&tree);
     let backup_position = backup.as_ref().map_or(LogPosition::ZERO, |backup| backup.cut);
     let is_complete = |opened: &Opened| opened.lost.is_empty() && opened.recovered >= backup_position;
-    let view = TreeView::of(&tree)?;
-    let fault = match read_tree(view.folder(), options) {
+    engine.check_tree(&tree)?;
+    let read = match engine {
+        DiskEngine::Lsm => read_tree(TreeView::of(&tree)?.folder(), options),
+        #[cfg(feature = "rocksdb")]
+        DiskEngine::RocksDb => read_rocksdb(&tree, options),
+    };
+    let fault = match read {
         Ok(own) => {
             let tree_position = own.rows.applied();
             let (opened, has_keys) = replay(&log, own, options)?;
@@ -127,7 +142,20 @@ fn check_last_segment(log: &Path) -> Result<(), StartError> {
 
 fn read_tree(folder: &Path, options: &DiskOptions) -> Result<MetadataTree, TreeOpenError> {
     check_before_opening(folder)?;
-    let tree = LsmTree::open(folder, &options.tree, &Alarms::default())?;
+    metadata_of(&LsmTree::open(folder, &options.tree, &Alarms::default())?)
+}
+
+#[cfg(feature = "rocksdb")]
+fn read_rocksdb(folder: &Path, options: &DiskOptions) -> Result<MetadataTree, TreeOpenError> {
+    match crate::rocks::Rocks::open_read_only(folder)? {
+        Some(backend) => {
+            metadata_of(&LsmTree::with_backend(std::sync::Arc::new(backend), &options.tree, &Alarms::default())?)
+        }
+        None => Ok(MetadataTree::new(Vec::new(), LogPosition::ZERO, false)),
+    }
+}
+
+fn metadata_of(tree: &LsmTree) -> Result<MetadataTree, TreeOpenError> {
     let flushed = tree.cut().map_err(|error| Fault::damaged(error.to_string()))?;
     Ok(MetadataTree::new(tree.metadata_rows(), flushed, tree.keys() > 0))
 }

@@ -6,7 +6,11 @@
 //! | `disk`             | segment files of the write-ahead log, and the directory lock               |
 //! | `segments`         | creates and deletes log segments in the background, and checks free space  |
 //! | `last_segment`     | records the newest log segment, so that its loss is detected               |
-//! | `lsm`              | rows, the record cache and snapshots, on top of the `lsm-tree` crate       |
+//! | `lsm`              | rows, the record cache and snapshots, on top of a backend                  |
+//! | `backend`          | the interface to the library that keeps the tables                         |
+//! | `builtin`          | the default backend, on top of the `lsm-tree` crate                        |
+//! | `rocks`            | the RocksDB backend, with the cargo feature `rocksdb`                      |
+//! | `disk_engine`      | the choice of backend, and its record in a data directory                  |
 //! | `compactor`        | flushes and compactions                                                    |
 //! | `garbage`          | estimates the space of deleted rows, and finds tables that hold no others  |
 //! | `interrupt`        | stops a merge of all tables                                                |
@@ -40,10 +44,13 @@
 
 pub mod alarms;
 pub mod atomic_file;
+mod backend;
+mod builtin;
 mod compactor;
 mod compat;
 pub mod descriptors;
 pub mod disk;
+mod disk_engine;
 mod disk_store;
 mod expiring;
 mod fault;
@@ -63,6 +70,8 @@ mod read_only;
 mod read_pool;
 mod recovery;
 mod reserve;
+#[cfg(feature = "rocksdb")]
+mod rocks;
 mod salvage;
 mod scrub;
 mod segments;
@@ -72,6 +81,7 @@ mod table_trailer;
 mod worker;
 mod write_stall;
 
+pub use disk_engine::DiskEngine;
 pub use disk_store::{DiskReads, DiskStore, Failure, StorageStats};
 pub use expiring::ExpiringKeys;
 pub use fault::{Fault, is_catching_panics};
@@ -228,5 +238,7 @@ mod disk_full_tests;
 mod read_pool_tests;
 #[cfg(test)]
 mod reclaim_tests;
+#[cfg(all(test, feature = "rocksdb"))]
+mod rocks_tests;
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! The LSM tree below the WAL: adapts the `lsm_tree` library to Quorate's rows, WAL positions and flush points.
+//! The LSM tree below the WAL: adapts a library, its [`Backend`], to Quorate's rows, WAL positions and flush points.
 //!
 //! The library provides sorted tables, Bloom filters, block caches and compaction. This module makes batches atomic:
 //! each WAL batch is inserted into the memtable together with the row `applied`, and the memtable is rotated only
@@ -15,15 +15,13 @@
 //!                   the value is a record in its WAL encoding, or raw bytes
 //! ```
 //!
-//! All calls into the library go through [`catch_faults`]. Unreadable data fails the affected row and raises an alarm, but
-//! never stops the node. The library does not skip what it cannot read, so a read error never exposes an older row.
+//! Unreadable data fails the affected row and raises an alarm, but never stops the node. The library does not skip what
+//! it cannot read, so a read error never exposes an older row.
 //!
 //! State: the library's tree; an in-memory copy of the node's own rows, which are few and must not depend on the tree
 //! being readable; a running count of the keys that have a value; and a record cache bounded in bytes.
 //!
-//! Each row's sequence number is the WAL position of its batch, so a snapshot is identified by a position: it sees all
-//! rows up to that position and none after it, regardless of concurrent writes. This module never syncs. Between
-//! flushes, the WAL provides durability.
+//! This module never syncs. Between flushes, the WAL provides durability.
 
 mod cache;
 mod snapshot;
@@ -32,22 +30,23 @@ use quorate_core::types::id::{LogPosition, StoreToken};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
-use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, Guard, SequenceNumberCounter};
+use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, SequenceNumberCounter};
 use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
 use quorate_core::storage::store::{Piece, Tree, TreeBatch};
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_core::types::version::Record;
 
 use crate::alarms::{AlarmKind, Alarms};
+use crate::backend::{Backend, Rows};
+use crate::builtin::Builtin;
 use crate::descriptors::open_tables_max;
 use crate::expiring::ExpiringKeys;
 use crate::fault::{Fault, catch_faults};
-use crate::interrupt::Interrupt;
 use crate::loss::LostRange;
 use crate::metadata_backup::{MetadataBackup, POSITION_MAX};
 pub(crate) use cache::Prefetched;
@@ -98,8 +97,7 @@ pub struct LsmOptions {
 
 /// The LSM tree with its record cache. See the module documentation.
 pub struct LsmTree {
-    tree: AnyTree,
-    folder: PathBuf,
+    backend: Arc<dyn Backend>,
     alarms: Alarms,
     /// All of the node's own rows.
     metadata_rows: BTreeMap<Row, Bytes>,
@@ -116,8 +114,6 @@ pub struct LsmTree {
     /// Scratch buffer for encoding a row key during a lookup.
     key_buffer: RefCell<BytesMut>,
     applied: LogPosition,
-    version_counter: SequenceNumberCounter,
-    interrupt: Interrupt,
     /// The number of rows and values that were deleted since the tree was opened.
     deletions: u64,
 }
@@ -128,19 +124,20 @@ impl LsmTree {
     /// # Errors
     /// Returns a `TreeOpenError`. Nothing was modified.
     pub fn open(folder: &Path, options: &LsmOptions, alarms: &Alarms) -> Result<Self, TreeOpenError> {
-        let version_counter = SequenceNumberCounter::default();
-        let interrupt = Interrupt::default();
-        let tree = catch_faults(|| {
-            config_with_counter(folder, options, version_counter.clone())
-                .with_compaction_filter_factory(Some(Arc::new(interrupt.clone())))
-                .open()
-        })?;
-        let (applied, keys, expiring) = check_format(&tree)?;
+        let backend = Builtin::open(folder, |versions| config_with_counter(folder, options, versions), alarms)?;
+        Self::with_backend(Arc::new(backend), options, alarms)
+    }
+
+    pub(crate) fn with_backend(
+        backend: Arc<dyn Backend>,
+        options: &LsmOptions,
+        alarms: &Alarms,
+    ) -> Result<Self, TreeOpenError> {
+        let (applied, keys, expiring) = check_format(&*backend)?;
         // A tree from a release that did not store the key count needs one full count.
         let is_uncounted = keys.is_none() && applied > LogPosition::ZERO;
         let mut tree = Self {
-            tree,
-            folder: folder.to_owned(),
+            backend,
             alarms: alarms.clone(),
             metadata_rows: BTreeMap::new(),
             lost: Arc::default(),
@@ -151,8 +148,6 @@ impl LsmTree {
             blocking_reads: Cell::new(0),
             key_buffer: RefCell::default(),
             applied,
-            version_counter,
-            interrupt,
             deletions: 0,
         };
         tree.metadata_rows = tree.read_metadata_rows()?;
@@ -169,14 +164,20 @@ impl LsmTree {
         Ok(tree)
     }
 
+    /// Scans the newest rows whose key starts with `prefix`.
+    fn rows_with_prefix(&self, prefix: &[u8]) -> Result<Rows, Fault> {
+        self.backend.scan(prefix, &end_of_prefix(prefix), LogPosition(u64::MAX))
+    }
+
+    /// Returns the rows of a kind up to the first fault, for a count. A read of the same rows reports that fault.
+    fn readable_rows(&self, kind: RowKind) -> impl Iterator<Item = (Bytes, Bytes)> {
+        self.rows_with_prefix(&[kind as u8]).into_iter().flatten().map_while(Result::ok)
+    }
+
     fn read_lost(&self) -> Result<BTreeMap<u32, LostRange>, Fault> {
-        let rows = catch_faults(|| {
-            let rows = self.tree.prefix(LOST, lsm_tree::SeqNo::MAX, None);
-            rows.map(Guard::into_inner).collect::<lsm_tree::Result<Vec<_>>>()
-        })?;
-        let loss = |(name, value): (lsm_tree::Slice, lsm_tree::Slice)| {
-            Some((u32::from_be_bytes(*name.last_chunk()?), LostRange::decode(&value)?))
-        };
+        let rows: Vec<_> = self.rows_with_prefix(LOST)?.collect::<Result<_, _>>()?;
+        let loss =
+            |(name, value): (Bytes, Bytes)| Some((u32::from_be_bytes(*name.last_chunk()?), LostRange::decode(&value)?));
         let lost: Option<BTreeMap<u32, LostRange>> = rows.into_iter().map(loss).collect();
         lost.ok_or_else(|| Fault::damaged("its record of lost rows cannot be decoded"))
     }
@@ -185,13 +186,9 @@ impl LsmTree {
         let mut own = BTreeMap::new();
         for kind in RowKind::ALL.into_iter().filter(|kind| kind.is_own()) {
             // Select by the kind byte alone, to include such rows whatever partition they name.
-            let rows = catch_faults(|| {
-                let rows =
-                    self.tree.range([kind as u8].as_slice()..[kind as u8 + 1].as_slice(), lsm_tree::SeqNo::MAX, None);
-                rows.map(Guard::into_inner).collect::<lsm_tree::Result<Vec<_>>>()
-            })?;
-            for (name, value) in rows {
-                let row = Row::decode(&Bytes::from(name))
+            for row in self.rows_with_prefix(&[kind as u8])? {
+                let (name, value) = row?;
+                let row = Row::decode(&name)
                     .ok_or_else(|| Fault::damaged("one of the node's metadata rows has an invalid key"))?;
                 own.insert(row, Bytes::copy_from_slice(&value));
             }
@@ -214,13 +211,7 @@ impl LsmTree {
         lost: Vec<LostRange>,
     ) -> Result<(), Fault> {
         self.applied = self.applied.max(position);
-        let at = self.applied.0;
-        catch_faults(|| {
-            for (name, value) in &backup.own {
-                self.tree.insert(name.clone(), value.clone(), at);
-            }
-            Ok(())
-        })?;
+        self.backend.write(&mut backup.own.iter().cloned().map(|(name, value)| (name, Some(value))), self.applied)?;
         self.metadata_rows = self.read_metadata_rows()?;
         let mut all = self.read_lost()?;
         for loss in lost {
@@ -229,42 +220,24 @@ impl LsmTree {
         }
         self.lost = Arc::new(all);
         (self.keys, self.expiring) = (self.count_keys(), self.count_expiring_keys());
-        catch_faults(|| {
-            for (name, value) in self.lost.iter().map(lost_row) {
-                self.tree.insert(name, value, at);
-            }
-            self.tree.insert(APPLIED, applied_row(self.applied, self.keys, self.expiring), at);
-            Ok(())
-        })
+        let rows = self.lost.iter().map(lost_row).map(|(name, value)| (name, Some(value)));
+        self.backend.write(&mut rows.chain([applied_row(self.applied, self.keys, self.expiring)]), self.applied)
     }
 
     /// Counts the keys with a full scan. Needed after a loss, and for a tree that has no stored count.
     fn count_keys(&self) -> u64 {
-        let (mut keys, names) = (0, [RowKind::Data as u8].as_slice()..[RowKind::Data as u8 + 1].as_slice());
         // Rows of a lost table are not counted. Surviving rows in its range are, because they will become readable
         // again.
-        let _ = catch_faults(|| {
-            for row in self.tree.range(names, lsm_tree::SeqNo::MAX, None) {
-                let (_, value) = row.into_inner()?;
-                keys += u64::from(Record::decode(Bytes::from(value)).is_some_and(|record| !record.is_deleted()));
-            }
-            Ok(())
-        });
-        keys
+        let records = self.readable_rows(RowKind::Data).filter_map(|(_, value)| Record::decode(value));
+        records.filter(|record| !record.is_deleted()).count() as u64
     }
 
     /// Like [`Self::count_keys`], for the keys that have a TTL. It reads only the expiry index.
     fn count_expiring_keys(&self) -> ExpiringKeys {
         let mut expiring = ExpiringKeys::default();
-        let names = [RowKind::Expiry as u8].as_slice()..[RowKind::Expiry as u8 + 1].as_slice();
-        // The count is only a statistic. A read of the same rows reports the fault.
-        let _ = catch_faults(|| {
-            for row in self.tree.range(names, lsm_tree::SeqNo::MAX, None) {
-                let (name, _) = row.into_inner()?;
-                Row::decode(&Bytes::from(name)).iter().for_each(|row| expiring.update(row, true, || false));
-            }
-            Ok(())
-        });
+        for row in self.readable_rows(RowKind::Expiry).filter_map(|(name, _)| Row::decode(&name)) {
+            expiring.update(&row, true, || false);
+        }
         expiring
     }
 
@@ -293,7 +266,7 @@ impl LsmTree {
     }
 
     fn get_from_library(&self, kind: RowKind, name: &[u8]) -> Result<Option<RowValue>, StoreError> {
-        let value = snapshot::get_newest(&self.tree, &self.folder, &self.alarms, kind, name)?;
+        let value = snapshot::get_newest(&*self.backend, kind, name)?;
         if let Some(RowValue::Record(record)) = &value {
             self.cache.borrow_mut().set(&Bytes::copy_from_slice(name), Some(record.clone()));
         }
@@ -302,7 +275,7 @@ impl LsmTree {
 
     /// Returns whether any rows are on the disk.
     pub(crate) fn has_tables(&self) -> bool {
-        self.has_tables.update(|known| known || catch_faults(|| Ok(self.tree.table_count() > 0)).unwrap_or(true));
+        self.has_tables.update(|known| known || self.backend.may_have_tables());
         self.has_tables.get()
     }
 
@@ -335,51 +308,47 @@ impl LsmTree {
 
     /// Returns a snapshot of the tree. Until it is dropped, flushes and compactions must keep all shadowed rows.
     pub fn snapshot(&self) -> TreeSnapshot {
-        TreeSnapshot {
-            tree: self.tree.clone(),
-            folder: self.folder.clone(),
-            alarms: self.alarms.clone(),
-            lost: Arc::clone(&self.lost),
-            position: self.applied,
-        }
+        TreeSnapshot { backend: self.backend(), lost: Arc::clone(&self.lost), position: self.applied }
     }
 
-    /// Returns the counter with which the library numbers the versions of this tree.
-    pub(crate) fn version_counter(&self) -> SequenceNumberCounter {
-        self.version_counter.clone()
+    /// Returns a handle to the backend, for the threads that flush, compact and scrub.
+    pub(crate) fn backend(&self) -> Arc<dyn Backend> {
+        Arc::clone(&self.backend)
     }
 
-    pub(crate) fn interrupt(&self) -> Interrupt {
-        self.interrupt.clone()
+    /// Flushes a tree that no store uses yet, with a metadata backup for `position`.
+    pub(crate) fn flush(&self, position: LogPosition) -> Result<(), Fault> {
+        self.backend.rotate_memtable();
+        self.backend.flush(MetadataBackup { cut: position, own: self.metadata_rows() })
     }
 
     pub(crate) fn deletions(&self) -> u64 {
         self.deletions
     }
 
-    /// Returns a second handle to the library's tree, for the compactor thread.
+    /// Returns a second handle to the library's tree.
     pub fn inner(&self) -> AnyTree {
-        self.tree.clone()
+        self.backend.as_builtin().expect("`open` uses the built-in backend, and no other tree is public").clone()
     }
 
     /// Returns the size of the active memtable.
     pub fn memtable_bytes(&self) -> u64 {
-        catch_faults(|| Ok(self.tree.active_memtable().size())).unwrap_or(0)
+        self.backend.memtable_bytes()
     }
 
     /// Returns the number of sealed memtables that are waiting to be flushed.
     pub fn memtables_waiting(&self) -> usize {
-        catch_faults(|| Ok(self.tree.sealed_memtable_count())).unwrap_or(0)
+        catch_faults(|| Ok(self.inner().sealed_memtable_count())).unwrap_or(0)
     }
 
     /// Returns the number of overlapping runs at the top level. More of them mean slower reads and lagging compaction.
     pub fn overlapping_tables(&self) -> usize {
-        catch_faults(|| Ok(self.tree.l0_run_count())).unwrap_or(0)
+        self.backend.overlapping_tables()
     }
 
     /// Returns the total size of all tables.
     pub fn table_bytes(&self) -> u64 {
-        catch_faults(|| Ok(self.tree.disk_space())).unwrap_or(0)
+        self.backend.table_bytes()
     }
 
     /// The number of keys that have a value.
@@ -390,7 +359,7 @@ impl LsmTree {
     /// Seals the active memtable, so that everything applied so far can be flushed as one consistent snapshot. Returns
     /// false if it is empty.
     pub fn rotate_memtable(&mut self) -> bool {
-        catch_faults(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false)
+        self.backend.rotate_memtable()
     }
 }
 
@@ -411,8 +380,15 @@ fn config_with_counter(folder: &Path, options: &LsmOptions, versions: SequenceNu
     }
 }
 
-fn applied_row(applied: LogPosition, keys: u64, expiring: ExpiringKeys) -> Vec<u8> {
-    [&applied.0.to_le_bytes()[..], &keys.to_le_bytes(), &expiring.encode()].concat()
+/// Returns the smallest key after all those that start with `prefix`.
+fn end_of_prefix(prefix: &[u8]) -> Vec<u8> {
+    let last = prefix.iter().rposition(|byte| *byte < 0xff).expect("no row kind is 0xff");
+    [&prefix[..last], &[prefix[last] + 1]].concat()
+}
+
+fn applied_row(applied: LogPosition, keys: u64, expiring: ExpiringKeys) -> (Bytes, Option<Bytes>) {
+    let value = [&applied.0.to_le_bytes()[..], &keys.to_le_bytes(), &expiring.encode()].concat();
+    (APPLIED.into(), Some(value.into()))
 }
 
 fn lost_row((number, loss): (&u32, &LostRange)) -> (Bytes, Bytes) {
@@ -425,9 +401,9 @@ fn lost_row_key(number: u32) -> Bytes {
 
 /// Rejects a tree of another format, and writes the format row into a new one. Returns the applied position and, if
 /// stored, the counts of keys that have a value and that have a TTL.
-fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>, Option<ExpiringKeys>), TreeOpenError> {
+fn check_format(backend: &dyn Backend) -> Result<(LogPosition, Option<u64>, Option<ExpiringKeys>), TreeOpenError> {
     let number = |name: &[u8]| -> Result<Option<u128>, Fault> {
-        let row = catch_faults(|| tree.get(name, lsm_tree::SeqNo::MAX))?;
+        let row = backend.get(name)?;
         Ok(row.map(|row| row.iter().rev().fold(0, |number, &byte| number << 8 | u128::from(byte))))
     };
     match number(FORMAT_ROW)? {
@@ -437,9 +413,12 @@ fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>, Option<Expi
         Some(_) => {}
         None if number(APPLIED_OF_FORMAT_1)?.is_some() => return Err(TreeOpenError::Format { theirs: 1 }),
         // The format row becomes durable in the same flush as the first rows.
-        None => drop(catch_faults(|| Ok(tree.insert(FORMAT_ROW, FORMAT.to_le_bytes(), 0)))?),
+        None => {
+            let row = (FORMAT_ROW.into(), Some(Bytes::copy_from_slice(&FORMAT.to_le_bytes())));
+            backend.write(&mut std::iter::once(row), LogPosition::ZERO)?;
+        }
     }
-    let Some(row) = catch_faults(|| tree.get(APPLIED, lsm_tree::SeqNo::MAX))? else {
+    let Some(row) = backend.get(APPLIED)? else {
         return Ok((LogPosition::ZERO, None, None));
     };
     let part =
@@ -484,37 +463,34 @@ impl Tree for LsmTree {
             self.deletions +=
                 u64::from(value.as_ref().is_none_or(|value| value.record().is_some_and(Record::is_deleted)));
         }
-        let (tree, cache, own) = (&self.tree, self.cache.get_mut(), &mut self.metadata_rows);
+        let (cache, own) = (self.cache.get_mut(), &mut self.metadata_rows);
         cache.forget_prefetched();
-        let write = || {
-            for (row, value) in rows {
-                let name = row.encode();
-                match value {
-                    Some(RowValue::Record(record)) => {
-                        let bytes = record.encode();
-                        // Decode again so that the cache shares the encoded bytes instead of keeping the client's read
-                        // buffer alive.
-                        let shared = Record::decode(bytes.clone()).expect("a record that was just encoded decodes");
-                        cache.set(&name, Some(shared));
-                        tree.insert(name, bytes, applied.0);
+        let encoded = rows.into_iter().map(|(row, value)| {
+            let name = row.encode();
+            match value {
+                Some(RowValue::Record(record)) => {
+                    let bytes = record.encode();
+                    // Decode again so that the cache shares the encoded bytes instead of keeping the client's read
+                    // buffer alive.
+                    let shared = Record::decode(bytes.clone()).expect("a record that was just encoded decodes");
+                    cache.set(&name, Some(shared));
+                    (name, Some(bytes))
+                }
+                Some(RowValue::Bytes(bytes)) => {
+                    if row.range.kind.is_own() {
+                        own.insert(row, bytes.clone());
                     }
-                    Some(RowValue::Bytes(bytes)) => {
-                        if row.range.kind.is_own() {
-                            own.insert(row, bytes.clone());
-                        }
-                        tree.insert(name, bytes, applied.0);
-                    }
-                    None => {
-                        cache.set(&name, None);
-                        own.remove(&row);
-                        tree.remove(name, applied.0);
-                    }
+                    (name, Some(bytes))
+                }
+                None => {
+                    cache.set(&name, None);
+                    own.remove(&row);
+                    (name, None)
                 }
             }
-            tree.insert(APPLIED, applied_row(applied, keys, expiring), applied.0);
-            Ok(())
-        };
-        catch_faults(write).map_err(|_| StoreError::Io)?;
+        });
+        let mut rows = encoded.chain([applied_row(applied, keys, expiring)]);
+        self.backend.write(&mut rows, applied).map_err(|_| StoreError::Io)?;
         (self.applied, self.keys, self.expiring) = (applied, keys, expiring);
         Ok(())
     }
@@ -535,21 +511,18 @@ impl Tree for LsmTree {
     fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
         let mut lost = BTreeMap::clone(&self.lost);
         let affected: Vec<u32> = lost.range(..=off.up_to).map(|(number, _)| *number).collect();
-        let write = || {
-            for &number in &affected {
-                if off.is_all {
-                    let loss = lost.remove(&number).expect("the id was taken from this map");
-                    self.tree.remove(lost_row_key(number), at.0);
-                    self.alarms.clear_at(AlarmKind::Damaged, &loss.file);
-                } else {
-                    let loss = lost.get_mut(&number).expect("the id was taken from this map");
-                    loss.written_off.extend(&off.partitions);
-                    self.tree.insert(lost_row_key(number), loss.encode(), at.0);
-                }
+        let mut rows = affected.into_iter().map(|number| {
+            if off.is_all {
+                let loss = lost.remove(&number).expect("the id was taken from this map");
+                self.alarms.clear_at(AlarmKind::Damaged, &loss.file);
+                (lost_row_key(number), None)
+            } else {
+                let loss = lost.get_mut(&number).expect("the id was taken from this map");
+                loss.written_off.extend(&off.partitions);
+                (lost_row_key(number), Some(loss.encode().into()))
             }
-            Ok(())
-        };
-        catch_faults(write).map_err(|_| StoreError::Io)?;
+        });
+        self.backend.write(&mut rows, at).map_err(|_| StoreError::Io)?;
         self.lost = Arc::new(lost);
         Ok(())
     }
@@ -629,7 +602,7 @@ mod tests {
             let rows = [("a", Some("one")), ("b", None), ("c", Some("two"))];
             apply(&mut tree, 3, &rows.map(|(name, value)| (row(name), Some(record(1, value)))));
             // The old form of the row, without a key count.
-            tree.tree.insert(APPLIED, 3u64.to_le_bytes(), 3);
+            tree.inner().insert(APPLIED, 3u64.to_le_bytes(), 3);
             flush(&mut tree);
         }
         let tree = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).unwrap();

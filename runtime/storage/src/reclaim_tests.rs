@@ -15,11 +15,11 @@ use quorate_core::types::version::{Content, Hlc, Record, Version};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::DiskEngine;
 use crate::alarms::Alarms;
-use crate::compactor::{CompactionJob, Compactor, Progress};
+use crate::backend::{CompactionJob, Progress};
 use crate::lsm::{LsmOptions, LsmTree};
-use crate::metadata_backup::MetadataBackup;
-use crate::tests::TestStore;
+use crate::tests::{TestStore, test_each_engine};
 
 const KEYS: u64 = 4_000;
 const KEYS_PER_PARTITION: u64 = 1_000;
@@ -42,7 +42,8 @@ fn value(key: u64, bytes: u64) -> Record {
 
 /// Measures the files, because a table that the tree no longer lists may still be on the disk.
 fn table_bytes(folder: &Path) -> u64 {
-    let files = fs::read_dir(folder.join("tree/tables")).unwrap().flatten();
+    let list = |name| fs::read_dir(folder.join(name)).into_iter().flatten().flatten();
+    let files = list("tree/tables").chain(list("tree").filter(|file| file.path().extension() == Some("sst".as_ref())));
     files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
 }
 
@@ -54,12 +55,12 @@ fn run(harness: &mut TestStore, keys: Range<u64>, step: impl Fn(u64) -> Step) {
 }
 
 /// Returns a store with `KEYS` flushed values, and the size of its tables.
-fn filled_store(folder: &Path) -> (TestStore, u64) {
-    let (mut harness, _) = TestStore::open(folder);
+fn filled_store(engine: DiskEngine, folder: &Path) -> (TestStore, u64) {
+    let (mut harness, _) = TestStore::open_with_engine(engine, folder);
     run(&mut harness, 0..KEYS, |key| Step::Merge { row: row(key), record: value(key, 400) });
     harness.store.flush_all().unwrap();
     let bytes = harness.store.stats().tree_bytes;
-    assert!(bytes > KEYS * 400);
+    assert!(bytes > KEYS * 400 && table_bytes(folder) > 0);
     (harness, bytes)
 }
 
@@ -81,37 +82,43 @@ fn stored_keys(harness: &mut TestStore) -> Vec<u64> {
     (0..KEYS).filter(is_stored).collect()
 }
 
-#[test]
-fn idle_store_frees_deleted_values_and_then_their_tombstones() {
+test_each_engine!(
+    idle_store_frees_deleted_values_and_then_their_tombstones,
+    space_returns_after_a_crash_or_a_shutdown,
+    idle_store_frees_a_partition_that_moved_away
+);
+
+fn idle_store_frees_deleted_values_and_then_their_tombstones(engine: DiskEngine) {
     let folder = tempfile::tempdir().unwrap();
-    let (mut harness, before) = filled_store(folder.path());
+    let (mut harness, before) = filled_store(engine, folder.path());
     run(&mut harness, 0..KEYS, |key| Step::Merge { row: row(key), record: record(2, Content::Tombstone) });
-    wait_for_shrinking(&mut harness, folder.path(), before / 4);
+    // RocksDB sees a tombstone record as an ordinary overwrite.
+    if engine == DiskEngine::Lsm {
+        wait_for_shrinking(&mut harness, folder.path(), before / 4);
+    }
     assert_eq!(stored_keys(&mut harness).len() as u64, KEYS, "tombstone records are rows like any other");
     run(&mut harness, 0..KEYS, |key| Step::Delete { row: row(key) });
     wait_for_shrinking(&mut harness, folder.path(), before / 40);
     assert_eq!(stored_keys(&mut harness), []);
 }
 
-#[test]
-fn space_returns_after_a_crash_or_a_shutdown() {
+fn space_returns_after_a_crash_or_a_shutdown(engine: DiskEngine) {
     for is_clean in [false, true] {
         let folder = tempfile::tempdir().unwrap();
-        let (mut harness, before) = filled_store(folder.path());
+        let (mut harness, before) = filled_store(engine, folder.path());
         run(&mut harness, 1..KEYS, |key| Step::Delete { row: row(key) });
         if is_clean {
             harness.store.flush_all().unwrap();
         }
         drop(harness);
-        wait_for_shrinking(&mut TestStore::open(folder.path()).0, folder.path(), before / 20);
-        assert_eq!(stored_keys(&mut TestStore::open(folder.path()).0), [0]);
+        wait_for_shrinking(&mut TestStore::open_with_engine(engine, folder.path()).0, folder.path(), before / 20);
+        assert_eq!(stored_keys(&mut TestStore::open_with_engine(engine, folder.path()).0), [0]);
     }
 }
 
-#[test]
-fn idle_store_frees_a_partition_that_moved_away() {
+fn idle_store_frees_a_partition_that_moved_away(engine: DiskEngine) {
     let folder = tempfile::tempdir().unwrap();
-    let (mut harness, before) = filled_store(folder.path());
+    let (mut harness, before) = filled_store(engine, folder.path());
     run(&mut harness, 0..10, |_| Step::DeleteRange { range: row(1_000).range, after: None, bytes_max: 64 << 10 });
     wait_for_shrinking(&mut harness, folder.path(), before * 3 / 4 + before / 4 / 20);
     assert_eq!(stored_keys(&mut harness), (0..1_000).chain(2_000..KEYS).collect::<Vec<_>>());
@@ -120,7 +127,6 @@ fn idle_store_frees_a_partition_that_moved_away() {
 /// A tree whose compaction steps the test runs itself.
 struct ManualTree {
     tree: LsmTree,
-    compactor: Compactor,
     alarms: Alarms,
     folder: TempDir,
 }
@@ -132,10 +138,7 @@ impl ManualTree {
         let options = LsmOptions { record_cache_bytes: 0, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
         let path = folder.path().join("tree");
         let tree = LsmTree::open(&path, &options, &alarms).unwrap();
-        let compactor = Compactor::new(tree.inner(), &path, &alarms)
-            .with_version_counter(tree.version_counter())
-            .with_interrupt(tree.interrupt());
-        let mut filled = Self { tree, compactor, alarms, folder };
+        let mut filled = Self { tree, alarms, folder };
         filled.write(0..KEYS, Some(400));
         filled.flush();
         filled.tree.inner().major_compact(table_bytes, SeqNo::MAX).unwrap();
@@ -148,13 +151,12 @@ impl ManualTree {
         self.tree.apply(TreeBatch { rows, applied, keys_more: 0 }).unwrap();
     }
 
-    fn flush(&mut self) {
-        assert!(self.tree.rotate_memtable());
-        self.compactor.flush(MetadataBackup { cut: self.tree.cut().unwrap(), own: Vec::new() }, SeqNo::MAX).unwrap();
+    fn flush(&self) {
+        self.tree.flush(self.tree.cut().unwrap()).unwrap();
     }
 
     fn step(&self, job: CompactionJob) -> Progress {
-        let progress = self.compactor.compact(job, SeqNo::MAX);
+        let progress = self.tree.backend().compact(job, self.tree.cut().unwrap());
         assert_eq!(self.alarms.active(), []);
         progress
     }
@@ -205,7 +207,7 @@ fn dead_tables_are_dropped_without_spare_space_once_the_deletions_are_flushed() 
 
 #[test]
 fn table_of_deletion_markers_is_not_dropped() {
-    let mut tree = ManualTree::filled(16 << 10);
+    let tree = ManualTree::filled(16 << 10);
     // Without the row `applied`, like the later tables of a large flush or compaction.
     for keys in [1_000..1_005, 1_005..1_100, 900..1_000] {
         for key in keys {
@@ -224,9 +226,9 @@ fn merge_without_space_or_with_an_interruption_is_postponed_and_leaves_no_files(
     tree.flush();
     let before = tree.bytes();
     assert_eq!(tree.step(CompactionJob::Reclaim { spare_bytes: before / 3 }), Progress::Postponed);
-    tree.tree.interrupt().request();
+    tree.tree.backend().set_interrupted(true);
     assert_eq!((tree.step(RECLAIM), tree.bytes()), (Progress::Postponed, before));
-    tree.tree.interrupt().reset();
+    tree.tree.backend().set_interrupted(false);
     assert_eq!([RECLAIM, RECLAIM].map(|job| tree.step(job)), [Progress::Changed, Progress::Unchanged]);
     assert!(tree.bytes() < before * 6 / 10);
     assert_eq!(tree.missing_keys(), (0..KEYS / 2).collect::<Vec<_>>());

@@ -7,7 +7,7 @@
 //!
 //! 1. The WAL still has every record from the first: a new tree is built from it, and nothing is lost.
 //! 2. Some tables are intact and the row ranges of the others are known: a new tree is built from the intact ones, and
-//!    durably marks those ranges as lost (`salvage`).
+//!    durably marks those ranges as lost (`salvage`). RocksDB does not have this option.
 //! 3. The metadata backup has the node's own rows: a new tree holds them and marks every other row as lost. In this
 //!    case and the previous one, the node stays up and serves its clients from the other replicas, and the affected
 //!    local replicas count as lost.
@@ -30,12 +30,14 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::alarms::Alarms;
 use crate::atomic_file::sync_parent_dir;
-use crate::compactor::Compactor;
 use crate::disk::DirectoryError;
+use crate::disk_engine::DiskEngine;
 use crate::fault::{Fault, FaultKind};
 use crate::loss::LostRange;
 use crate::lsm::{LsmOptions, LsmTree, TreeOpenError};
 use crate::metadata_backup::MetadataBackup;
+#[cfg(feature = "rocksdb")]
+use crate::rocks::Rocks;
 use crate::salvage::{damaged_path, remove_dir_if_exists, salvage, unlink_adopted_tables};
 use crate::scrub::{checksum_of, table_path};
 use crate::table_index::{self, TableIndex};
@@ -110,16 +112,17 @@ pub(super) const TABLES: &str = "tables";
 
 /// Opens the store from the tree in `folder` and the WAL on `disk`, repairing the tree if necessary and possible.
 pub(super) fn open<D: Disk>(
+    engine: DiskEngine,
     disk: &mut D,
     folder: &Path,
     options: &DiskOptions,
     alarms: &Alarms,
 ) -> Result<(Store<LsmTree>, Opened), StartError> {
+    engine.check_tree(folder)?;
     let backup = MetadataBackup::read(folder);
     let flushed = backup.as_ref().map_or(LogPosition::ZERO, |backup| backup.cut);
-    let verify = || check_before_opening(folder).and_then(|()| check_tables(folder, backup.as_ref()));
-    let fault = match clean_up_directory(folder).map_err(Fault::from).and_then(|()| verify()) {
-        Ok(()) => match open_without_repair(disk, folder, options, alarms) {
+    let fault = match prepare(engine, folder, backup.as_ref()) {
+        Ok(()) => match open_without_repair(engine, disk, folder, options, alarms) {
             Ok((tree_position, store, opened)) => {
                 // A crash during a flush leaves the tree behind its metadata backup, but then the WAL has the rest.
                 if tree_position >= flushed || (opened.lost.is_empty() && opened.recovered >= flushed) {
@@ -136,32 +139,50 @@ pub(super) fn open<D: Disk>(
     }
     error!(ev = "disk.corrupt", "the LSM tree in {} is unusable: {fault}", folder.display());
     let new = folder.with_extension("new");
-    if !rebuild_from_wal(disk, folder, &new, flushed, options)? {
+    if !rebuild_from_wal(engine, disk, folder, &new, flushed, options)? {
         let Some(backup) = &backup else { return Err(start_error(folder, fault)) };
-        if !salvage(folder, &new, backup, &options.tree).map_err(|fault| start_error(&new, fault))? {
-            create_with_all_rows_lost(folder, &new, backup, options, &fault)?;
+        let is_salvaged = engine == DiskEngine::Lsm
+            && salvage(folder, &new, backup, &options.tree).map_err(|fault| start_error(&new, fault))?;
+        if !is_salvaged {
+            create_with_all_rows_lost(engine, folder, &new, backup, options, &fault)?;
         }
     }
     replace_tree(folder, &new).map_err(|error| start_error(folder, error.into()))?;
     unlink_adopted_tables(folder);
     table_index::clear_corruption_marker(folder);
-    open_without_repair(disk, folder, options, alarms).map(|(_, store, opened)| (store, opened))
+    open_without_repair(engine, disk, folder, options, alarms).map(|(_, store, opened)| (store, opened))
+}
+
+fn open_tree(
+    engine: DiskEngine,
+    folder: &Path,
+    options: &DiskOptions,
+    alarms: &Alarms,
+) -> Result<LsmTree, TreeOpenError> {
+    match engine {
+        DiskEngine::Lsm => LsmTree::open(folder, &options.tree, alarms),
+        #[cfg(feature = "rocksdb")]
+        DiskEngine::RocksDb => {
+            let backend = Rocks::open(folder, &options.tree, options.memtable_bytes, alarms)?;
+            LsmTree::with_backend(std::sync::Arc::new(backend), &options.tree, alarms)
+        }
+    }
 }
 
 /// Opens the store without any repair. Also returns the tree's position before the WAL was replayed.
 fn open_without_repair<D: Disk>(
+    engine: DiskEngine,
     disk: &mut D,
     folder: &Path,
     options: &DiskOptions,
     alarms: &Alarms,
 ) -> Result<(LogPosition, Store<LsmTree>, Opened), StartError> {
     let failed = |error| StartError::Tree { folder: folder.display().to_string(), error };
-    let tree = LsmTree::open(folder, &options.tree, alarms).map_err(failed)?;
+    let tree = open_tree(engine, folder, options, alarms).map_err(failed)?;
     let tree_position = tree.cut().map_err(OpenError::Tree)?;
     // Refresh the table index in case the next start finds corruption. If it cannot be written, such a loss only covers
     // more keys.
-    let _ =
-        TableIndex::build(&tree.inner(), tree_position, TableIndex::read(folder).as_ref()).map(|now| now.write(folder));
+    tree.backend().index_tables(tree_position);
     let (store, opened) = Store::open(disk, tree, options.log.clone())?;
     Ok((tree_position, store, opened))
 }
@@ -184,6 +205,7 @@ pub(super) fn start_error(folder: &Path, fault: Fault) -> StartError {
 /// Builds a complete tree from the WAL alone. Returns false if the WAL does not start at the first record, or ends
 /// before the position that the old tree had reached.
 fn rebuild_from_wal<D: Disk>(
+    engine: DiskEngine,
     disk: &mut D,
     folder: &Path,
     new: &Path,
@@ -193,14 +215,12 @@ fn rebuild_from_wal<D: Disk>(
     remove_dir_if_exists(new).map_err(|error| start_error(new, error.into()))?;
     // Discard alarms here: they are raised again when the tree is opened under its final name.
     let alarms = Alarms::default();
-    let (_, mut store, opened) = open_without_repair(disk, new, options, &alarms)?;
+    let (_, store, opened) = open_without_repair(engine, disk, new, options, &alarms)?;
     let recovered = opened.recovered;
     if !opened.lost.is_empty() || recovered < flushed || recovered == LogPosition::ZERO {
         return Ok(false);
     }
-    let backup = MetadataBackup { cut: recovered, own: store.tree().metadata_rows() };
-    store.tree_mut().rotate_memtable();
-    Compactor::new(store.tree().inner(), new, &alarms).flush(backup, 0).map_err(|fault| start_error(new, fault))?;
+    store.tree().flush(recovered).map_err(|fault| start_error(new, fault))?;
     warn!(
         ev = "disk.corrupt",
         records = opened.replayed,
@@ -212,6 +232,7 @@ fn rebuild_from_wal<D: Disk>(
 
 /// Builds a tree that holds the node's own rows and marks all others as lost.
 fn create_with_all_rows_lost(
+    engine: DiskEngine,
     folder: &Path,
     new: &Path,
     backup: &MetadataBackup,
@@ -221,12 +242,10 @@ fn create_with_all_rows_lost(
     remove_dir_if_exists(new).map_err(|error| start_error(new, error.into()))?;
     let failed = |error| StartError::Tree { folder: new.display().to_string(), error };
     let alarms = Alarms::default();
-    let mut tree = LsmTree::open(new, &options.tree, &alarms).map_err(failed)?;
+    let mut tree = open_tree(engine, new, options, &alarms).map_err(failed)?;
     let lost = LostRange::everything(damaged_path(folder), fault.reason.clone());
     tree.record_loss(backup, backup.cut, vec![lost]).map_err(|fault| start_error(new, fault))?;
-    tree.rotate_memtable();
-    let backup = MetadataBackup { cut: backup.cut, own: tree.metadata_rows() };
-    Compactor::new(tree.inner(), new, &alarms).flush(backup, 0).map_err(|fault| start_error(new, fault))
+    tree.flush(backup.cut).map_err(|fault| start_error(new, fault))
 }
 
 /// Sets the old tree aside and renames the new one into its place.
@@ -240,15 +259,28 @@ fn replace_tree(folder: &Path, new: &Path) -> io::Result<()> {
     sync_parent_dir(folder)
 }
 
-/// Finishes a tree replacement that a crash interrupted, and sets aside foreign files that would confuse the library,
-/// such as those left by a file manager, a backup tool or an operator.
-fn clean_up_directory(folder: &Path) -> io::Result<()> {
+/// Finishes a tree replacement that a crash interrupted, and checks the tree before it is opened. If corruption was
+/// recorded earlier and other nodes can restore the data, that includes the checksums of all tables.
+fn prepare(engine: DiskEngine, folder: &Path, backup: Option<&MetadataBackup>) -> Result<(), Fault> {
     let new = folder.with_extension("new");
-    if fs::symlink_metadata(folder).is_err() && new.join(CURRENT).exists() && damaged_path(folder).exists() {
+    let has_manifest = new.join(if engine == DiskEngine::Lsm { CURRENT } else { "CURRENT" }).exists();
+    if fs::symlink_metadata(folder).is_err() && has_manifest && damaged_path(folder).exists() {
         replace_tree(folder, &new)?;
     }
-    move_foreign_files(folder, folder, is_tree_file)?;
-    move_foreign_files(folder, &folder.join(TABLES), is_table)
+    let is_suspect = table_index::is_marked_corrupt(folder) && backup.is_some_and(is_fully_replicated);
+    match engine {
+        DiskEngine::Lsm => {
+            // Files left by a file manager, a backup tool or an operator would confuse the library.
+            move_foreign_files(folder, folder, is_tree_file)?;
+            move_foreign_files(folder, &folder.join(TABLES), is_table)?;
+            check_before_opening(folder)?;
+            if is_suspect { check_tables(folder) } else { Ok(()) }
+        }
+        #[cfg(feature = "rocksdb")]
+        DiskEngine::RocksDb if is_suspect => Rocks::check_tables(folder),
+        #[cfg(feature = "rocksdb")]
+        DiskEngine::RocksDb => Ok(()),
+    }
 }
 
 /// Returns whether `name` is a valid file name in the library's directory of tables.
@@ -290,11 +322,8 @@ fn move_foreign_files(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool
     Ok(())
 }
 
-/// Verifies the checksums of all tables, if corruption was recorded earlier and other nodes can restore the data.
-fn check_tables(folder: &Path, backup: Option<&MetadataBackup>) -> Result<(), Fault> {
-    if !table_index::is_marked_corrupt(folder) || !backup.is_some_and(is_fully_replicated) {
-        return Ok(());
-    }
+/// Verifies the checksums of all tables.
+fn check_tables(folder: &Path) -> Result<(), Fault> {
     let Some(table_index) = TableIndex::read(folder) else { return Ok(()) };
     for table in table_index.runs.iter().flatten() {
         let path = table_path(folder, table.table);

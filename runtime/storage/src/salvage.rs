@@ -12,7 +12,6 @@ use std::sync::Arc;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Checksum, Table};
 
 use crate::alarms::Alarms;
-use crate::compactor::Compactor;
 use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::loss::LostRange;
 use crate::lsm::{self, LsmOptions, LsmTree};
@@ -34,9 +33,7 @@ pub(super) fn salvage(old: &Path, new: &Path, backup: &MetadataBackup, options: 
     let alarms = Alarms::default();
     let mut tree = LsmTree::open(new, options, &alarms).map_err(|error| Fault::damaged(error.to_string()))?;
     tree.record_loss(backup, table_index.cut, lost)?;
-    tree.rotate_memtable();
-    let backup = MetadataBackup { cut: backup.cut, own: tree.metadata_rows() };
-    Compactor::new(tree.inner(), new, &alarms).flush(backup, 0)?;
+    tree.flush(backup.cut)?;
     Ok(true)
 }
 

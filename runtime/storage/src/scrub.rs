@@ -19,9 +19,10 @@ use crate::table_index;
 
 /// Maximum bytes read per scrub step. `SCRUB_STEPS` steps run each second.
 const SCRUB_BYTES: usize = 1 << 20;
-const SCRUB_STEPS: usize = 8;
+const SCRUB_STEPS: usize = SCRUB_BYTES_PER_SECOND / SCRUB_BYTES;
+pub(super) const SCRUB_BYTES_PER_SECOND: usize = 8 << 20;
 /// Minimum interval between the starts of two scrub passes.
-const SCRUB_INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const SCRUB_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The progress of the scrub.
 pub(super) struct Scrub {

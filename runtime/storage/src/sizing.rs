@@ -11,7 +11,8 @@ const MEMORY_BYTES_PER_CACHE_BYTE: u64 = 4;
 
 /// Returns the size of a block cache for the LSM tree in `folder`, which need not exist. It is at least `least`.
 pub fn block_cache_bytes(folder: &Path, least: u64) -> u64 {
-    let files = fs::read_dir(folder.join("tables")).into_iter().flatten().flatten();
+    // RocksDB keeps its tables in the folder itself.
+    let files = fs::read_dir(folder.join("tables")).or_else(|_| fs::read_dir(folder)).into_iter().flatten().flatten();
     let table_bytes = files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum();
     fit(table_bytes, memory_bytes(Path::new("/")).unwrap_or(0), least)
 }

@@ -14,6 +14,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+/// Defines the tests `lsm::NAME` and `rocksdb::NAME` for functions that take a [`DiskEngine`].
+macro_rules! test_each_engine {
+    ($($name:ident),+ $(,)?) => {
+        mod lsm {
+            $(#[test] fn $name() { super::$name($crate::DiskEngine::Lsm) })+
+        }
+        #[cfg(feature = "rocksdb")]
+        mod rocksdb {
+            $(#[test] fn $name() { super::$name($crate::DiskEngine::RocksDb) })+
+        }
+    };
+}
+pub(super) use test_each_engine;
+
 /// A disk with fault injection: syncs can fail, and writes can fail with a full disk.
 pub(super) struct FaultyDisk {
     disk: FileDisk,
@@ -66,6 +80,10 @@ pub(super) struct TestStore {
 
 impl TestStore {
     pub(super) fn open(folder: &Path) -> (Self, u64) {
+        Self::open_with_engine(DiskEngine::Lsm, folder)
+    }
+
+    pub(super) fn open_with_engine(engine: DiskEngine, folder: &Path) -> (Self, u64) {
         let log = wal::Options {
             segment_bytes: 256 << 10,
             batch_bytes_max: 128 << 10,
@@ -82,9 +100,16 @@ impl TestStore {
         let first = FaultyDisk { disk, faults: Arc::clone(&faults) };
         let wake: Wake = Arc::new(|| {});
         let alarms = Alarms::default();
-        let (store, opened) =
-            DiskStore::open(first, second, &folder.join("tree"), options, &wake, DirectoryGuard::default(), &alarms)
-                .unwrap();
+        let (store, opened) = DiskStore::open_with_engine(
+            engine,
+            [first, second],
+            &folder.join("tree"),
+            options,
+            &wake,
+            DirectoryGuard::default(),
+            &alarms,
+        )
+        .unwrap();
         assert!(opened.lost.is_empty());
         (Self { store, alarms, faults, tokens: 0 }, opened.replayed)
     }
@@ -173,10 +198,11 @@ fn write_that_hits_a_full_disk_is_retried() {
     assert_eq!(TestStore::open(folder.path()).0.version_of(1), newest, "the write should survive a restart");
 }
 
-#[test]
-fn checkpoints_bound_the_log_and_a_restart_replays_only_the_rest() {
+test_each_engine!(checkpoints_bound_the_log_and_a_restart_replays_only_the_rest, log_is_kept_until_the_flush_ends);
+
+fn checkpoints_bound_the_log_and_a_restart_replays_only_the_rest(engine: DiskEngine) {
     let folder = tempfile::tempdir().unwrap();
-    let (mut harness, _) = TestStore::open(folder.path());
+    let (mut harness, _) = TestStore::open_with_engine(engine, folder.path());
     for round in 1..=60u64 {
         (0..100).for_each(|name| harness.put(name, round * 100 + name));
         harness.wait_for(100);
@@ -189,7 +215,7 @@ fn checkpoints_bound_the_log_and_a_restart_replays_only_the_rest() {
     assert!(stats.log_bytes <= 2 << 20, "{stats:?}");
     assert!(stats.log_bytes_written > 3 << 20, "more bytes should be written to the log than it retains: {stats:?}");
     drop(harness);
-    let (mut harness, replayed) = TestStore::open(folder.path());
+    let (mut harness, replayed) = TestStore::open_with_engine(engine, folder.path());
     assert!(replayed < 6_000, "replayed {replayed} of 6,000 records");
     assert_eq!(harness.version_of(0).hlc.as_ticks(), 6_200);
     for name in 1..100 {
@@ -197,7 +223,32 @@ fn checkpoints_bound_the_log_and_a_restart_replays_only_the_rest() {
     }
     harness.store.flush_all().unwrap();
     drop(harness);
-    assert_eq!(TestStore::open(folder.path()).1, 0, "a clean shutdown leaves nothing to replay");
+    assert_eq!(TestStore::open_with_engine(engine, folder.path()).1, 0, "a clean shutdown leaves nothing to replay");
+}
+
+fn log_is_kept_until_the_flush_ends(engine: DiskEngine) {
+    // Some of these flushes are the first to cover a whole segment.
+    for flushes in 1..=4 {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut harness, _) = TestStore::open_with_engine(engine, folder.path());
+        for round in 0..flushes {
+            harness.store.flush_all().unwrap();
+            (0..250).for_each(|name| harness.put(round * 250 + name, 7));
+            harness.wait_for(250);
+        }
+        // A flush cannot write its metadata backup over a directory. An earlier backup may still be using the name.
+        let obstacle = folder.path().join("tree.ledger-new");
+        while std::fs::create_dir(&obstacle).is_err_and(|error| error.kind() == std::io::ErrorKind::AlreadyExists) {
+            std::thread::yield_now();
+        }
+        let log_bytes = harness.store.stats().log_bytes;
+        harness.store.flush_all().unwrap_err();
+        assert_eq!(harness.store.stats().log_bytes, log_bytes, "flush {flushes} released the log");
+        drop(harness);
+        let (mut harness, replayed) = TestStore::open_with_engine(engine, folder.path());
+        assert_eq!(replayed, 250);
+        assert!((0..flushes * 250).all(|name| harness.version_of(name).hlc.as_ticks() == 7));
+    }
 }
 
 #[test]

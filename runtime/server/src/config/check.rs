@@ -16,7 +16,7 @@ use quorate_core::storage::wal;
 use quorate_core::types::config::{BootstrapConfig, Config as NodeConfig, ConfigError, Member};
 use quorate_core::types::id::{ClusterId, Key, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Levels, Mode, Regional, Rules};
-use quorate_storage::{DiskOptions, LsmOptions, sizing};
+use quorate_storage::{DiskEngine, DiskOptions, LsmOptions, sizing};
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
@@ -60,7 +60,7 @@ pub struct Settings {
 /// The storage engine and its options.
 #[derive(Clone, Debug)]
 pub enum EngineSettings {
-    /// A write-ahead log and an LSM tree.
+    /// A write-ahead log and an LSM tree, whose library is [`Settings::disk_engine`].
     Lsm(DiskOptions),
     /// In memory only; nothing is durable.
     Memory,
@@ -90,6 +90,7 @@ impl Config {
         addresses::check_advertise_keys(sections, !self.members.is_empty(), problems);
         check_names(sections, problems);
         self.check_seeds(problems);
+        self.check_engine(problems);
         let me = self.own_member(&members).map_err(|problem| problems.push(problem)).ok();
         let bootstrap = self.bootstrap_config(&members).map_err(|found| problems.extend(found)).ok();
         let auth = &sections.auth;
@@ -281,6 +282,14 @@ impl Config {
         config.checked().map_err(|error| error.to_string())
     }
 
+    fn check_engine(&self, problems: &mut Vec<String>) {
+        let engine = &self.sections.storage.engine;
+        if engine == "rocksdb" && DiskEngine::from_name(engine).is_none() {
+            let advice = "use a build with the cargo feature rocksdb";
+            problems.push(format!("storage.engine is {engine:?}, which this build does not include; {advice}"));
+        }
+    }
+
     fn engine(&self) -> EngineSettings {
         let storage = &self.sections.storage;
         if storage.engine == "memory" {
@@ -308,6 +317,11 @@ impl Config {
 }
 
 impl Settings {
+    /// Returns the library that keeps the tables of [`EngineSettings::Lsm`].
+    pub fn disk_engine(&self) -> DiskEngine {
+        DiskEngine::from_name(&self.sections.storage.engine).unwrap_or(DiskEngine::Lsm)
+    }
+
     /// Returns the directory that holds all durable state.
     pub fn data_dir(&self) -> &Path {
         Path::new(&self.sections.node.data_dir)

@@ -229,9 +229,9 @@ sections! {
     }
     /// `[storage]`: the storage engine.
     storage: StorageSection {
-        /// `lsm`: on disk; a write is durable before it is acknowledged. `memory`: all data is lost when the process
-        /// exits; for tests.
-        engine: String = "lsm".to_owned(), ["lsm", "memory"];
+        /// `lsm`: on disk; a write is durable before it is acknowledged. `rocksdb`: the same on RocksDB, in a build with
+        /// that cargo feature. `memory`: all data is lost when the process exits; for tests.
+        engine: String = "lsm".to_owned(), ["lsm", "rocksdb", "memory"];
         /// When the write-ahead log is synced. The only value so far is `always`: before any write is acknowledged.
         wal_sync: String = "always".to_owned(), ["always"];
         /// Maximum size of the write-ahead log; 192 MiB to 64 GiB.

@@ -183,7 +183,7 @@ fn errors_name_the_key_to_change() {
         ),
         ("[timeouts]\nrequest = \"0s\"", "timeouts.request is 0s; it must be between 1ms and 1m"),
         ("[timeouts]\nclock_drift_max = \"2m\"", "timeouts.clock_drift_max is 2m; it must be between 1ms and 1m"),
-        ("[storage]\nengine = \"rocksdb\"", "storage.engine is \"rocksdb\"; allowed values: lsm, memory"),
+        ("[storage]\nengine = \"leveldb\"", "storage.engine is \"leveldb\"; allowed values: lsm, rocksdb, memory"),
         ("[storage]\nwal_sync = \"os\"", "storage.wal_sync is \"os\"; allowed values: always"),
         ("[storage]\nmax_value = \"2MiB\"", "storage.max_value is 2MiB; it must be between 1B and 1MiB"),
         ("[storage]\nlog_bytes_max = 5", "storage.log_bytes_max is 5B; it must be between 192MiB and 64GiB"),
@@ -417,5 +417,14 @@ fn unusable_advertised_address_names_the_key_to_set() {
     ] {
         let Problems(problems) = result.unwrap_err();
         assert!(problems.len() == 1 && problems[0].contains(expected), "{expected}: {problems:?}");
+    }
+}
+
+#[test]
+fn rocksdb_is_accepted_only_by_a_build_that_has_it() {
+    let settings = checked("storage.engine = 'rocksdb'");
+    match quorate_storage::DiskEngine::from_name("rocksdb") {
+        Some(engine) => assert_eq!(settings.unwrap().disk_engine(), engine),
+        None => assert!(settings.is_err_and(|problems| problems.0[0].contains("cargo feature rocksdb"))),
     }
 }

@@ -15,8 +15,8 @@ use std::fs::canonicalize;
 use std::path::{Path, PathBuf, absolute};
 
 use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
-use quorate_storage::inspect::{Contents, StartupTask, has_store, inspect};
-use quorate_storage::{DiskOptions, StartError, marker};
+use quorate_storage::inspect::{Contents, StartupTask, has_store, inspect_with_engine};
+use quorate_storage::{DiskEngine, DiskOptions, StartError, marker};
 
 use crate::config::{Config, EngineSettings, Problems, Settings};
 
@@ -37,7 +37,7 @@ pub fn locate_data_dir(config: &mut Config) -> Result<(), Problems> {
     if !settings.seeds.is_empty() || is_same || !has_store(old) {
         return Ok(());
     }
-    let in_old = inspect_data_dir(old, options);
+    let in_old = inspect_data_dir(settings.disk_engine(), old, options);
     if in_old.as_ref().is_ok_and(|contents| !belongs_to(contents, &settings)) {
         return Ok(());
     }
@@ -45,7 +45,7 @@ pub fn locate_data_dir(config: &mut Config) -> Result<(), Problems> {
     let (old_path, new_path) = (old_path.display(), new_path.display());
     let both = format!("node.data_dir {written:?} means {new_path}, but release 303aaef took it to mean {old_path}");
     let advice = "set node.data_dir to the absolute path of the correct one";
-    let in_new = inspect_data_dir(new, options).ok().filter(|contents| !contents.has_keys);
+    let in_new = inspect_data_dir(settings.disk_engine(), new, options).ok().filter(|contents| !contents.has_keys);
     match (in_old, in_new) {
         (_, None) => config.warn(format!("{both}; both hold data, and the first is used; {advice}")),
         (Ok(_), Some(contents)) if !contents.identity.as_ref().is_some_and(was_member) => {
@@ -64,9 +64,9 @@ pub fn locate_data_dir(config: &mut Config) -> Result<(), Problems> {
     Ok(())
 }
 
-fn inspect_data_dir(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
+fn inspect_data_dir(engine: DiskEngine, data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
     marker::check(data_dir)?;
-    inspect(data_dir, options)
+    inspect_with_engine(engine, data_dir, options)
 }
 
 fn belongs_to(contents: &Contents, settings: &Settings) -> bool {

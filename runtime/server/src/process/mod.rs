@@ -147,7 +147,7 @@ pub enum ServeError {
         data_dir: PathBuf,
     },
     /// The data directory holds data that the configured in-memory engine would ignore.
-    #[error("{} holds the data of a node with engine \"lsm\", but the configuration selects engine \"memory\", which \
+    #[error("{} holds the data of a node with a disk engine, but the configuration selects engine \"memory\", which \
          would start empty and ignore it; restore storage.engine, or choose another data directory", data_dir.display())]
     OtherEngine {
         /// The affected directory.

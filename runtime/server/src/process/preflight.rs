@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_console::format::size;
 use quorate_core::io::storage_op::IdentityRecord;
 use quorate_storage::disk::{DirectoryError, DirectoryLock};
-use quorate_storage::inspect::{Contents, StartupTask, inspect};
+use quorate_storage::inspect::{Contents, StartupTask, inspect_with_engine};
 use quorate_storage::{marker, migration};
 use rustix::fs::{Access, access};
 
@@ -31,11 +31,13 @@ pub fn check_data_dir(settings: &Settings) -> Result<Vec<String>, ServeError> {
         warnings.push(format!("the next start sets the data in {shown} aside and rejoins the cluster"));
         return Ok(warnings);
     }
+    // Unlike corruption, this is certain even while a node is running.
+    settings.disk_engine().check(data_dir)?;
     let is_running = DirectoryLock::is_held(&data_dir.join("log"));
     if is_running {
         warnings.push(format!("{shown} is in use by a running node; stop that node before you start this one"));
     }
-    let inspected = inspect(data_dir, options)
+    let inspected = inspect_with_engine(settings.disk_engine(), data_dir, options)
         .map_err(|error| store_error(data_dir, error))
         .and_then(|contents| check_lost(data_dir, &contents.lost).map(|()| contents));
     let Contents { identity, task, .. } = match inspected {

@@ -82,9 +82,12 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
         }
         EngineSettings::Lsm(options) => options,
     };
+    let engine = settings.disk_engine();
+    engine.check(settings.data_dir())?;
     migrate(settings, options)?;
     let log = settings.data_dir().join("log");
     let disk = FileDisk::open_with_alarms(&log, alarms)?;
+    engine.record(settings.data_dir())?;
     let mut claim = DirectoryGuard::default();
     claim.add(settings.data_dir())?;
     claim.add(&log)?;
@@ -95,7 +98,8 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let wakeup: Wake = Arc::new(move || driver.notify_one());
     let tree = settings.data_dir().join("tree");
     let failed = |source| ServeError::Store { data_dir: settings.data_dir().to_owned(), source };
-    let (mut store, opened) = DiskStore::open(disk, second, &tree, options, &wakeup, claim, alarms).map_err(failed)?;
+    let (mut store, opened) =
+        DiskStore::open_with_engine(engine, [disk, second], &tree, options, &wakeup, claim, alarms).map_err(failed)?;
     if let Some(threads) = NonZeroUsize::new(settings.sections.storage.read_threads) {
         store.start_read_pool(threads, &wakeup).map_err(failed)?;
     }

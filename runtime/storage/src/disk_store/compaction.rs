@@ -4,13 +4,13 @@
 //! deletion, a *survey* looks for garbage. If it finds enough, the store flushes the memtable, which may hold the
 //! deletions, and runs reclaim steps until one changes nothing. None of this needs further writes.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::storage::wal::Disk;
 
 use super::DiskStore;
-use crate::compactor::{CompactionJob, Progress};
-use crate::interrupt::Interrupt;
+use crate::backend::{Backend, CompactionJob, Progress};
 
 /// The minimum pause before a survey.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
@@ -26,18 +26,18 @@ pub(super) struct Compaction {
     /// The tree's count of deletions when the last survey began. `None` if a survey is due regardless.
     surveyed_deletions: Option<u64>,
     next_survey: Instant,
-    interrupt: Interrupt,
+    backend: Arc<dyn Backend>,
 }
 
 impl Compaction {
-    pub(super) fn new(interrupt: Interrupt) -> Self {
+    pub(super) fn new(backend: Arc<dyn Backend>) -> Self {
         Self {
             running: None,
             is_leveling_due: false,
             is_reclaim_due: false,
             surveyed_deletions: None,
             next_survey: Instant::now() + SURVEY_INTERVAL,
-            interrupt,
+            backend,
         }
     }
 
@@ -69,7 +69,7 @@ impl Compaction {
         } else {
             return None;
         };
-        self.interrupt.reset();
+        self.backend.set_interrupted(false);
         self.running = Some((job, Instant::now()));
         Some(job)
     }
@@ -77,7 +77,7 @@ impl Compaction {
 
 impl Drop for Compaction {
     fn drop(&mut self) {
-        self.interrupt.request();
+        self.backend.set_interrupted(true);
     }
 }
 

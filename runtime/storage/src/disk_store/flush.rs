@@ -9,7 +9,7 @@ use quorate_core::storage::wal::Disk;
 use quorate_core::types::id::{LogPosition, StoreToken};
 
 use super::{DiskStore, Failure};
-use crate::compactor::{Compactor, gc_watermark};
+use crate::backend::Backend;
 use crate::fault::{Fault, FaultKind};
 use crate::metadata_backup::MetadataBackup;
 use crate::segments::AllocatorJob;
@@ -33,11 +33,10 @@ pub(super) enum FlushResult {
 }
 
 impl FlushJob {
-    pub(super) fn run(self, compactor: &Compactor, folder: &Path) -> FlushResult {
+    pub(super) fn run(self, backend: &dyn Backend, folder: &Path) -> FlushResult {
         match self {
             Self::Flush(backup @ MetadataBackup { cut: position, .. }) => {
-                let flushed = compactor.flush(backup, gc_watermark(position));
-                flushed.map_or_else(FlushResult::Failed, |()| FlushResult::Flushed(position))
+                backend.flush(backup).map_or_else(FlushResult::Failed, |()| FlushResult::Flushed(position))
             }
             Self::BackUpMetadata(backup) => FlushResult::MetadataBackedUp(backup.write(folder).is_ok()),
         }

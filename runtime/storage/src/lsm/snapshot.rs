@@ -2,26 +2,21 @@
 
 use quorate_core::types::id::LogPosition;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use lsm_tree::{AbstractTree, AnyTree, Guard, IterGuardImpl, TableId};
 use quorate_core::io::storage_op::StoreError;
 use quorate_core::storage::store::Piece;
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 
-use super::decode;
-use crate::alarms::Alarms;
-use crate::fault::{Fault, FaultKind, catch_faults};
+use super::{decode, end_of_prefix};
+use crate::backend::{Backend, Rows};
+use crate::fault::{Fault, FaultKind};
 use crate::loss::LostRange;
-use crate::scrub::report_corruption;
 
 /// A snapshot of the tree at one log position, which another thread can read concurrently with the store.
 pub struct TreeSnapshot {
-    pub(super) tree: AnyTree,
-    pub(super) folder: PathBuf,
-    pub(super) alarms: Alarms,
+    pub(super) backend: Arc<dyn Backend>,
     pub(super) lost: Arc<BTreeMap<u32, LostRange>>,
     pub(super) position: LogPosition,
 }
@@ -33,8 +28,6 @@ pub(crate) struct Cursor {
     from: BytesMut,
     rows: Result<Rows, Fault>,
 }
-
-type Rows = Box<dyn DoubleEndedIterator<Item = IterGuardImpl> + Send>;
 
 impl TreeSnapshot {
     /// Returns the snapshot's log position.
@@ -59,7 +52,8 @@ impl TreeSnapshot {
             // Appending a zero byte gives the smallest key greater than `after`.
             from.extend_from_slice(&[0]);
         }
-        let rows = catch_faults(|| Ok(self.tree.range(&from[..].., self.position.0 + 1, None)));
+        // Without an end, the scan would step over the deleted rows of all later partitions.
+        let rows = self.backend.scan(&from, &end_of_prefix(&range.encode()), self.position);
         Cursor { range, from, rows }
     }
 
@@ -67,14 +61,11 @@ impl TreeSnapshot {
     pub(crate) fn read_page(&self, Cursor { range, from, rows }: Cursor, bytes_max: u32) -> Result<Piece, StoreError> {
         let read = |rows: Rows| {
             let mut piece = Piece::default();
-            for guard in rows {
-                let (name, value) = guard.into_inner()?;
-                if !name.starts_with(&range.encode()) {
-                    break;
-                }
+            for row in rows {
+                let (name, value) = row?;
                 // Copy the key: a block is larger than most rows, and the result may be kept for a long time.
                 let key = Bytes::copy_from_slice(&name[RowRange::ENCODED_BYTES..]);
-                let value = match decode(range.kind, Bytes::from(value)) {
+                let value = match decode(range.kind, value) {
                     Ok(value) => value,
                     Err(error) => return Ok(Err(error)),
                 };
@@ -86,9 +77,7 @@ impl TreeSnapshot {
         };
         let mut to = range.encode().to_vec();
         to.resize(to.len() + Row::KEY_BYTES_MAX, 0xff);
-        let piece = rows
-            .and_then(|rows| catch_faults(|| read(rows)))
-            .map_err(|fault| on_read_failure(&self.tree, &self.folder, &self.alarms, [&from, &to], &fault))??;
+        let piece = rows.and_then(read).map_err(|fault| on_read_failure(&*self.backend, [&from, &to], &fault))??;
         let to = piece.resume.as_ref().map_or(to, |resume| range.row(resume.clone()).encode().to_vec());
         match self.lost.values().any(|loss| loss.affects(range, &from, &to)) {
             true => Err(StoreError::Corrupt),
@@ -98,46 +87,24 @@ impl TreeSnapshot {
 
     /// Reads the newest value of a row, which may be newer than the snapshot. The caller checks that it is not lost.
     pub(crate) fn get_newest(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
-        get_newest(&self.tree, &self.folder, &self.alarms, row.range.kind, &row.encode())
+        get_newest(&*self.backend, row.range.kind, &row.encode())
     }
 }
 
 /// Reads the newest value of the row with the encoded key `name`.
-pub(super) fn get_newest(
-    tree: &AnyTree,
-    folder: &Path,
-    alarms: &Alarms,
-    kind: RowKind,
-    name: &[u8],
-) -> Result<Option<RowValue>, StoreError> {
-    let found = catch_faults(|| tree.get(name, lsm_tree::SeqNo::MAX));
-    let found = found.map_err(|fault| on_read_failure(tree, folder, alarms, [name, name], &fault))?;
-    found.map(|found| decode(kind, Bytes::from(found))).transpose()
+pub(super) fn get_newest(backend: &dyn Backend, kind: RowKind, name: &[u8]) -> Result<Option<RowValue>, StoreError> {
+    let found = backend.get(name).map_err(|fault| on_read_failure(backend, [name, name], &fault))?;
+    found.map(|found| decode(kind, found)).transpose()
 }
 
 /// Converts a failed read between the row keys `from` and `to` into a store error. For corruption, also raises an alarm
 /// for the table responsible.
-fn on_read_failure(
-    tree: &AnyTree,
-    folder: &Path,
-    alarms: &Alarms,
-    [from, to]: [&[u8]; 2],
-    fault: &Fault,
-) -> StoreError {
+fn on_read_failure(backend: &dyn Backend, [from, to]: [&[u8]; 2], fault: &Fault) -> StoreError {
     match fault.kind {
         // A transient failure, such as too many open files or no memory. A later read may succeed.
         FaultKind::Passing => StoreError::Io,
         FaultKind::Refused | FaultKind::Damaged => {
-            let overlaps = |table: &&lsm_tree::Table| {
-                let range = &table.metadata.key_range;
-                range.min().as_ref() <= to && range.max().as_ref() >= from
-            };
-            let tables = catch_faults(|| {
-                let version = tree.current_version();
-                Ok(version.iter_tables().filter(overlaps).map(lsm_tree::Table::id).collect())
-            });
-            let tables: Vec<TableId> = tables.unwrap_or_default();
-            report_corruption(tree, folder, &tables, fault, alarms);
+            backend.report_corruption([from, to], fault);
             StoreError::Corrupt
         }
     }

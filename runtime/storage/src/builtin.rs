@@ -1,0 +1,132 @@
+//! The built-in backend (`engine = "lsm"`), on top of the `lsm-tree` crate.
+//!
+//! Each row's sequence number is the WAL position of its batch, so a snapshot is identified by a position: it sees all
+//! rows up to that position and none after it, regardless of concurrent writes. Batches are atomic because the memtable
+//! is rotated only between them. All calls into the library go through [`catch_faults`].
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use lsm_tree::{AbstractTree, AnyTree, Config, Guard, SeqNo, SequenceNumberCounter, Table, TableId};
+use quorate_core::types::id::LogPosition;
+
+use crate::alarms::Alarms;
+use crate::backend::{Backend, CompactionJob, Progress, Rows};
+use crate::compactor::Compactor;
+use crate::fault::{Fault, catch_faults};
+use crate::interrupt::Interrupt;
+use crate::metadata_backup::MetadataBackup;
+use crate::scrub::{Scrub, report_corruption};
+
+/// See the module documentation.
+pub(crate) struct Builtin {
+    tree: AnyTree,
+    folder: PathBuf,
+    alarms: Alarms,
+    compactor: Compactor,
+    interrupt: Interrupt,
+    scrub: Mutex<Scrub>,
+}
+
+impl Builtin {
+    /// Opens or creates the tree in `folder`. `config` gets the counter that must number the tree's versions.
+    pub(crate) fn open(
+        folder: &Path,
+        config: impl FnOnce(SequenceNumberCounter) -> Config,
+        alarms: &Alarms,
+    ) -> Result<Self, Fault> {
+        let (versions, interrupt) = (SequenceNumberCounter::default(), Interrupt::default());
+        let filter = Arc::new(interrupt.clone());
+        let tree = catch_faults(|| config(versions.clone()).with_compaction_filter_factory(Some(filter)).open())?;
+        let compactor = Compactor::new(tree.clone(), folder, alarms, versions, interrupt.clone());
+        let scrub = Mutex::new(Scrub::new(tree.clone(), folder, alarms));
+        Ok(Self { tree, folder: folder.to_owned(), alarms: alarms.clone(), compactor, interrupt, scrub })
+    }
+}
+
+impl Backend for Builtin {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        Ok(catch_faults(|| self.tree.get(key, SeqNo::MAX))?.map(Bytes::from))
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<Rows, Fault> {
+        let mut rows = catch_faults(|| Ok(self.tree.range(from..to, at.0.saturating_add(1), None)))?;
+        let next = move || catch_faults(|| rows.next().map(Guard::into_inner).transpose()).transpose();
+        Ok(Box::new(std::iter::from_fn(next).map(|row| row.map(|(key, value)| (key.into(), value.into())))))
+    }
+
+    fn write(&self, rows: &mut dyn Iterator<Item = (Bytes, Option<Bytes>)>, at: LogPosition) -> Result<(), Fault> {
+        catch_faults(|| {
+            for (key, value) in rows {
+                match value {
+                    Some(value) => self.tree.insert(key, value, at.0),
+                    None => self.tree.remove(key, at.0),
+                };
+            }
+            Ok(())
+        })
+    }
+
+    fn rotate_memtable(&self) -> bool {
+        catch_faults(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false)
+    }
+
+    fn flush(&self, backup: MetadataBackup) -> Result<(), Fault> {
+        let watermark = gc_watermark(backup.cut);
+        self.compactor.flush(backup, watermark)
+    }
+
+    fn compact(&self, job: CompactionJob, applied: LogPosition) -> Progress {
+        self.compactor.compact(job, gc_watermark(applied))
+    }
+
+    fn set_interrupted(&self, is_interrupted: bool) {
+        if is_interrupted { self.interrupt.request() } else { self.interrupt.reset() }
+    }
+
+    fn scrub(&self) {
+        self.scrub.lock().unwrap_or_else(PoisonError::into_inner).advance();
+    }
+
+    fn report_corruption(&self, [from, to]: [&[u8]; 2], fault: &Fault) {
+        let overlaps = |table: &&Table| {
+            let range = &table.metadata.key_range;
+            range.min().as_ref() <= to && range.max().as_ref() >= from
+        };
+        let tables =
+            catch_faults(|| Ok(self.tree.current_version().iter_tables().filter(overlaps).map(Table::id).collect()));
+        let tables: Vec<TableId> = tables.unwrap_or_default();
+        report_corruption(&self.tree, &self.folder, &tables, fault, &self.alarms);
+    }
+
+    fn memtable_bytes(&self) -> u64 {
+        catch_faults(|| Ok(self.tree.active_memtable().size())).unwrap_or(0)
+    }
+
+    fn overlapping_tables(&self) -> usize {
+        catch_faults(|| Ok(self.tree.l0_run_count())).unwrap_or(0)
+    }
+
+    fn table_bytes(&self) -> u64 {
+        catch_faults(|| Ok(self.tree.disk_space())).unwrap_or(0)
+    }
+
+    fn may_have_tables(&self) -> bool {
+        catch_faults(|| Ok(self.tree.table_count() > 0)).unwrap_or(true)
+    }
+
+    fn index_tables(&self, flushed: LogPosition) {
+        self.compactor.index_tables(flushed);
+    }
+
+    fn as_builtin(&self) -> Option<&AnyTree> {
+        Some(&self.tree)
+    }
+}
+
+/// Returns the sequence number below which a tree at `position` drops shadowed rows. No scan needs them,
+/// because each keeps the tables of its snapshot.
+fn gc_watermark(position: LogPosition) -> SeqNo {
+    position.0 + 1
+}
