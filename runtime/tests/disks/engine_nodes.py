@@ -1,6 +1,6 @@
 """Runs loopback nodes with a choice of storage engine, for `engines` and `compare-engines`."""
 
-import contextlib, pathlib, socket, subprocess, tempfile, time, urllib.request
+import contextlib, pathlib, signal, socket, subprocess, tempfile, time, urllib.request
 
 TIMEOUT_SECONDS = 120
 
@@ -44,7 +44,7 @@ class Node:
 
     def stop(self):
         self.process.terminate()
-        assert self.process.wait(TIMEOUT_SECONDS) == 0, "the shutdown failed"
+        assert self.process.wait(TIMEOUT_SECONDS) == 128 + signal.SIGTERM, "the shutdown failed"
 
     def kill(self):
         self.process.kill()
