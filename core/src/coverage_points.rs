@@ -1,8 +1,8 @@
 //! The list of all coverage points in this crate, collected from the tables that the modules declare with `table!`.
 
 use crate::protocol::{
-    anti_entropy, chain, cleanup, config_apply, coordinator, data_loss, hints, identity, raft, rebuild, region_relay,
-    replica, swim, ttl,
+    anti_entropy, backfill, chain, cleanup, config_apply, coordinator, data_loss, hints, identity, raft, rebuild,
+    region_relay, replica, swim, ttl,
 };
 use crate::state::clocks;
 use crate::storage::{store, wal};
@@ -27,6 +27,7 @@ const TABLES: &[&[&CoverageTable]] = &[
     identity::COVERAGE_TABLES,
     swim::TABLES,
     anti_entropy::TABLES,
+    &[&backfill::COVERAGE_POINTS],
     wal::COVERAGE_TABLES,
     &[&store::COVERAGE_POINTS],
 ];
@@ -79,6 +80,10 @@ const ADDED: &[&str] = &[
     "chain expiry: another head set the expiry time",
     "chain: a TTL waits for a trusted wall clock",
     "chain: a read of an overdue value goes to the head",
+    "repair: Merkle hashes are loaded from stored leaves",
+    "merkle diff: keys are listed from the hash index",
+    "backfill: an index is unfinished or discarded",
+    "backfill: a partition takes several steps",
 ];
 
 /// The coverage points of release 0.1.0. The length is part of the released type.

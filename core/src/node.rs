@@ -10,6 +10,7 @@ use crate::io::timers::{
     RebuildTimer, RepairTimer, Timers,
 };
 use crate::protocol::anti_entropy::Repair;
+use crate::protocol::backfill::IndexBackfill;
 use crate::protocol::chain::Chain;
 use crate::protocol::cleanup::Cleanup;
 use crate::protocol::config_apply::Configuration;
@@ -30,6 +31,7 @@ use crate::router::Protocols;
 use crate::state::clock_skew::ClockSkew;
 use crate::state::context::{Context, NodeState};
 use crate::state::lease_guard::LeaseGuard;
+use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
@@ -162,6 +164,7 @@ impl Node {
             damaged_partitions: BTreeMap::new(),
             next_expiry: NextExpiry::default(),
             to_self: VecDeque::new(),
+            local_partitions: LocalPartitions::default(),
         };
         // The first tick, whenever it comes, starts this boot.
         shared.timers.set(IdentityTimer::Introduce, Instant::ZERO);
@@ -216,6 +219,7 @@ impl Node {
             join_contacts: JoinContacts::default(),
             scan_coordinator: ScanCoordinator::default(),
             scan_replica: ScanReplica::default(),
+            backfill: IndexBackfill::default(),
         };
         Self {
             now: Instant::ZERO,
@@ -265,9 +269,13 @@ impl Node {
     pub fn next_deadline(&self) -> Option<Instant> {
         match &self.role {
             Role::Initialized(node) => {
-                let Protocols { prefix_check, scan_coordinator, .. } = &node.protocols;
-                let deadlines =
-                    [node.shared.timers.next_deadline(), prefix_check.deadline(), scan_coordinator.deadline()];
+                let Protocols { prefix_check, scan_coordinator, backfill, .. } = &node.protocols;
+                let deadlines = [
+                    node.shared.timers.next_deadline(),
+                    prefix_check.deadline(),
+                    scan_coordinator.deadline(),
+                    backfill.deadline(),
+                ];
                 deadlines.into_iter().flatten().min()
             }
             Role::Fenced { is_reported } => (!is_reported).then_some(self.now),
@@ -285,6 +293,7 @@ impl Node {
             node.protocols.chain.check_all_invariants();
             node.protocols.identity.scan(&node.shared);
             node.protocols.repair.check_invariants(&node.shared);
+            node.shared.local_partitions.check_invariants(&node.shared.cluster, node.shared.me);
         }
     }
 
@@ -527,6 +536,7 @@ impl InitializedNode {
         let Self { shared, protocols, lease_guard } = self;
         shared.timestamps.init_hold(now, &shared.config);
         shared.clock_skew.mark_started(now);
+        shared.local_partitions.load(&shared.cluster, shared.me);
         let concerns_identity = Identity::is_affected_by(&input);
         let cx = &mut Context { now, shared, lease_guard, effects };
         protocols.on_input(cx, input);

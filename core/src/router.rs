@@ -10,6 +10,7 @@ use crate::io::scan::ScanQuery;
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::Timer;
 use crate::protocol::anti_entropy::Repair;
+use crate::protocol::backfill::IndexBackfill;
 use crate::protocol::chain::Chain;
 use crate::protocol::cleanup::Cleanup;
 use crate::protocol::config_apply::{Configuration, Reconfigured};
@@ -60,6 +61,8 @@ pub(crate) struct Protocols {
     pub(crate) scan_coordinator: ScanCoordinator,
     #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) scan_replica: ScanReplica,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    pub(crate) backfill: IndexBackfill,
 }
 
 /// Connects the TTL sweeper to chain replication. A node that is not serving may have a stale disk, and orders nothing.
@@ -170,6 +173,7 @@ impl Protocols {
         }
         // Messages, storage completions and timers can all commit chain updates.
         self.scan_replica.resume(cx, &self.chain);
+        self.backfill.advance(cx, self.identity.status() == IdentityStatus::Member);
     }
 
     fn check_prefix(&mut self, cx: &mut Context<'_>) {
@@ -292,6 +296,8 @@ impl Protocols {
             }
             Owner::Configuration => {
                 let Reconfigured { partitions, members } = self.configuration.on_stored(cx, token, outcome);
+                let added = cx.shared.local_partitions.update(&cx.shared.cluster, cx.shared.me, &partitions);
+                self.backfill.on_partitions_added(added);
                 self.identity.on_members_changed(cx, &members);
                 self.hints.on_reconfigured(cx, &partitions);
                 self.rebuild.on_reconfigured(cx, &partitions);
@@ -316,6 +322,7 @@ impl Protocols {
             Owner::Replica => self.replica.on_stored(cx, token, outcome),
             Owner::Coordinator => self.coordinator.on_dot_assigned(cx, token, outcome),
             Owner::Hints => self.hints.on_stored(cx, token, outcome),
+            Owner::Repair if self.backfill.owns(token) => self.backfill.on_stored(cx, &outcome),
             Owner::Repair => self.repair.on_stored(cx, token, outcome),
             Owner::Expiry => {
                 let sweeper = &mut ChainSweeper { chain: &mut self.chain, status: self.identity.status() };
@@ -325,7 +332,10 @@ impl Protocols {
             Owner::Vacate if self.prefix_check.owns(token) => self.prefix_check.on_stored(cx, outcome),
             Owner::Vacate => self.cleanup.on_stored(cx, token, outcome),
             Owner::Chain => self.chain.on_stored(cx, token, outcome),
-            Owner::Losses => self.data_loss.on_stored(cx, token, &outcome),
+            Owner::Losses => {
+                self.data_loss.on_stored(cx, token, &outcome);
+                self.backfill.on_written_off();
+            }
             Owner::Host => unreachable!("the host must not deliver completions of its own storage operations"),
             Owner::Stamps => {
                 let is_leased = cx.on_lease_stored(&outcome);

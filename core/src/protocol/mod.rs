@@ -16,12 +16,14 @@
 //! | `scan` | listing keys through read quorums |
 //! | `hints` | hinted handoff |
 //! | `anti_entropy` | Merkle-tree repair |
+//! | `backfill` | indexing of existing data |
 //! | `rebuild` | rebuilding a replica from the other replicas |
 //! | `data_loss` | recovery from the loss of local rows |
 //! | `cleanup` | dropping partitions that have moved away |
 //! | `ttl` | expiry of values |
 
 pub(crate) mod anti_entropy;
+pub(crate) mod backfill;
 pub(crate) mod chain;
 pub(crate) mod cleanup;
 pub(crate) mod config_apply;

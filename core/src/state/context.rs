@@ -1,12 +1,13 @@
 //! Node state shared by all protocols, and the [`Context`] through which they access it and emit effects.
 
-use crate::cluster::ClusterState;
+use crate::cluster::{ClusterState, ClusterVersion};
 use crate::io::effect::{ClientResponse, Effect, Effects, Notice};
 use crate::io::message::{Body, Message, Sender};
 use crate::io::storage_op::{Fact, Step, StoreOp, StoreOutcome};
 use crate::io::timers::Timers;
 use crate::state::clock_skew::ClockSkew;
 use crate::state::lease_guard::LeaseGuard;
+use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::{MerkleHashes, PartitionRef};
 use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
@@ -66,6 +67,15 @@ pub(crate) struct NodeState {
     pub(crate) next_expiry: NextExpiry,
     /// Messages from this node to itself. They are handled within the current input and never reach the network.
     pub(crate) to_self: VecDeque<ToSelf>,
+    #[serde(skip)]
+    pub(crate) local_partitions: LocalPartitions,
+}
+
+impl NodeState {
+    /// Returns whether the cluster version allows partitions to be indexed.
+    pub(crate) fn uses_indexes(&self) -> bool {
+        self.cluster.version() > ClusterVersion::INITIAL
+    }
 }
 
 /// A message from a node to itself.

@@ -5,8 +5,9 @@
 //! therefore XORs the old entry hash out and the new one in, without reading any other key.
 //!
 //! The hashes are kept in memory and track the disk: every data operation is reported here when it is issued and when
-//! it completes. After a restart they are rebuilt by scanning the disk in chunks while writes continue. A write that a
-//! chunk already includes must not be counted again on completion, so every completion carries its log position.
+//! it completes. After a restart they are loaded while writes continue: in one chunk from the stored leaves, or in many
+//! from the data if the partition has no index. A write that a chunk already includes must not be counted again on
+//! completion, so every completion carries its log position.
 //!
 //! State: the hashes, and the writes that storage has not completed.
 //!
@@ -15,6 +16,7 @@
 
 use crate::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
 use crate::types::id::{GroupId, LogPosition, PartitionId, StoreToken};
+use crate::types::key_hash::KeyHash;
 use crate::types::row::{RowKind, RowRange, RowValue};
 use crate::types::version::{Record, Summary};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,8 +25,7 @@ use bytes::Bytes;
 use core::ops::Bound;
 use serde::{Deserialize, Serialize};
 
-/// Number of leaves per partition.
-pub(crate) const LEAVES: usize = 256;
+pub(crate) use crate::types::key_hash::LEAVES;
 
 /// Number of branches per partition. Replicas exchange branch hashes first, and leaves only for the branches that
 /// differ.
@@ -88,26 +89,6 @@ impl HashTree {
 /// Returns whether a leaf's bit is set in the bitmap.
 pub(crate) fn contains_leaf(leaves: &[u64; 4], leaf: usize) -> bool {
     leaves[leaf / 64] & 1 << (leaf % 64) != 0
-}
-
-/// The hash of a key, which determines its leaf and seeds its entry hash. The seed derives from the cluster, so an
-/// outsider cannot choose colliding keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeyHash(u64);
-
-impl KeyHash {
-    pub(crate) fn of(seed: u64, key: &[u8]) -> Self {
-        Self(xxhash_rust::xxh3::xxh3_64_with_seed(key, seed))
-    }
-
-    pub(crate) fn leaf(self) -> usize {
-        (self.0 >> 56) as usize
-    }
-
-    /// Returns the entry hash of this key with the given summary, or 0 if the key is absent.
-    pub(crate) fn entry_hash(self, summary: &Summary) -> u64 {
-        if summary.is_absent() { 0 } else { summary.hash(self.0) }
-    }
 }
 
 /// The Merkle trees of all partitions on this node.
@@ -281,15 +262,27 @@ impl MerkleHashes {
         resume: Option<Bytes>,
         at: LogPosition,
     ) {
+        let seed = self.seed;
+        let hashes = rows.iter().map(|(key, value)| {
+            let hash = KeyHash::of(seed, key);
+            (hash.leaf(), hash.entry_hash(&value.record().map_or(Summary::ABSENT, Record::summary)))
+        });
+        self.add_chunk(partition, hashes, resume, at);
+    }
+
+    /// Adds a chunk to the partition's tree, given as leaves and the hashes to XOR into them.
+    pub(crate) fn add_chunk(
+        &mut self,
+        partition: PartitionRef,
+        hashes: impl Iterator<Item = (usize, u64)>,
+        resume: Option<Bytes>,
+        at: LogPosition,
+    ) {
         if self.is_invalidated(partition) {
             return;
         }
         let state = self.trees.entry(partition).or_default();
-        for (key, value) in rows {
-            let hash = KeyHash::of(self.seed, key);
-            let summary = value.record().map_or(Summary::ABSENT, Record::summary);
-            state.tree.toggle(hash.leaf(), hash.entry_hash(&summary));
-        }
+        hashes.for_each(|(leaf, hash)| state.tree.toggle(leaf, hash));
         state.is_scanning = resume.is_some();
         state.chunks.push((resume, at));
         core::mem::take(&mut state.deferred).into_iter().for_each(|change| state.apply(change));

@@ -4,6 +4,7 @@ pub(crate) mod clock_skew;
 pub(crate) mod clocks;
 pub(crate) mod context;
 pub(crate) mod lease_guard;
+pub(crate) mod local_partitions;
 pub(crate) mod merkle;
 pub(crate) mod next_expiry;
 pub(crate) mod reachability;

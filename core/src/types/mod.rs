@@ -8,6 +8,7 @@ pub(crate) mod decimal;
 pub mod dedup;
 pub(crate) mod envelope;
 pub mod id;
+pub(crate) mod key_hash;
 pub mod keyspace;
 pub mod member_state;
 pub mod non_empty;

@@ -25,7 +25,7 @@ pub enum RowKind {
     Expiry = 2,
     /// A record held as a fallback for an unreachable replica.
     Hint = 3,
-    /// The timestamp below which a partition's deletions are settled.
+    /// A row of a partition's index, which the store maintains: Merkle leaves, entry hashes and tombstones by age.
     Floor = 4,
     /// A client's session state in a partition.
     Session = 5,

@@ -25,6 +25,8 @@ pub(crate) struct Host {
     pub(crate) disk: MapTree,
     pending_storage: VecDeque<(StoreToken, StoreOp)>,
     pub(crate) notices: Vec<Notice>,
+    /// The number of rows that scans have returned.
+    pub(crate) rows_scanned: BTreeMap<RowKind, usize>,
     pub(crate) is_storage_stalled: bool,
     /// Stalled storage operations complete on the next tick.
     pub(crate) is_slow: bool,
@@ -45,6 +47,7 @@ impl Host {
             disk: MapTree::default(),
             pending_storage,
             notices,
+            rows_scanned: BTreeMap::new(),
             is_storage_stalled: false,
             is_slow: false,
             fails_hint_deletes: false,
@@ -171,7 +174,7 @@ impl TestCluster {
         cluster
     }
 
-    fn from_bootstrap_config(bootstrap: BootstrapConfig, config: Config) -> Self {
+    pub(crate) fn from_bootstrap_config(bootstrap: BootstrapConfig, config: Config) -> Self {
         let config = config.checked().unwrap();
         let new_node = |id: u32| Node::bootstrap(NodeId(id), bootstrap.clone(), config.clone(), 40 + u64::from(id));
         let ids = bootstrap.members().iter().map(|member| member.id.0);
@@ -213,14 +216,17 @@ impl TestCluster {
                     assert!(self.responses.insert(call.sequence, response).is_none(), "a call completes only once");
                 }
                 // As on a real disk, a scan sees what is durable now, regardless of pending writes.
-                Effect::Store { token, op: op @ StoreOp::Scan { .. } } => scans.push((token, op)),
+                Effect::Store { token, op: op @ StoreOp::Scan { range, .. } } => scans.push((token, op, range.kind)),
                 Effect::Store { token, op } => self.hosts.get_mut(&id).unwrap().pending_storage.push_back((token, op)),
                 Effect::Notice(notice) => self.hosts.get_mut(&id).unwrap().notices.push(notice),
             }
         }
-        for (token, op) in scans {
-            let disk = &mut self.hosts.get_mut(&id).unwrap().disk;
+        for (token, op, kind) in scans {
+            let Host { disk, rows_scanned, .. } = self.hosts.get_mut(&id).unwrap();
             let (outcome, synced) = (disk.execute(op), LogPosition(disk.applied().0));
+            if let StoreOutcome::Scanned { rows, .. } = &outcome {
+                *rows_scanned.entry(kind).or_default() += rows.len();
+            }
             self.handle(id, Input::Stored { token, outcome, synced });
         }
         if !self.hosts[&id].is_storage_stalled {

@@ -9,6 +9,7 @@ mod forwarding;
 mod handshakes;
 mod harness;
 mod hints;
+mod index;
 mod leases;
 mod moves;
 mod online_changes;

@@ -14,6 +14,8 @@ pub(crate) enum Leftover {
     Moved { node: usize, key: usize },
     /// A key-only hint for this key's partition.
     Hint { node: usize, key: usize },
+    /// The index of this key's partition is missing, unfinished or wrong.
+    Unindexed { node: usize, key: usize },
 }
 
 /// Reports a leftover that remains after its deadline. Also returns the key involved.
@@ -23,6 +25,7 @@ pub(super) fn report_leftover(leftover: Leftover) -> (Option<usize>, CheckResult
         Leftover::Expired { node, key } => (node, key, "an expired value"),
         Leftover::Moved { node, key } => (node, key, "a record of a partition that has moved away"),
         Leftover::Hint { node, key } => (node, key, "a hint that is never replayed"),
+        Leftover::Unindexed { node, key } => (node, key, "a partition without a complete, correct index"),
     };
     let message =
         format!("the cluster has been idle for a long time, but the disk of {} still holds {what}", node_id_at(node));

@@ -1,8 +1,13 @@
 //! Merkle diff: narrows a mismatch with one peer from partitions to leaves to keys.
+//!
+//! A key list covers some leaves within a key range. From the hash index, that is either whole leaves or a range of one
+//! leaf. From the data rows, it is a range of all differing leaves. Either side may be the one without an index.
 
-use super::{ReadPurpose, Repair, comparable_tree, has_all_hashes, scan_partition};
+use super::leaf_scan::{LeafScan, ScanStatus, first_leaf, select_leaves};
+use super::{ReadPurpose, Repair, SCAN_CHUNK_BYTES, comparable_tree, has_all_hashes, may_use_index, scan_partition};
 use crate::io::effect::RepairNotice;
 use crate::io::message::{Body, HintMessage, PartitionAtEpoch, RepairMessage, Root};
+use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::RepairTimer;
 use crate::state::context::Context;
 use crate::state::merkle::{BRANCHES, LEAVES, PartitionRef, contains_leaf};
@@ -15,6 +20,10 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+/// The further pages of data that a node without an index reads for a list of whole leaves, or of one leaf. Each such
+/// list could cost a scan of the partition. The node finds the remaining differences in the rounds that it initiates.
+const UNINDEXED_PAGES_MAX: u32 = 16;
 
 /// State of a Merkle diff that this node initiated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -91,6 +100,18 @@ impl KeyListComparison {
     pub(super) fn partition(&self) -> PartitionRef {
         (self.partition_id.group, self.partition_id.partition)
     }
+
+    /// Compares a local record's entry hash with the peer's.
+    fn compare(&mut self, key: Key, local_hash: u64) {
+        match self.remote_hashes.remove(&key) {
+            Some(remote_hash) if remote_hash == local_hash => {}
+            Some(_) => {
+                self.missing_locally.push(key.clone());
+                self.missing_remotely.push(key);
+            }
+            None => self.missing_remotely.push(key),
+        }
+    }
 }
 
 impl Repair {
@@ -114,7 +135,7 @@ impl Repair {
     fn next_partition(&mut self, cx: &mut Context<'_>) {
         let Some(diff) = &mut self.current_diff else { return };
         (diff.first_pass, diff.after) = (None, None);
-        let listings = self.pending_reads.values_mut().filter(|purpose| matches!(purpose, ReadPurpose::ListKeys));
+        let listings = self.pending_reads.values_mut().filter(|purpose| purpose.is_listing());
         listings.for_each(|purpose| *purpose = ReadPurpose::Abandoned);
         if diff.differing.is_empty() {
             // Any differences were caused by writes in flight.
@@ -181,7 +202,7 @@ impl Repair {
             return self.next_partition(cx);
         }
         self.in_sync_peers.remove(&from);
-        self.scan_next_keys(cx, of, None);
+        self.list_next_keys(cx, of, leaves, None);
     }
 
     /// Skips the current partition because it cannot be read locally.
@@ -193,7 +214,42 @@ impl Repair {
         self.next_partition(cx);
     }
 
-    /// Scans the next page of keys for the leaves that differ.
+    /// Starts to read the next key list.
+    fn list_next_keys(&mut self, cx: &mut Context<'_>, of: PartitionAtEpoch, leaves: [u64; 4], after: Option<Bytes>) {
+        if !may_use_index(cx, (of.group, of.partition)) {
+            return self.scan_next_keys(cx, of, after);
+        }
+        // A duplicate message must not start a second listing.
+        if !self.pending_reads.values().any(ReadPurpose::is_listing) {
+            let leaves = if after.is_some() { first_leaf(&leaves) } else { leaves };
+            let (scan, op) = LeafScan::start((of.group, of.partition), leaves, after, None);
+            self.read(cx, op, ReadPurpose::ListIndexedKeys(Box::new(scan)));
+        }
+    }
+
+    pub(super) fn list_indexed_keys(&mut self, cx: &mut Context<'_>, mut scan: LeafScan, outcome: &StoreOutcome) {
+        let Some(diff) = &mut self.current_diff else { return };
+        let Some(&of) = diff.differing.front() else { return };
+        diff.last_progress = cx.instant();
+        let until = match scan.on_stored(cx.shared.fingerprint, outcome) {
+            ScanStatus::NoIndex => return self.scan_next_keys(cx, of, scan.after),
+            ScanStatus::Continues(op) if scan.bytes < SCAN_CHUNK_BYTES as usize => {
+                return self.read(cx, op, ReadPurpose::ListIndexedKeys(Box::new(scan)));
+            }
+            ScanStatus::Continues(_) => scan.truncate(),
+            ScanStatus::Done => None,
+        };
+        sometimes!(cx, "merkle diff: keys are listed from the hash index");
+        diff.after = until.clone().map(Key::into_bytes);
+        if until.is_none() {
+            diff.leaves = select_leaves(&diff.leaves, |leaf| !contains_leaf(&scan.leaves, leaf));
+        }
+        let after = scan.after.take().map(|key| Key::new(key).expect("a listed key is valid"));
+        let list = RepairMessage::List { of, leaves: scan.leaves, after, until, keys: scan.into_keys().collect() };
+        cx.send(diff.peer, Body::Repair(list));
+    }
+
+    /// Scans the next page of data rows for the leaves that differ.
     fn scan_next_keys(&mut self, cx: &mut Context<'_>, of: PartitionAtEpoch, after: Option<Bytes>) {
         let token = scan_partition(cx, of, after);
         self.pending_reads.insert(token, ReadPurpose::ListKeys);
@@ -217,6 +273,9 @@ impl Repair {
             until: resume.as_ref().map(key),
             keys,
         };
+        if resume.is_none() && cx.shared.uses_indexes() {
+            *leaves = [0; 4];
+        }
         (*after, *last_progress) = (resume, cx.instant());
         cx.send(*with, Body::Repair(list));
     }
@@ -225,24 +284,60 @@ impl Repair {
         let Some(diff) = self.active_diff(cx, from).filter(|diff| diff.differing.front() == Some(&of)) else {
             return;
         };
-        match diff.after.clone() {
-            Some(after) => self.scan_next_keys(cx, of, Some(after)),
-            None => {
-                diff.differing.pop_front();
-                self.next_partition(cx);
+        let (leaves, after) = (diff.leaves, diff.after.clone());
+        // At cluster version 1, every list covers all differing leaves.
+        if after.is_some() || leaves != [0; 4] && cx.shared.uses_indexes() {
+            self.list_next_keys(cx, of, leaves, after);
+        } else {
+            diff.differing.pop_front();
+            self.next_partition(cx);
+        }
+    }
+
+    /// Starts to read the local keys that a peer's key list covers.
+    pub(super) fn on_key_list(&mut self, cx: &mut Context<'_>, comparison: KeyListComparison, after: Option<Bytes>) {
+        let (partition, leaves, until) = (comparison.partition(), comparison.leaves, comparison.until.clone());
+        // A key range of several leaves is scattered in the index, but contiguous in the data.
+        let is_scattered = (after.is_some() || until.is_some()) && leaves != first_leaf(&leaves);
+        if is_scattered || !may_use_index(cx, partition) {
+            return self.scan_for_comparison(cx, comparison, after, None);
+        }
+        let (scan, op) = LeafScan::start(partition, leaves, after, until);
+        self.read(cx, op, ReadPurpose::CompareIndexedKeys(Box::new((comparison, scan))));
+    }
+
+    pub(super) fn compare_indexed_keys(
+        &mut self,
+        cx: &mut Context<'_>,
+        (mut comparison, mut scan): (KeyListComparison, LeafScan),
+        outcome: &StoreOutcome,
+    ) {
+        match scan.on_stored(cx.shared.fingerprint, outcome) {
+            ScanStatus::NoIndex => self.scan_for_comparison(cx, comparison, scan.after, Some(UNINDEXED_PAGES_MAX)),
+            ScanStatus::Continues(op) => {
+                self.read(cx, op, ReadPurpose::CompareIndexedKeys(Box::new((comparison, scan))))
+            }
+            ScanStatus::Done => {
+                scan.into_keys().for_each(|(key, hash)| comparison.compare(key, hash));
+                hint_differing_keys(cx, comparison);
             }
         }
     }
 
     /// Scans the next page of local records to compare with a peer's key list.
-    pub(super) fn scan_for_comparison(
+    fn scan_for_comparison(
         &mut self,
         cx: &mut Context<'_>,
         comparison: KeyListComparison,
         after: Option<Bytes>,
+        pages_left: Option<u32>,
     ) {
         let token = scan_partition(cx, comparison.partition_id, after);
-        self.pending_reads.insert(token, ReadPurpose::CompareKeys(Box::new(comparison)));
+        let purpose = match pages_left {
+            Some(pages_left) => ReadPurpose::CompareFirstKeys(Box::new(comparison), pages_left),
+            None => ReadPurpose::CompareKeys(Box::new(comparison)),
+        };
+        self.pending_reads.insert(token, purpose);
     }
 
     pub(super) fn compare_scanned_keys(
@@ -251,25 +346,23 @@ impl Repair {
         mut comparison: KeyListComparison,
         rows: Vec<(Bytes, RowValue)>,
         resume: Option<Bytes>,
+        pages_left: Option<u32>,
     ) {
-        let is_listed = |key: &Bytes| comparison.until.as_ref().is_none_or(|until| key <= until.bytes());
+        let until = comparison.until.clone();
+        let is_listed = |key: &Bytes| until.as_ref().is_none_or(|until| key <= until.bytes());
         for (name, value) in rows.into_iter().take_while(|(key, _)| is_listed(key)) {
             let (leaf, key_hash) = cx.shared.merkle.leaf_and_entry_hash(&name, &value);
             if !contains_leaf(&comparison.leaves, leaf) {
                 continue;
             }
-            let key = Key::new(name).expect("a data row has a valid key");
-            match comparison.remote_hashes.remove(&key) {
-                Some(remote_hash) if remote_hash == key_hash => {}
-                Some(_) => {
-                    comparison.missing_locally.push(key.clone());
-                    comparison.missing_remotely.push(key);
-                }
-                None => comparison.missing_remotely.push(key),
-            }
+            comparison.compare(Key::new(name).expect("a data row has a valid key"), key_hash);
         }
         match resume.filter(is_listed) {
-            Some(after) => self.scan_for_comparison(cx, comparison, Some(after)),
+            Some(last) if pages_left == Some(0) => {
+                comparison.remote_hashes.retain(|key, _| *key.bytes() <= last);
+                hint_differing_keys(cx, comparison);
+            }
+            Some(after) => self.scan_for_comparison(cx, comparison, Some(after), pages_left.map(|pages| pages - 1)),
             None => hint_differing_keys(cx, comparison),
         }
     }
@@ -296,4 +389,5 @@ coverage_points! {
     "merkle diff: a difference disappeared without repair",
     "merkle diff: the remote replica is missing a write",
     "merkle diff: the local replica is missing a write",
+    "merkle diff: keys are listed from the hash index",
 }

@@ -1,20 +1,22 @@
 //! Anti-entropy: replicas compare Merkle hashes in the background and repair any difference, whatever its cause and
 //! whether or not the key is read.
 //!
-//! Each node compares itself with every other member in turn, by sending 16 hashes that cover all partitions that both
-//! replicate. If the peer's hashes match, the round ends. Otherwise the comparison narrows to the differing partitions,
-//! then to their leaves, then to the keys. For each key that one side lacks, a hint is created, and hinted handoff
-//! delivers the record.
+//! Each node compares itself with its co-replicas in turn (at cluster version 1, with every member), by sending 16
+//! hashes that cover all partitions that both replicate. If the peer's hashes match, the round ends. Otherwise the
+//! comparison narrows to the differing partitions, then to their leaves, then to the keys. For each key that one side
+//! lacks, a hint is created, and hinted handoff delivers the record.
 //!
 //! | file | contents |
 //! |---|---|
 //! | mod | scheduling of rounds, and the responder's side |
 //! | diff | one comparison, from the differing partitions down to the keys |
+//! | leaf_scan | reading the keys of some leaves from the hash index |
 //!
 //! Writes in flight cause transient differences all the time. Leaves are therefore compared twice, and a difference is
 //! followed only if it is unchanged after a write would have completed.
 //!
-//! The Merkle hashes are kept in memory. After a restart they are first rebuilt from disk, one partition at a time.
+//! The Merkle hashes are kept in memory. After a restart they are first loaded from the stored leaves. Wherever a
+//! partition has no complete index, its data rows are scanned instead.
 //!
 //! State: the current comparison and its progress, the pending storage reads, and the peers that were last found in
 //! sync.
@@ -22,13 +24,16 @@
 //! See DeCandia et al., *Dynamo* (SOSP 2007), section 4.7.
 
 mod diff;
+mod leaf_scan;
 
+use crate::cluster::ClusterVersion;
 use crate::io::effect::RepairNotice;
 use crate::io::message::{Body, PartitionAtEpoch, RepairMessage, Root};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::io::timers::RepairTimer;
 use crate::state::context::{Context, NodeState};
 use crate::state::merkle::{BRANCHES, PartitionRef};
+use crate::storage::store::{decode_leaf, is_index_complete, leaves_scan};
 use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
 use crate::types::id::{Key, NodeId, Owner, StoreToken};
 use crate::types::time::{Duration, Instant};
@@ -37,6 +42,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use diff::{KeyListComparison, MerkleDiff};
+use leaf_scan::LeafScan;
 use serde::{Deserialize, Serialize};
 
 /// Maximum bytes of records read per scan, to limit the delay for other users of the disk.
@@ -66,6 +72,20 @@ enum ReadPurpose {
     CompareKeys(Box<KeyListComparison>),
     /// The comparison has moved on, or its rows may have been deleted. If it is still needed, it stalls and is repeated.
     Abandoned,
+    /// Loading a partition's stored Merkle leaves.
+    LoadLeaves(PartitionRef),
+    /// Like `ListKeys`, from the hash index.
+    ListIndexedKeys(Box<LeafScan>),
+    /// Like `CompareKeys`, from the hash index.
+    CompareIndexedKeys(Box<(KeyListComparison, LeafScan)>),
+    /// Like `CompareKeys`, with a limit on the number of further pages.
+    CompareFirstKeys(Box<KeyListComparison>, u32),
+}
+
+impl ReadPurpose {
+    fn is_listing(&self) -> bool {
+        matches!(self, Self::ListKeys | Self::ListIndexedKeys(_))
+    }
 }
 
 impl Repair {
@@ -145,67 +165,100 @@ impl Repair {
         cx.send(peer, Body::Repair(RepairMessage::Compare { sums: hashes }));
     }
 
-    /// Returns a reachable requested peer, or else the member after the peer of the last round.
+    /// Returns a reachable requested peer, or else the co-replica after the peer of the last round.
     fn next_peer(&mut self, cx: &Context<'_>) -> Option<NodeId> {
         let me = cx.shared.me;
         let is_candidate = |&node: &NodeId| node != me && cx.shared.reachability.is_reachable(node);
-        let members: Vec<NodeId> = cx.shared.cluster.members().map(|member| member.id).filter(is_candidate).collect();
+        let mut members: Vec<NodeId> =
+            cx.shared.cluster.members().map(|member| member.id).filter(is_candidate).collect();
         self.requested_peers.retain(|node| members.contains(node));
+        if self.requested_peers.is_empty() && cx.shared.cluster.version() > ClusterVersion::INITIAL {
+            let co_replicas = co_replicas(cx);
+            // The other members have nothing that could differ, and must not appear to be overdue for repair.
+            let unrelated = members.extract_if(.., |node| !co_replicas.contains(node));
+            self.in_sync_peers.extend(unrelated.map(|node| (node, cx.instant())));
+        }
         let requested = self.requested_peers.first();
         requested.or_else(|| members.iter().find(|&&node| node > self.last_peer)).or(members.first()).copied()
     }
 
     fn is_loading_hashes(&self) -> bool {
-        self.pending_reads.values().any(|purpose| matches!(purpose, ReadPurpose::LoadHashes(_)))
+        self.pending_reads
+            .values()
+            .any(|purpose| matches!(purpose, ReadPurpose::LoadHashes(_) | ReadPurpose::LoadLeaves(_)))
     }
 
     /// Reads the next chunk of the first partition whose Merkle hashes are incomplete.
     fn load_hashes(&mut self, cx: &mut Context<'_>) {
-        let me = cx.shared.me;
-        let needs_hashes = |partition: &PartitionRef| {
-            let is_replica = cx.shared.cluster.replicas(partition.0, partition.1).replica_on(me).is_some();
-            is_replica && !cx.shared.cluster.is_chain(partition.0) && cx.shared.merkle.needs_scan(*partition)
-        };
-        let Some(partition) = cx.shared.cluster.all_partitions().find(needs_hashes) else { return };
+        let Some(partition) = hashed_partitions(cx).find(|at| cx.shared.merkle.needs_scan(*at)) else { return };
         sometimes!(cx, "repair: Merkle hashes are rebuilt from disk");
         if cx.shared.merkle.is_invalidated(partition) {
             // From now on, their results could not be told from current ones.
             self.pending_reads.values_mut().for_each(|purpose| *purpose = ReadPurpose::Abandoned);
         }
         let op = cx.shared.merkle.next_scan(partition, SCAN_CHUNK_BYTES);
-        let token = cx.store(Owner::Repair, op);
-        self.pending_reads.insert(token, ReadPurpose::LoadHashes(partition));
+        if matches!(op, StoreOp::Scan { after: None, .. }) && may_use_index(cx, partition) {
+            self.read(cx, leaves_scan(partition), ReadPurpose::LoadLeaves(partition));
+        } else {
+            self.read(cx, op, ReadPurpose::LoadHashes(partition));
+        }
+    }
+
+    fn read(&mut self, cx: &mut Context<'_>, op: StoreOp, purpose: ReadPurpose) {
+        self.pending_reads.insert(cx.store(Owner::Repair, op), purpose);
+    }
+
+    fn on_leaves_read(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
+        if let StoreOutcome::Scanned { rows, at, .. } = outcome
+            && is_index_complete(&rows, Some(cx.shared.fingerprint))
+        {
+            sometimes!(cx, "repair: Merkle hashes are loaded from stored leaves");
+            cx.shared.merkle.add_chunk(partition, rows.iter().filter_map(decode_leaf), None, at);
+        } else if !cx.shared.merkle.is_invalidated(partition) {
+            let op = cx.shared.merkle.next_scan(partition, SCAN_CHUNK_BYTES);
+            return self.read(cx, op, ReadPurpose::LoadHashes(partition));
+        }
+        self.continue_loading(cx);
+    }
+
+    fn continue_loading(&mut self, cx: &mut Context<'_>) {
+        self.load_hashes(cx);
+        if !self.is_loading_hashes() {
+            self.finish_comparison(cx);
+        }
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
+        use StoreOutcome::Scanned;
         let purpose =
             self.pending_reads.remove(&token).expect("storage completes each requested operation exactly once");
-        let StoreOutcome::Scanned { rows, resume, at } = outcome else {
-            sometimes!(cx, "repair: a partition cannot be read");
-            // Exclude the partition from comparisons. Otherwise each one would stop at it and never reach the later
-            // partitions.
-            match purpose {
-                ReadPurpose::LoadHashes(partition) => {
-                    cx.shared.merkle.mark_unreadable(partition);
-                    self.load_hashes(cx);
-                }
-                ReadPurpose::ListKeys => self.skip_partition(cx),
-                ReadPurpose::CompareKeys(comparison) => cx.shared.merkle.mark_unreadable(comparison.partition()),
-                ReadPurpose::Abandoned => {}
-            }
-            return;
-        };
-        match purpose {
-            ReadPurpose::LoadHashes(partition) => {
+        sometimes!(cx, !matches!(outcome, Scanned { .. }), "repair: a partition cannot be read");
+        match (purpose, outcome) {
+            (ReadPurpose::LoadLeaves(partition), outcome) => self.on_leaves_read(cx, partition, outcome),
+            (ReadPurpose::ListIndexedKeys(scan), outcome) => self.list_indexed_keys(cx, *scan, &outcome),
+            (ReadPurpose::CompareIndexedKeys(state), outcome) => self.compare_indexed_keys(cx, *state, &outcome),
+            (ReadPurpose::LoadHashes(partition), Scanned { rows, resume, at }) => {
                 cx.shared.merkle.on_scanned(partition, &rows, resume, at);
-                self.load_hashes(cx);
-                if !self.is_loading_hashes() {
-                    self.finish_comparison(cx);
-                }
+                self.continue_loading(cx);
             }
-            ReadPurpose::ListKeys => self.send_key_list(cx, &rows, resume),
-            ReadPurpose::CompareKeys(comparison) => self.compare_scanned_keys(cx, *comparison, rows, resume),
-            ReadPurpose::Abandoned => {}
+            (ReadPurpose::ListKeys, Scanned { rows, resume, .. }) => self.send_key_list(cx, &rows, resume),
+            (ReadPurpose::CompareKeys(comparison), Scanned { rows, resume, .. }) => {
+                self.compare_scanned_keys(cx, *comparison, rows, resume, None)
+            }
+            (ReadPurpose::CompareFirstKeys(comparison, pages_left), Scanned { rows, resume, .. }) => {
+                self.compare_scanned_keys(cx, *comparison, rows, resume, Some(pages_left))
+            }
+            // Exclude a partition with unreadable data from comparisons. Otherwise each one would stop at it and never
+            // reach the later partitions.
+            (ReadPurpose::LoadHashes(partition), _) => {
+                cx.shared.merkle.mark_unreadable(partition);
+                self.load_hashes(cx);
+            }
+            (ReadPurpose::ListKeys, _) => self.skip_partition(cx),
+            (ReadPurpose::CompareKeys(comparison) | ReadPurpose::CompareFirstKeys(comparison, _), _) => {
+                cx.shared.merkle.mark_unreadable(comparison.partition())
+            }
+            (ReadPurpose::Abandoned, _) => {}
         }
     }
 
@@ -248,7 +301,7 @@ impl Repair {
             RepairMessage::List { of, leaves, after, until, keys } => {
                 if comparable_tree(cx, from, of).is_some() {
                     let comparison = KeyListComparison::new(from, of, leaves, until, keys);
-                    self.scan_for_comparison(cx, comparison, after.map(Key::into_bytes));
+                    self.on_key_list(cx, comparison, after.map(Key::into_bytes));
                 }
             }
             RepairMessage::Listed { of } => self.on_listed(cx, from, of),
@@ -277,12 +330,28 @@ impl Repair {
     }
 }
 
-/// Returns the partitions of which this node and `peer` are both in-sync replicas, with no move in progress. Chains are
-/// excluded, because their contents follow from their update sequence numbers.
+/// Returns the partitions for which this node keeps Merkle hashes. Chains are excluded, because their contents follow
+/// from their update sequence numbers.
+fn hashed_partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = PartitionRef> + 'a {
+    cx.shared.local_partitions.iter().filter(|(group, _)| !cx.shared.cluster.is_chain(*group))
+}
+
+/// Returns the nodes that replicate any of those partitions.
+fn co_replicas(cx: &Context<'_>) -> BTreeSet<NodeId> {
+    let replicas = |(group, partition)| cx.shared.cluster.replicas(group, partition).replicas();
+    hashed_partitions(cx).flat_map(replicas).map(|replica| replica.node).collect()
+}
+
+/// Returns whether a complete index can stand for a partition's data. That of a damaged one may describe lost rows.
+fn may_use_index(cx: &Context<'_>, partition: PartitionRef) -> bool {
+    cx.shared.uses_indexes() && !cx.shared.damaged_partitions.contains_key(&partition)
+}
+
+/// Returns the hashed partitions of which this node and `peer` are both in-sync replicas, with no move in progress.
 fn shared_partitions<'a>(cx: &'a Context<'_>, peer: NodeId) -> impl Iterator<Item = PartitionAtEpoch> + 'a {
-    cx.shared.cluster.all_partitions().filter_map(move |(group, partition)| {
+    hashed_partitions(cx).filter_map(move |(group, partition)| {
         let replicas = cx.shared.cluster.replicas(group, partition);
-        let is_compared = !cx.shared.cluster.is_chain(group) && replicas.is_anti_entropy_pair(cx.shared.me, peer);
+        let is_compared = replicas.is_anti_entropy_pair(cx.shared.me, peer);
         is_compared.then_some(PartitionAtEpoch { group, partition, epoch: replicas.epoch })
     })
 }
@@ -340,6 +409,7 @@ fn scan_partition(cx: &mut Context<'_>, of: PartitionAtEpoch, after: Option<Byte
 coverage_points! {
     "repair: a partition cannot be read",
     "repair: Merkle hashes are rebuilt from disk",
+    "repair: Merkle hashes are loaded from stored leaves",
 }
 
 /// The coverage tables of this module.

@@ -8,6 +8,8 @@
 //! |---|---|
 //! | `tree` | the interface to the sorted tree, and how scans are paginated |
 //! | `step` | the only implementation of each step's effect on rows |
+//! | `index` | the rows of a partition's index: Merkle leaves, entry hashes and tombstones |
+//! | `index_update`, `index_cache`, `index_check` | their maintenance, caching and verification |
 //! | `operand` | the encoding of an operation as a log record |
 //! | `replay` | recovery |
 //! | `map` | an in-memory tree, also usable as a store without a log |
@@ -18,12 +20,23 @@
 //! If the log has lost acknowledged state, [`Opened::lost`] reports it and the caller decides what to do. The node must
 //! not serve from that disk.
 
+mod index;
+mod index_cache;
+mod index_check;
+#[cfg(test)]
+mod index_tests;
+mod index_update;
 mod map;
 mod operand;
 mod replay;
 mod step;
 mod tree;
 
+pub(crate) use index::{
+    backfill_step, decode_hash_entry, decode_leaf, hash_entry_scan, header_scan, is_index_complete, leaves_scan,
+};
+pub(crate) use index::{decode_tombstone_count, decode_tombstone_entry, tombstone_count_row, tombstone_scan};
+pub use index_check::{IndexStatus, check_index};
 pub use map::MapTree;
 pub(crate) use step::{decode_expiry_entry, decode_expiry_time};
 pub use tree::{Piece, Tree, TreeBatch};
@@ -40,6 +53,8 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
+use index::Backfill;
+use index_cache::CachedTree;
 use replay::Replay;
 use serde::{Deserialize, Serialize};
 use step::Changes;
@@ -103,7 +118,7 @@ impl core::error::Error for Stopped {}
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Store<T> {
     log: Log,
-    tree: T,
+    tree: CachedTree<T>,
     /// The last log position applied to the tree.
     applied: LogPosition,
     waiting: VecDeque<PendingOperation>,
@@ -134,6 +149,7 @@ impl<T: Tree> Store<T> {
         sometimes!(reached, records > 0 && last.0 > records, "store: replay starts after the tree's flushed position");
         sometimes!(reached, records == 0 && last > LogPosition::ZERO, "store: nothing to replay");
         let facts = facts(&tree).map_err(OpenError::Tree)?;
+        let tree = CachedTree::open(tree, &facts);
         let opened = Opened { facts, recovered: last, replayed: records, lost, cut };
         Ok((Self { log, tree, applied, waiting: VecDeque::new(), is_full: false, reached }, opened))
     }
@@ -145,7 +161,7 @@ impl<T: Tree> Store<T> {
     /// Panics if the steps of an operation span two partitions, or do not match the kinds of their rows.
     pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
         let steps = match op {
-            StoreOp::Read { row } => return Some(read(&self.tree, &row)),
+            StoreOp::Read { row } => return Some(read(&self.tree.inner, &row)),
             StoreOp::Scan { range, after, bytes_max } => {
                 return Some(scan(&self.tree, range, after.as_ref(), bytes_max, self.applied()));
             }
@@ -327,12 +343,12 @@ impl<T: Tree> Store<T> {
 
     /// Returns the tree for reading.
     pub fn tree(&self) -> &T {
-        &self.tree
+        &self.tree.inner
     }
 
     /// Returns the tree for maintenance by the host, such as flushes. Never use it to write records.
     pub fn tree_mut(&mut self) -> &mut T {
-        &mut self.tree
+        &mut self.tree.inner
     }
 }
 
@@ -379,12 +395,8 @@ fn needs_space(step: &Step) -> bool {
             matches!(content, Some(Content::Value(_)))
         }
         Step::Put { row, .. } => !row.range.kind.is_own(),
-        Step::Delete { .. }
-        | Step::DeleteRange { .. }
-        | Step::Expire { .. }
-        | Step::Settle { .. }
-        | Step::Fact(_)
-        | Step::WriteOff(_) => false,
+        Step::DeleteRange { .. } => Backfill::of(step).is_some(),
+        Step::Delete { .. } | Step::Expire { .. } | Step::Settle { .. } | Step::Fact(_) | Step::WriteOff(_) => false,
     }
 }
 

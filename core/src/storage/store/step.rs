@@ -7,6 +7,8 @@
 //! Operations are atomic: if a step fails, the earlier steps of that operation are rolled back.
 
 use super::COVERAGE_POINTS;
+use super::index::{Backfill, header_row};
+use super::index_update::{self, IndexedState, RowAccess};
 use super::tree::{Piece, Tree, TreeBatch};
 use crate::io::storage_op::{Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOutcome};
 use crate::types::chain_update::{STUB_BYTES_MAX, STUBS, Update, row_at};
@@ -34,18 +36,23 @@ pub(super) struct Changes {
 /// A row's previous entry in the write buffer, or `None` if it had no entry.
 type PreviousEntry = Option<Option<RowValue>>;
 
-/// The properties of a record that the key count and the expiry index depend on.
-#[derive(Clone, Copy, Debug, Default)]
-struct IndexedState {
-    has_value: bool,
-    /// The earliest expiry time of its values.
-    expires_at: Option<Hlc>,
+/// The write buffer on top of its tree.
+struct Overlay<'a, T: ?Sized> {
+    tree: &'a T,
+    changes: &'a mut Changes,
 }
 
-impl IndexedState {
-    fn of(record: Option<&Record>) -> Self {
-        let Some(record) = record else { return Self::default() };
-        Self { has_value: !record.is_deleted(), expires_at: record.earliest_expiry() }
+impl<T: Tree + ?Sized> RowAccess for Overlay<'_, T> {
+    fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        self.changes.rows.get(row).cloned().map_or_else(|| self.tree.get(row), Ok)
+    }
+
+    fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        self.changes.scan(self.tree, range, after, bytes_max)
+    }
+
+    fn set(&mut self, row: Row, value: Option<RowValue>) {
+        self.changes.insert(row, value);
     }
 }
 
@@ -71,8 +78,8 @@ impl Changes {
         }
     }
 
-    /// Replaces or removes the record in a row. For data rows, also updates the key count and the expiry index.
-    fn replace(&mut self, row: Row, before: IndexedState, record: Option<Record>) {
+    /// Replaces or removes the record in a row. For data rows, also updates the key count and the indexes.
+    fn replace<T: Tree + ?Sized>(&mut self, tree: &T, row: Row, before: IndexedState, record: Option<Record>) {
         if row.range.kind == RowKind::Data {
             let after = IndexedState::of(record.as_ref());
             self.key_count_delta += i64::from(after.has_value) - i64::from(before.has_value);
@@ -82,6 +89,7 @@ impl Changes {
                 let value = || Some(RowValue::Bytes(Bytes::new()));
                 after.expires_at.map(index_row).into_iter().for_each(|row| self.insert(row, value()));
             }
+            index_update::on_replaced(&mut Overlay { tree, changes: self }, &row, [&before, &after]);
         }
         self.insert(row, record.map(RowValue::Record));
     }
@@ -151,7 +159,7 @@ pub(super) fn apply<T: Tree + ?Sized>(
     steps: NonEmpty<Step>,
 ) -> Result<NonEmpty<StepOutcome>, StoreError> {
     let NonEmpty { first, more } = steps;
-    if more.is_empty() && !matches!(first, Step::Settle { .. }) {
+    if more.is_empty() && !matches!(first, Step::Settle { .. }) && Backfill::of(&first).is_none() {
         // Any other single step writes only after its last possible failure, so it needs no undo log.
         return Ok(NonEmpty::one(apply_step(tree, changes, first)?));
     }
@@ -181,6 +189,9 @@ pub(super) fn outcome<T: Tree + ?Sized>(
 }
 
 fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> Result<StepOutcome, StoreError> {
+    if let Some(backfill) = Backfill::of(&step) {
+        return Ok(StepOutcome::Cleared { resume: index_update::backfill(&mut Overlay { tree, changes }, backfill)? });
+    }
     match step {
         Step::Merge { row, record } => merge(tree, changes, row, record),
         Step::Mint { row, put } => assign_dot(tree, changes, row, &put),
@@ -189,16 +200,20 @@ fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> 
             Ok(StepOutcome::Written)
         }
         Step::Delete { row } => {
-            // An unreadable row can still be deleted. It was not included in the key count.
-            let stored =
-                if row.range.kind == RowKind::Data { changes.get(tree, &row).unwrap_or_default() } else { None };
-            changes.replace(row, IndexedState::of(stored.as_ref().and_then(RowValue::record)), None);
+            let stored = if row.range.kind == RowKind::Data { changes.get(tree, &row) } else { Ok(None) };
+            // An unreadable row can still be deleted. It was not included in the key count, but its index rows are
+            // unknown, so the index is discarded.
+            let stored = stored.unwrap_or_else(|_| {
+                changes.insert(header_row((row.range.group, row.range.partition)), None);
+                None
+            });
+            changes.replace(tree, row, IndexedState::of(stored.as_ref().and_then(RowValue::record)), None);
             Ok(StepOutcome::Written)
         }
         Step::DeleteRange { range, after, bytes_max } => {
             let piece = changes.scan(tree, range, after.as_ref(), bytes_max.min(SCAN_BYTES_MAX))?;
             for (key, stored) in piece.rows {
-                changes.replace(range.row(key), IndexedState::of(stored.record()), None);
+                changes.replace(tree, range.row(key), IndexedState::of(stored.record()), None);
             }
             Ok(StepOutcome::Cleared { resume: piece.resume })
         }
@@ -237,6 +252,8 @@ pub(super) fn write_off<T: Tree + ?Sized>(
         tree.apply(batch)?;
     }
     sometimes!(changes.reached, "store: lost rows are written off");
+    // Data and index rows are lost independently, so the index no longer describes the data.
+    written_off.partitions.iter().for_each(|partition| changes.insert(header_row(*partition), None));
     tree.write_off(written_off, at)
 }
 
@@ -291,7 +308,7 @@ fn expire<T: Tree + ?Sized>(
         changes.insert(index_key, None);
         if remaining.is_some() {
             next = next.into_iter().chain(IndexedState::of(remaining.as_ref()).expires_at).min();
-            changes.replace(row, before, remaining);
+            changes.replace(tree, row, before, remaining);
         }
     }
     sometimes!(changes.reached, records > 0, "store: expired values are removed");
@@ -350,13 +367,14 @@ fn assign_dot<T: Tree + ?Sized>(
     let before = stored.as_ref().map_or_else(IndexedState::default, |stored| IndexedState {
         has_value: !stored.values().is_empty(),
         expires_at: stored.earliest_expiry(),
+        summary: Some(stored.summary()),
     });
     // Fails if the disk is not the one this node had before: the same dot may already exist on another replica.
     let minted = Siblings::apply_put(stored, put).ok_or(StoreError::Corrupt)?;
     if minted.seen.is_some() {
         let record = Record::from(minted.record.clone());
         sometimes!(changes.reached, minted.record.values().len() > 1, "store: a put creates a sibling");
-        changes.replace(row, before, Some(record));
+        changes.replace(tree, row, before, Some(record));
     } else {
         sometimes!(changes.reached, "store: a put exceeds the sibling limit");
     }
@@ -376,7 +394,7 @@ fn merge<T: Tree + ?Sized>(
     let new = merged.summary();
     if new != old {
         sometimes!(changes.reached, merged.is_deleted() && !old.is_absent(), "store: a deletion replaces a value");
-        changes.replace(row, before, Some(merged));
+        changes.replace(tree, row, before, Some(merged));
     } else {
         sometimes!(changes.reached, "store: a merge changes nothing");
     }

@@ -284,6 +284,7 @@ impl Hosts {
         cx.observe(Observation::Started { node, lost, recovered: start == Start::Recovered });
         if start == Start::Recovered {
             self.report_recovered_records(cx, node);
+            self.all[node].check_indexes(cx, 0, usize::MAX);
         }
         cx.hit_coverage_point(match start {
             Start::Bootstrapped => "host: bootstrapped",

@@ -117,7 +117,12 @@ impl SimTree {
     }
 
     /// Simulates a crash that keeps only the first `kept` batches since the last flush.
-    pub(crate) fn roll_back(&mut self, kept: usize) {
+    pub(crate) fn roll_back(&mut self, mut kept: usize) {
+        // A real tree advances its position only with the batch after a write-off, so a crash cannot separate the two.
+        let is_write_off = |batch: &Shared<TreeBatch>| self.written_off.iter().any(|(at, _)| *at == batch.applied);
+        while kept > 0 && self.unflushed_batches.get(kept - 1).is_some_and(is_write_off) {
+            kept += 1;
+        }
         self.flush(kept.min(self.unflushed_batches.len()));
         self.unflushed_batches.clear();
         self.live = self.flushed.clone();

@@ -52,8 +52,14 @@ pub(in crate::world) fn first_leftover(cx: &Context, hosts: &Hosts, since: u64) 
         let mut hints = host.tree().rows(RowRange { kind: RowKind::Missed, group, partition });
         (must_delete_hints && !host.is_disk_damaged && hints.next().is_some()).then_some(Leftover::Hint { node, key })
     };
+    let unindexed = |node: usize| {
+        let partition = cx.keys.partitions(0).find(|partition| hosts.all[node].is_backfill_due(*partition))?;
+        Some(Leftover::Unindexed { node, key: cx.keys.iter().position(|info| info.partition == partition)? })
+    };
     (0..hosts.len()).find_map(|node| {
-        (0..cx.keys.len()).find_map(|key| leftover_record(node, key).or_else(|| leftover_hint(node, key)))
+        (0..cx.keys.len())
+            .find_map(|key| leftover_record(node, key).or_else(|| leftover_hint(node, key)))
+            .or_else(|| unindexed(node))
     })
 }
 

@@ -50,9 +50,10 @@ impl Hosts {
         }
     }
 
-    /// Checks that a node's Merkle hashes match its disk, for a few of the partitions that clients use. Each
-    /// `scan_number` selects different partitions.
+    /// Checks that a node's Merkle hashes and indexes match its data, for a few of the partitions that clients use.
+    /// Each `scan_number` selects different partitions.
     pub(crate) fn check_merkle_hashes(&self, cx: &mut Context, node: usize, scan_number: u64) {
+        self.all[node].check_indexes(cx, scan_number as usize * PARTITIONS_PER_SCAN, PARTITIONS_PER_SCAN);
         let Some(running) = self.all[node].running().filter(|running| running.is_idle()) else { return };
         let hashes =
             cx.keys.partitions(scan_number as usize * PARTITIONS_PER_SCAN).take(PARTITIONS_PER_SCAN).filter_map(

@@ -3,5 +3,6 @@
 pub(crate) mod chain;
 pub(super) mod chain_log;
 pub(crate) mod garbage;
+mod index;
 pub(crate) mod layout;
 pub(crate) mod merkle;

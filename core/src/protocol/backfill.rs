@@ -1,0 +1,134 @@
+//! Index backfill: has the store index each of this node's partitions in the background, from cluster version 2 on.
+//!
+//! The store does the work and keeps the cursor (see `storage::store::index_update`). This module finds the partitions
+//! without a complete index, and paces the steps. It checks a partition after a restart, when the partition arrives on
+//! this node, and after a write-off, which discards the index.
+//!
+//! State: the partitions to check, and the one being checked or indexed.
+
+use crate::io::storage_op::{StepOutcome, StoreError, StoreOp, StoreOutcome};
+use crate::state::context::{Context, NodeState};
+use crate::state::merkle::PartitionRef;
+use crate::storage::store::{backfill_step, header_scan, is_index_complete};
+use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::id::{Owner, StoreToken};
+use crate::types::time::{Duration, Instant};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// Maximum bytes of rows per step. Other writes wait behind each step.
+const CHUNK_BYTES_MAX: u32 = 64 << 10;
+/// The pause between two steps for one partition.
+const PAUSE: Duration = Duration::from_millis(2);
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct IndexBackfill {
+    is_started: bool,
+    unchecked: BTreeSet<PartitionRef>,
+    /// Partitions that wait for their lost rows to be written off.
+    damaged: BTreeSet<PartitionRef>,
+    activity: Activity,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+enum Activity {
+    #[default]
+    Idle,
+    /// The scan of the header, or a step, is in flight.
+    InFlight(PartitionRef, StoreToken),
+    /// The next step is due at this time.
+    Paused(PartitionRef, Instant),
+}
+
+impl IndexBackfill {
+    /// Issues the next storage operation if one is due. A node that is not serving may have a stale disk, and waits.
+    pub(crate) fn advance(&mut self, cx: &mut Context<'_>, is_serving: bool) {
+        match self.activity {
+            Activity::Idle if is_serving => self.check_next(cx),
+            Activity::Paused(partition, _) if !is_serving => {
+                self.unchecked.insert(partition);
+                self.activity = Activity::Idle;
+            }
+            Activity::Paused(partition, until) if until <= cx.instant() => {
+                let bytes_max = cx.shared.config.hint_window_bytes.min(CHUNK_BYTES_MAX);
+                let step = backfill_step(partition, hash_seed(cx.shared, partition), bytes_max);
+                self.activity = Activity::InFlight(partition, cx.store(Owner::Repair, StoreOp::step(step)));
+            }
+            Activity::Idle | Activity::InFlight(..) | Activity::Paused(..) => {}
+        }
+    }
+
+    fn check_next(&mut self, cx: &mut Context<'_>) {
+        if !self.is_started {
+            if !cx.shared.uses_indexes() {
+                return;
+            }
+            self.is_started = true;
+            // A partition that has moved away may have left a discarded index, which only a backfill deletes.
+            let cluster = &cx.shared.cluster;
+            let moved = cluster.changed_partitions().chain(cluster.learned_partitions());
+            self.unchecked.extend(cx.shared.local_partitions.iter().chain(moved));
+        }
+        while let Some(partition) = self.unchecked.pop_first() {
+            if !cx.shared.damaged_partitions.contains_key(&partition) {
+                self.activity = Activity::InFlight(partition, cx.store(Owner::Repair, header_scan(partition)));
+                return;
+            }
+            self.damaged.insert(partition);
+        }
+    }
+
+    pub(crate) fn on_partitions_added(&mut self, partitions: Vec<PartitionRef>) {
+        if self.is_started {
+            self.unchecked.extend(partitions);
+        }
+    }
+
+    pub(crate) fn on_written_off(&mut self) {
+        self.unchecked.append(&mut self.damaged);
+    }
+
+    pub(crate) fn owns(&self, token: StoreToken) -> bool {
+        matches!(self.activity, Activity::InFlight(_, own) if own == token)
+    }
+
+    pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, outcome: &StoreOutcome) {
+        let Activity::InFlight(partition, _) = self.activity else { unreachable!("the caller has checked the token") };
+        let next_step_in = match outcome {
+            StoreOutcome::Scanned { rows, .. } => {
+                let is_local = cx.shared.cluster.replicas(partition.0, partition.1).replica_on(cx.shared.me).is_some();
+                let is_complete = is_index_complete(rows, hash_seed(cx.shared, partition));
+                sometimes!(cx, !is_complete && !rows.is_empty(), "backfill: an index is unfinished or discarded");
+                (!is_complete && (is_local || !rows.is_empty())).then_some(Duration::ZERO)
+            }
+            StoreOutcome::Applied { done, .. } => {
+                let has_more = matches!(done.first, StepOutcome::Cleared { resume: Some(_) });
+                sometimes!(cx, has_more, "backfill: a partition takes several steps");
+                has_more.then_some(PAUSE)
+            }
+            // The rows stay unreadable until a restart reports them as lost.
+            StoreOutcome::Failed { error: StoreError::Corrupt } => None,
+            StoreOutcome::Failed { error: StoreError::Full | StoreError::Io } => Some(cx.shared.config.request_timeout),
+            StoreOutcome::Found { .. } => unreachable!("the backfill issues no single-row reads"),
+        };
+        self.activity = next_step_in.map_or(Activity::Idle, |wait| Activity::Paused(partition, cx.instant() + wait));
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        match self.activity {
+            Activity::Paused(_, until) => Some(until),
+            Activity::Idle | Activity::InFlight(..) => None,
+        }
+    }
+}
+
+/// Returns the seed of a partition's Merkle hashes. Chains have none.
+fn hash_seed(shared: &NodeState, (group, _): PartitionRef) -> Option<u64> {
+    (!shared.cluster.is_chain(group)).then_some(shared.fingerprint)
+}
+
+coverage_points! {
+    "backfill: an index is unfinished or discarded",
+    "backfill: a partition takes several steps",
+}

@@ -1,0 +1,129 @@
+//! A write-through cache of the index rows that writes read: each partition's header and totals, 2 kB in all.
+//!
+//! It is filled when the store opens and never evicts, so the index adds no disk read to a write.
+
+use super::index::{
+    HEADER_KEY, TOTALS, TOTALS_PAGE_BYTES, decode_number, encode_total, header_row, index_range, total_slot,
+};
+use super::tree::{Piece, Tree, TreeBatch};
+use crate::cluster::{ClusterState, ClusterVersion};
+use crate::io::storage_op::{DurableState, LostRows, StoreError, WrittenOff};
+use crate::types::id::{GroupId, LogPosition, PartitionId};
+use crate::types::row::{Row, RowKind, RowRange, RowValue};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A tree with the cache in front of it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct CachedTree<T> {
+    pub(super) inner: T,
+    /// Every index that has a header, except those in `unreadable`.
+    indexes: BTreeMap<RowRange, CachedIndex>,
+    /// The indexes that could not be loaded. Reads of them go to the tree until they are discarded.
+    unreadable: BTreeSet<RowRange>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct CachedIndex {
+    header: Option<RowValue>,
+    /// Not allocated until the first one is set.
+    totals: Vec<u64>,
+}
+
+impl CachedIndex {
+    fn set_total(&mut self, slot: usize, value: Option<&RowValue>) {
+        self.totals.resize(TOTALS, 0);
+        self.totals[slot] = value.and_then(decode_number).unwrap_or(0);
+    }
+}
+
+impl<T: Tree> CachedTree<T> {
+    /// Loads every index. A node indexes a partition only after it has stored a cluster state of version 2 with that
+    /// partition, so `facts` names them all.
+    pub(super) fn open(inner: T, facts: &DurableState) -> Self {
+        let mut tree = Self { inner, indexes: BTreeMap::new(), unreadable: BTreeSet::new() };
+        if let Some(identity) = &facts.identity
+            && facts.cluster.all().any(|row| row.version() > ClusterVersion::INITIAL)
+        {
+            for partition in ClusterState::recover(identity.founding.clone(), facts.cluster.clone()).all_partitions() {
+                if tree.load(partition).is_err() {
+                    tree.unreadable.insert(index_range(partition));
+                }
+            }
+        }
+        tree
+    }
+
+    pub(super) fn load(&mut self, partition: (GroupId, PartitionId)) -> Result<(), StoreError> {
+        let row = header_row(partition);
+        let Some(header) = self.inner.get(&row)? else { return Ok(()) };
+        let mut index = CachedIndex { header: Some(header), totals: Vec::new() };
+        for (key, value) in self.inner.scan(row.range, Some(&row.key), TOTALS_PAGE_BYTES)?.rows {
+            if let Some(slot) = total_slot(&key) {
+                index.set_total(slot, Some(&value));
+            }
+        }
+        self.indexes.insert(row.range, index);
+        Ok(())
+    }
+
+    fn on_written(&mut self, Row { range, key }: &Row, value: Option<&RowValue>) {
+        if key == HEADER_KEY {
+            match value {
+                Some(header) => self.indexes.entry(*range).or_default().header = Some(header.clone()),
+                None => self.forget(*range),
+            }
+        } else if let Some(slot) = total_slot(key)
+            && let Some(index) = self.indexes.get_mut(range)
+        {
+            index.set_total(slot, value);
+        }
+    }
+
+    /// Forgets a discarded index. Its totals then read as absent, which they are before a backfill next reads them.
+    fn forget(&mut self, range: RowRange) {
+        self.indexes.remove(&range);
+        self.unreadable.remove(&range);
+    }
+}
+
+impl<T: Tree> Tree for CachedTree<T> {
+    fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        if row.range.kind != RowKind::Floor || self.unreadable.contains(&row.range) {
+            return self.inner.get(row);
+        }
+        let index = self.indexes.get(&row.range);
+        match total_slot(&row.key) {
+            Some(slot) => Ok(index.and_then(|index| encode_total(*index.totals.get(slot)?))),
+            None if row.key == HEADER_KEY => Ok(index.and_then(|index| index.header.clone())),
+            None => self.inner.get(row),
+        }
+    }
+
+    fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        self.inner.scan(range, after, bytes_max)
+    }
+
+    fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
+        // The rows are in order, so a new header precedes its totals.
+        for (row, value) in batch.rows.iter().filter(|(row, _)| row.range.kind == RowKind::Floor) {
+            self.on_written(row, value.as_ref());
+        }
+        self.inner.apply(batch)
+    }
+
+    fn cut(&self) -> Result<LogPosition, StoreError> {
+        self.inner.cut()
+    }
+
+    fn lost(&self) -> Vec<LostRows> {
+        self.inner.lost()
+    }
+
+    fn write_off(&mut self, written_off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
+        written_off.partitions.iter().for_each(|partition| self.forget(index_range(*partition)));
+        self.inner.write_off(written_off, at)
+    }
+}

@@ -1,0 +1,46 @@
+//! Index probes: compare the stored Merkle leaves, hash entries and tombstone entries of a disk with its data rows.
+
+use crate::oracle::{Observation, Property};
+use crate::world::context::Context;
+use crate::world::machine::host::Host;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::storage::store::{IndexStatus, check_index};
+use quorate_core::types::id::{GroupId, PartitionId};
+use quorate_core::types::row::{RowKind, RowRange};
+
+impl Host {
+    /// Checks the indexes of `count` of the partitions that clients use, starting at number `from`.
+    pub(in crate::world) fn check_indexes(&self, cx: &mut Context, from: usize, count: usize) {
+        let violation = |partition: (GroupId, PartitionId)| match self.index_status(partition) {
+            IndexStatus::Absent => None,
+            IndexStatus::Wrong(key) => {
+                let (node, (group, partition)) = (self.id, partition);
+                let reason = format!("index row {key:?} of partition {partition} of group {group} on {node} is wrong");
+                Some((Property::HonestSums, reason))
+            }
+            _ => (self.cluster()?.version() == ClusterVersion::INITIAL)
+                .then(|| (Property::SoundFrames, format!("{} stored an index row at cluster version 1", self.id))),
+        };
+        let found = cx.keys.partitions(from).take(count).find_map(violation);
+        if let Some((property, reason)) = found {
+            cx.observe(Observation::OperationFailed { property, reason });
+        }
+    }
+
+    /// Returns whether the node has yet to build a partition's index, or to delete a discarded one.
+    pub(in crate::world) fn is_backfill_due(&self, partition: (GroupId, PartitionId)) -> bool {
+        let Some(cluster) = self.cluster().filter(|cluster| cluster.version() > ClusterVersion::INITIAL) else {
+            return false;
+        };
+        let is_unfinished = match self.index_status(partition) {
+            IndexStatus::Absent => cluster.replicas(partition.0, partition.1).replica_on(self.id).is_some(),
+            status => status != IndexStatus::Complete,
+        };
+        is_unfinished && !self.tree().is_damaged_anywhere()
+    }
+
+    fn index_status(&self, partition: (GroupId, PartitionId)) -> IndexStatus {
+        let data = RowRange::data(partition.0, partition.1);
+        check_index(partition, self.tree().rows(RowRange { kind: RowKind::Floor, ..data }), self.tree().rows(data))
+    }
+}
