@@ -44,10 +44,10 @@ impl IndexedState {
 }
 
 /// Updates the index for a data row that changes from the first state to the second.
-pub(super) fn on_replaced(rows: &mut impl RowAccess, row: &Row, change: [&IndexedState; 2]) {
-    let partition = (row.range.group, row.range.partition);
+pub(super) fn on_replaced(rows: &mut impl RowAccess, Row { range, key }: &Row, change: [&IndexedState; 2]) {
+    let partition = (range.group, range.partition);
     let updated = read_header(rows, partition).and_then(|header| match header {
-        Some(header) if header.covers(&row.key) => update(rows, partition, header.seed, &row.key, change),
+        Some(header) if header.covers(key) => update(rows, partition, header.seed, key, change),
         Some(_) | None => Ok(()),
     });
     // The write must not fail with the index: it may be an acknowledged one that is being replayed.
