@@ -189,7 +189,7 @@ impl Hosts {
                 }
                 keys.push(written.as_ref().map(|(key, _)| *key));
                 writes.extend(written);
-                writes.extend(hint_and_drop_writes(cx, step));
+                writes.extend(hint_and_drop_writes(cx, self.all[node].tree(), step));
                 writes.extend(written_off_keys(cx, self.all[node].tree(), step));
             }
         }
@@ -483,7 +483,7 @@ fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, KeyWrite)> {
 }
 
 /// Returns the effects of a step on hints and on dropped partitions.
-fn hint_and_drop_writes(cx: &Context, step: &Step) -> Vec<(u32, KeyWrite)> {
+fn hint_and_drop_writes(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, KeyWrite)> {
     match step {
         Step::Merge { row, record } if row.range.kind == RowKind::Hint => {
             vec![(cx.keys.index_of(&row.key) as u32, KeyWrite::HintStored(record.summary()))]
@@ -496,9 +496,16 @@ fn hint_and_drop_writes(cx: &Context, step: &Step) -> Vec<(u32, KeyWrite)> {
             (0..cx.keys.len()).filter(is_in_partition).map(|key| (key as u32, KeyWrite::HintDeleted)).collect()
         }
         // The node is no longer a replica of the partition.
-        Step::DeleteRange { range, .. } if range.kind == RowKind::Data => {
-            let is_in_partition = |key: &usize| cx.keys[*key].partition == (range.group, range.partition);
-            (0..cx.keys.len()).filter(is_in_partition).map(|key| (key as u32, KeyWrite::ReplicaDropped)).collect()
+        Step::DeleteRange { range, after, bytes_max } if range.kind == RowKind::Data => {
+            // The rows after this chunk stay, and count again if the partition moves back.
+            let mut chunk = quorate_core::storage::store::Piece::default();
+            let mut rows = tree.rows(*range).filter(|(key, _)| Some(*key) > after.as_ref());
+            let last = rows.find(|&(key, value)| chunk.push(key.clone(), value.clone(), *bytes_max));
+            let is_dropped = |key: &usize| {
+                cx.keys[*key].partition == (range.group, range.partition)
+                    && last.is_none_or(|(last, _)| cx.keys[*key].key.bytes() <= last)
+            };
+            (0..cx.keys.len()).filter(is_dropped).map(|key| (key as u32, KeyWrite::ReplicaDropped)).collect()
         }
         _ => Vec::new(),
     }

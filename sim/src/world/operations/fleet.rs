@@ -73,6 +73,7 @@ impl Fleet {
         let (me, versions, state) = (node_id_at(at), hosts.all[at].versions, metadata(hosts, node));
         let mut own = NodeReport::new(node.standing().into(), state.epoch());
         own.pending_voters = node.pending_voters();
+        own.serving_peers = serving_peers(hosts, &state, at).collect();
         own.leader = node.leader().1.map(|leader| self.name(leader));
         (own.supported_version, own.disk_version) = (versions.build, versions.disk);
         let mut survey = Survey::default();
@@ -256,6 +257,15 @@ fn link(hosts: &Hosts, state: &ClusterState, from: usize, to: NodeId) -> Link {
         IdentityStatus::Starting | IdentityStatus::Founding => Link::Down,
         _ => Link::Up,
     }
+}
+
+/// Returns the members for which the transport of machine `at` would have `ServingEvidence`.
+fn serving_peers<'a>(hosts: &'a Hosts, state: &'a ClusterState, at: usize) -> impl Iterator<Item = NodeId> + 'a {
+    state.members().map(|member| member.id).filter(move |&id| {
+        let running = reach(hosts, at, index(id)).and_then(Node::sender).map(|sender| sender.incarnation);
+        let is_current = state.admitted_incarnation(id).is_none_or(|admitted| Some(admitted.incarnation) == running);
+        index(id) != at && is_current && hosts.is_member(index(id)) && link(hosts, state, at, id) == Link::Up
+    })
 }
 
 fn joiners<'a>(hosts: &'a Hosts, state: &'a ClusterState, at: usize) -> impl Iterator<Item = NodeId> + 'a {
