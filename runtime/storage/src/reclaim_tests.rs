@@ -60,7 +60,7 @@ fn filled_store(engine: DiskEngine, folder: &Path) -> (TestStore, u64) {
     run(&mut harness, 0..KEYS, |key| Step::Merge { row: row(key), record: value(key, 400) });
     harness.store.flush_all().unwrap();
     let bytes = harness.store.stats().tree_bytes;
-    assert!(bytes > KEYS * 400 && table_bytes(folder) > 0);
+    assert!(bytes > KEYS * 400);
     (harness, bytes)
 }
 

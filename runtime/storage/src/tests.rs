@@ -228,13 +228,13 @@ fn checkpoints_bound_the_log_and_a_restart_replays_only_the_rest(engine: DiskEng
 
 fn log_is_kept_until_the_flush_ends(engine: DiskEngine) {
     // Some of these flushes are the first to cover a whole segment.
-    for flushes in 1..=4 {
+    for flushes in 1..=5 {
         let folder = tempfile::tempdir().unwrap();
         let (mut harness, _) = TestStore::open_with_engine(engine, folder.path());
         for round in 0..flushes {
             harness.store.flush_all().unwrap();
-            (0..250).for_each(|name| harness.put(round * 250 + name, 7));
-            harness.wait_for(250);
+            (0..150).for_each(|name| harness.put(round * 150 + name, 7));
+            harness.wait_for(150);
         }
         // A flush cannot write its metadata backup over a directory. An earlier backup may still be using the name.
         let obstacle = folder.path().join("tree.ledger-new");
@@ -246,8 +246,8 @@ fn log_is_kept_until_the_flush_ends(engine: DiskEngine) {
         assert_eq!(harness.store.stats().log_bytes, log_bytes, "flush {flushes} released the log");
         drop(harness);
         let (mut harness, replayed) = TestStore::open_with_engine(engine, folder.path());
-        assert_eq!(replayed, 250);
-        assert!((0..flushes * 250).all(|name| harness.version_of(name).hlc.as_ticks() == 7));
+        assert_eq!(replayed, 150);
+        assert!((0..flushes * 150).all(|name| harness.version_of(name).hlc.as_ticks() == 7));
     }
 }
 
