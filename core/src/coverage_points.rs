@@ -1,8 +1,8 @@
 //! The list of all coverage points in this crate, collected from the tables that the modules declare with `table!`.
 
 use crate::protocol::{
-    anti_entropy, backfill, chain, cleanup, config_apply, coordinator, data_loss, hints, identity, raft, rebuild,
-    region_relay, replica, swim, ttl,
+    anti_entropy, backfill, chain, cleanup, config_apply, coordinator, data_loss, gc, hints, identity, raft, rebuild,
+    region_relay, replica, stream, swim, ttl,
 };
 use crate::state::clocks;
 use crate::storage::{store, wal};
@@ -24,6 +24,8 @@ const TABLES: &[&[&CoverageTable]] = &[
     coordinator::TABLES,
     raft::TABLES,
     hints::TABLES,
+    gc::TABLES,
+    stream::TABLES,
     identity::COVERAGE_TABLES,
     swim::TABLES,
     anti_entropy::TABLES,
@@ -79,7 +81,17 @@ const ADDED: &[&str] = &[
     "chain expiry: a sweep checks a key",
     "chain expiry: another head set the expiry time",
     "chain: a TTL waits for a trusted wall clock",
+    "joining: a joiner is behind the GC floor",
     "chain: a read of an overdue value goes to the head",
+    "coordinator: a value at or below the GC floor is read again",
+    "gc: a member does not answer in time",
+    "gc: a fence takes effect",
+    "gc: a partition changes during its round",
+    "gc: a round waits for hints",
+    "gc: a tombstone is purged",
+    "gc: a new generation of a replica is screened",
+    "stream: a source does not answer",
+    "stream: a batch is stored",
     "repair: Merkle hashes are loaded from stored leaves",
     "merkle diff: keys are listed from the hash index",
     "backfill: an index is unfinished or discarded",

@@ -50,6 +50,7 @@ pub use compat::*;
 pub use io::effect::{Effect, Effects};
 pub use io::input::Input;
 pub use node::Node;
+pub use protocol::gc::GcStatus;
 pub use protocol::hints::hint_target;
 pub use protocol::identity::IdentityStatus;
 

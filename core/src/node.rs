@@ -16,6 +16,7 @@ use crate::protocol::cleanup::Cleanup;
 use crate::protocol::config_apply::Configuration;
 use crate::protocol::coordinator::Coordinator;
 use crate::protocol::data_loss::DataLoss;
+use crate::protocol::gc::{Gc, GcStatus};
 use crate::protocol::hints::Hints;
 use crate::protocol::identity::{Identity, IdentityStatus};
 use crate::protocol::join_contacts::JoinContacts;
@@ -24,6 +25,7 @@ use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
 use crate::protocol::replica::Replica;
 use crate::protocol::scan::{ScanCoordinator, ScanReplica};
+use crate::protocol::stream::Streams;
 use crate::protocol::swim::Membership;
 use crate::protocol::ttl::Expiry;
 use crate::protocol::version_gate::VersionGate;
@@ -36,6 +38,7 @@ use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::ReadLease;
+use crate::state::rebuilds::Rebuilds;
 use crate::state::timestamps::TimestampAllocator;
 use crate::types::codec;
 use crate::types::config::{BootstrapConfig, Config};
@@ -73,6 +76,8 @@ struct InitializedNode {
     /// Last, so that node recordings without it still open.
     #[serde(default, deserialize_with = "codec::if_present")]
     lease_guard: LeaseGuard,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    rebuilds: Rebuilds,
 }
 
 impl Node {
@@ -220,10 +225,17 @@ impl Node {
             scan_coordinator: ScanCoordinator::default(),
             scan_replica: ScanReplica::default(),
             backfill: IndexBackfill::default(),
+            gc: Gc::recover(&shared),
+            streams: Streams::recover(&shared),
         };
         Self {
             now: Instant::ZERO,
-            role: Role::Initialized(Box::new(InitializedNode { shared, protocols, lease_guard: LeaseGuard::new() })),
+            role: Role::Initialized(Box::new(InitializedNode {
+                shared,
+                protocols,
+                lease_guard: LeaseGuard::new(),
+                rebuilds: Rebuilds::default(),
+            })),
         }
     }
 
@@ -269,12 +281,14 @@ impl Node {
     pub fn next_deadline(&self) -> Option<Instant> {
         match &self.role {
             Role::Initialized(node) => {
-                let Protocols { prefix_check, scan_coordinator, backfill, .. } = &node.protocols;
+                let Protocols { prefix_check, scan_coordinator, backfill, gc, streams, .. } = &node.protocols;
                 let deadlines = [
                     node.shared.timers.next_deadline(),
                     prefix_check.deadline(),
                     scan_coordinator.deadline(),
                     backfill.deadline(),
+                    gc.deadline(&node.shared),
+                    streams.target.deadline(),
                 ];
                 deadlines.into_iter().flatten().min()
             }
@@ -397,6 +411,35 @@ impl Node {
         );
         if let Role::Initialized(node) = &mut self.role {
             node.shared.config.waiting_bytes_max = bytes_max;
+        }
+    }
+
+    /// Sets the age from which this node collects tombstones. At zero, which is the default, it only takes part in the
+    /// rounds of other nodes. GC needs cluster version 2 and the Raft log.
+    pub fn set_gc_delay(&mut self, delay: Duration) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.protocols.gc.set_delay(delay);
+        }
+    }
+
+    /// Limits the bytes per second that this node pulls for rebuilds and moves. Zero, the default, means no limit.
+    pub fn set_rebuild_rate(&mut self, bytes_per_second: u64) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.rebuilds.rate = bytes_per_second;
+        }
+    }
+
+    /// Returns the bytes of keys and values that streams have sent and received since this node started.
+    pub fn streamed_bytes(&self) -> (u64, u64) {
+        let Role::Initialized(node) = &self.role else { return (0, 0) };
+        (node.protocols.streams.source.sent_bytes, node.protocols.streams.target.received_bytes)
+    }
+
+    /// Returns the progress of tombstone GC.
+    pub fn gc_status(&self) -> GcStatus {
+        match &self.role {
+            Role::Initialized(node) => node.protocols.gc.status(&node.shared),
+            Role::Fenced { .. } => GcStatus::default(),
         }
     }
 
@@ -533,12 +576,12 @@ fn handle_fenced(is_reported: &mut bool, input: Input, effects: &mut Effects) {
 
 impl InitializedNode {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        let Self { shared, protocols, lease_guard } = self;
+        let Self { shared, protocols, lease_guard, rebuilds } = self;
         shared.timestamps.init_hold(now, &shared.config);
         shared.clock_skew.mark_started(now);
         shared.local_partitions.load(&shared.cluster, shared.me);
         let concerns_identity = Identity::is_affected_by(&input);
-        let cx = &mut Context { now, shared, lease_guard, effects };
+        let cx = &mut Context { now, shared, lease_guard, rebuilds, effects };
         protocols.on_input(cx, input);
         // Handle messages to this node itself within the same input.
         while let Some(message) = cx.shared.to_self.pop_front() {

@@ -5,7 +5,7 @@
 
 use crate::cluster::{Change, ClusterState, ClusterVersion, Extension};
 use crate::io::input::Input;
-use crate::io::message::{Body, ForwardMessage, Sender};
+use crate::io::message::{Body, ForwardMessage, HintMessage, Sender, Tunnel};
 use crate::io::scan::ScanQuery;
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::Timer;
@@ -16,6 +16,7 @@ use crate::protocol::cleanup::Cleanup;
 use crate::protocol::config_apply::{Configuration, Reconfigured};
 use crate::protocol::coordinator::{Caller, Coordinator, EpochMismatch};
 use crate::protocol::data_loss::DataLoss;
+use crate::protocol::gc::Gc;
 use crate::protocol::hints::{self, Hints};
 use crate::protocol::identity::{Identity, IdentityStatus};
 use crate::protocol::join_contacts::JoinContacts;
@@ -24,6 +25,7 @@ use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
 use crate::protocol::replica::Replica;
 use crate::protocol::scan::{ScanCoordinator, ScanMessage, ScanReplica};
+use crate::protocol::stream::Streams;
 use crate::protocol::swim::Membership;
 use crate::protocol::ttl::{ChainSweep, Expiry};
 use crate::protocol::version_gate::VersionGate;
@@ -63,6 +65,10 @@ pub(crate) struct Protocols {
     pub(crate) scan_replica: ScanReplica,
     #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) backfill: IndexBackfill,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    pub(crate) gc: Gc,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    pub(crate) streams: Streams,
 }
 
 /// Connects the TTL sweeper to chain replication. A node that is not serving may have a stale disk, and orders nothing.
@@ -168,7 +174,12 @@ impl Protocols {
                 if self.prefix_check.deadline().is_some_and(|deadline| deadline <= cx.instant()) {
                     self.check_prefix(cx);
                 }
-                self.scan_coordinator.on_tick(cx, self.identity.status() == IdentityStatus::Member);
+                let is_serving = self.identity.status() == IdentityStatus::Member;
+                self.scan_coordinator.on_tick(cx, is_serving);
+                self.streams.target.on_tick(cx, is_serving);
+                if let Some(fence) = self.gc.on_tick(cx, is_serving) {
+                    self.on_propose(cx, fence);
+                }
             }
         }
         // Messages, storage completions and timers can all commit chain updates.
@@ -245,12 +256,26 @@ impl Protocols {
                 // A malformed message is treated as lost.
                 None => {}
             },
+            Body::Chain(message) if Tunnel::Gc.carries(&message) => {
+                if let Some(message) = Tunnel::open(&message) {
+                    self.gc.on_message(cx, &self.hints, from, message);
+                }
+            }
+            Body::Chain(message) if Tunnel::Stream.carries(&message) => {
+                if let Some(message) = Tunnel::open(&message) {
+                    self.streams.on_message(cx, from, message);
+                }
+            }
             Body::Chain(message) if !self.version_gate.admits_chain(&message) => {}
             Body::Chain(message) => self.chain.on_message(cx, from, message),
             Body::ConfigLog(message) if !self.version_gate.admits(&message) => {}
             Body::ConfigLog(message) => {
                 self.config_log.on_message(cx, from, message);
                 self.apply_committed(cx);
+            }
+            // The new replica asks again.
+            Body::Hint(HintMessage::Fill { group, partition, .. }) if cx.shared.awaits_hashes((group, partition)) => {
+                self.repair.load_missing_hashes(cx)
             }
             Body::Hint(message) => match self.hints.on_message(cx, from, message) {
                 hints::HintEvent::None => {}
@@ -289,6 +314,10 @@ impl Protocols {
 
     fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         match token.owner {
+            Owner::Vacate if self.streams.owns(token) => self.streams.on_stored(cx, token, outcome),
+            Owner::Vacate | Owner::Chain if self.gc.owns(token) => {
+                self.gc.on_stored(cx, (&self.hints, &self.chain), token, outcome)
+            }
             Owner::Identity => {
                 if let Some(voter) = self.identity.on_stored(cx, token, outcome) {
                     self.on_propose(cx, Change::Alone(voter));
@@ -301,6 +330,7 @@ impl Protocols {
                 self.identity.on_members_changed(cx, &members);
                 self.hints.on_reconfigured(cx, &partitions);
                 self.rebuild.on_reconfigured(cx, &partitions);
+                self.streams.target.track(cx.shared, partitions.iter().copied());
                 self.cleanup.on_reconfigured(cx, &partitions);
                 self.coordinator.on_reconfigured(cx, &partitions);
                 self.chain.on_reconfigured(cx, &partitions);
@@ -309,6 +339,7 @@ impl Protocols {
                 }
                 self.scan_coordinator.on_reconfigured(cx);
                 self.prefix_check.on_reconfigured(cx);
+                self.gc.on_reconfigured(cx, &partitions);
                 self.config_log.on_applied(cx);
                 self.apply_committed(cx);
             }
@@ -322,13 +353,17 @@ impl Protocols {
             Owner::Replica => self.replica.on_stored(cx, token, outcome),
             Owner::Coordinator => self.coordinator.on_dot_assigned(cx, token, outcome),
             Owner::Hints => self.hints.on_stored(cx, token, outcome),
-            Owner::Repair if self.backfill.owns(token) => self.backfill.on_stored(cx, &outcome),
+            Owner::Repair if self.backfill.owns(token) => {
+                self.backfill.on_stored(cx, &outcome);
+                // The backfill runs after every start and whenever a partition arrives, long before the next repair.
+                self.repair.load_missing_hashes(cx);
+            }
             Owner::Repair => self.repair.on_stored(cx, token, outcome),
             Owner::Expiry => {
                 let sweeper = &mut ChainSweeper { chain: &mut self.chain, status: self.identity.status() };
                 self.expiry.on_stored(cx, token, outcome, sweeper)
             }
-            // `Owner` is a released enum, so two protocols share this one.
+            // `Owner` is a released enum, so several protocols share this one.
             Owner::Vacate if self.prefix_check.owns(token) => self.prefix_check.on_stored(cx, outcome),
             Owner::Vacate => self.cleanup.on_stored(cx, token, outcome),
             Owner::Chain => self.chain.on_stored(cx, token, outcome),
@@ -369,7 +404,13 @@ impl Protocols {
                 self.expiry.on_timeout(cx, timer, sweeper)
             }
             Timer::Refill(timer) => {
-                if let Some(change) = self.rebuild.on_timeout(cx, timer, is_serving) {
+                if is_serving && cx.shared.uses_indexes() {
+                    self.repair.load_missing_hashes(cx);
+                }
+                if let Some(change) = self
+                    .rebuild
+                    .on_timeout(cx, timer, is_serving, |partition| self.streams.target.is_streaming(partition))
+                {
                     self.config_log.propose(cx, change);
                 }
             }

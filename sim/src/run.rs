@@ -77,7 +77,7 @@ pub(crate) fn record_directives(plan: &Plan) -> Vec<Directive> {
     recorded.into_iter().map(directive).collect()
 }
 
-/// Runs a plan and records the inputs and effects of `node` since its last start.
+/// Runs a plan and records the inputs and effects of `node` since its last start, or the last change of its GC delay.
 pub fn record(plan: &Plan, node: NodeId) -> (Report, Option<NodeTrace>) {
     let mut world = match World::new(plan) {
         Ok(world) => world,

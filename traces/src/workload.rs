@@ -1,4 +1,4 @@
-//! Workload steps: the client requests of cluster version 2, the finalization that they need, and slow reads.
+//! Workload steps: the client requests of cluster version 2, the finalization that they need, slow reads and GC.
 //!
 //! [`Plan`] and [`crate::Op`] are released types and cannot grow. Like an operator step, a workload step is therefore
 //! held as a [`Directive`] for a message from node 0. In a trace file it has a line of its own.
@@ -28,6 +28,11 @@ pub enum WorkloadStep {
     /// The data exceeds the nodes' caches: scans and most point reads take this long, and complete in any order. Without
     /// this step they complete at once.
     SlowReads(Latency),
+    /// The nodes collect tombstones, once the cluster has version 2.
+    Gc {
+        /// The age in microseconds from which a tombstone is collected.
+        delay: u64,
+    },
 }
 
 /// A scan, with a client of its own.
@@ -137,14 +142,14 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 4] = ["finalize", "scan", "transaction", "slow-reads"];
+    pub(crate) const FIELDS: [&str; 5] = ["finalize", "scan", "transaction", "slow-reads", "gc"];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
     pub fn time(&self, plan: &Plan) -> Option<u64> {
         match self {
             Self::Finalize { at } | Self::Scan(ScanPlan { at, .. }) => Some(*at),
             Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
-            Self::SlowReads(_) => Some(0),
+            Self::SlowReads(_) | Self::Gc { .. } => Some(0),
         }
     }
 }
@@ -162,6 +167,7 @@ impl std::fmt::Display for WorkloadStep {
                 let steps = serde_json::to_string(steps).expect("steps always serialize");
                 write!(f, "op {of} is the transaction {steps}{}", if *watch { " on a watched version" } else { "" })
             }
+            Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),
             Self::SlowReads(latency) => {
                 let latency = serde_json::to_string(latency).expect("a latency always serializes");
                 write!(f, "reads that miss the cache take {latency} µs")

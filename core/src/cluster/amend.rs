@@ -73,6 +73,7 @@ impl ClusterState {
             Extension::Amend { planned_at, amendment } => self.amendment_rows(epoch, *planned_at, amendment).ok(),
             Extension::Confirm { node, round, is_empty } => self.confirmation_rows(epoch, *node, *round, *is_empty),
             Extension::DiskRaised(_) => None,
+            Extension::Fence(fences) => self.fence_rows(epoch, fences),
         }
     }
 

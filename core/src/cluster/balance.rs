@@ -11,6 +11,7 @@ use super::{
 };
 use crate::types::id::{Epoch, GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Versions};
+use crate::types::version::Hlc;
 use alloc::vec::Vec;
 
 /// Maximum number of partitions in one change, so that the change fits in a log record.
@@ -194,9 +195,13 @@ impl ClusterState {
 
     /// Returns whether nothing that affects placement has changed since bootstrap.
     fn has_bootstrap_placement(&self) -> bool {
+        let is_only_fenced = |config: &PartitionConfig| {
+            config.replicas().floor() > Hlc::ZERO
+                && config.replicas().replicas().eq(self.bootstrap_replicas(config.group, config.partition).replicas())
+        };
         let layout = self.layout();
         self.member_rows().next().is_none()
-            && self.rows.partitions.is_empty()
+            && self.rows.partitions.values().all(is_only_fenced)
             && layout.weights.is_empty()
             && !layout.was_resized
     }

@@ -171,6 +171,7 @@ impl ClusterState {
         if error.is_none() && matches!(change, Change::Admit { .. } | Change::Leave { .. } | Change::Remove { .. }) {
             rows.extend(self.members_changed_row(entry.epoch));
         }
+        self.keep_floors(&mut rows);
         rows.push(ClusterRow::Read(entry));
         (rows, error)
     }

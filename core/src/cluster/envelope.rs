@@ -11,6 +11,7 @@
 //! No other module knows these encodings. New entries are appended to [`Extension`].
 
 use super::amendment::Amendment;
+use super::floor::Fence;
 use super::layout::{ClusterVersion, Layout};
 use super::{
     AdmittedIncarnation, Change, ClusterRow, ClusterRows, ClusterState, MemberRow, MemberStage, PartitionChange, Step,
@@ -38,6 +39,8 @@ pub(crate) enum Extension {
     },
     /// The host has raised the disk format. This is an input only, and never enters the log.
     DiskRaised(ClusterVersion),
+    /// A step of tombstone GC.
+    Fence(Vec<Fence>),
 }
 
 impl Extension {

@@ -23,6 +23,7 @@ mod census;
 mod chain;
 mod change;
 mod envelope;
+mod floor;
 mod layout;
 mod level;
 mod move_slots;
@@ -43,6 +44,7 @@ pub(crate) use balance::{PARTITIONS_PER_CHANGE_MAX, sources_needed};
 pub use chain::ChainMembers;
 pub use change::{Change, ChangeError, PartitionChange, Step};
 pub(crate) use envelope::Extension;
+pub(crate) use floor::Fence;
 pub use layout::{ClusterVersion, Reservation};
 pub(crate) use level::Scaling;
 pub use partition::{PartitionConfig, ReplicaSlot, Replicas, Stage};
@@ -595,7 +597,7 @@ impl ClusterState {
         Replicas::bootstrapped(group.map_or(&[], |group| group.placement.replicas(partition)))
     }
 
-    /// Returns a partition's configuration as an owned value, for sending.
+    /// Returns a partition's configuration as an owned value, without its GC floor.
     pub fn partition_config(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
         self.replicas(group, partition).config(group, partition)
     }
@@ -620,7 +622,11 @@ impl ClusterState {
         // A peer may know of a resized partition before this node knows the new replica count.
         let is_resizable = self.version() > ClusterVersion::INITIAL;
         config.partition.0 < self.partitions()
-            && if is_resizable { config.is_well_formed() } else { config.is_valid(group.n) }
+            && if is_resizable {
+                config.is_well_formed()
+            } else {
+                config.is_valid(group.n) && config.old.len() == usize::from(group.n)
+            }
     }
 
     /// Returns whether rows from a peer are a complete snapshot of this cluster, up to the entry `applied`.

@@ -4,8 +4,12 @@ use super::ClusterState;
 use crate::cluster::quorum::{Requirement, Tally, Target};
 use crate::types::config::BootstrapConfig;
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
+use crate::types::version::Hlc;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
+
+/// Marks the generation of the slot that carries the GC floor (see `floor.rs`). No epoch or timestamp has this bit.
+const FLOOR_BIT: u64 = 1 << 63;
 
 /// One node's replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -38,7 +42,8 @@ pub struct PartitionConfig {
     pub partition: PartitionId,
     /// The epoch of the change that produced this configuration. The partition's data messages carry it.
     pub epoch: Epoch,
-    /// The replicas in order of preference; during a move, the old set.
+    /// The replicas in order of preference; during a move, the old set. In rows and messages, the GC floor may follow
+    /// them; [`Self::replicas`] leaves it out.
     pub old: Vec<ReplicaSlot>,
     /// The new replica set during a move; empty otherwise.
     pub new: Vec<ReplicaSlot>,
@@ -52,7 +57,27 @@ impl PartitionConfig {
 
     /// Returns a borrowed view of the replicas.
     pub fn replicas(&self) -> Replicas<'_> {
-        Replicas { epoch: self.epoch, old: ReplicaList::Rows(&self.old), new: ReplicaList::Rows(&self.new) }
+        let (old, floor) = self.split_floor();
+        Replicas { epoch: self.epoch, floor, old: ReplicaList::Rows(old), new: ReplicaList::Rows(&self.new) }
+    }
+
+    /// Returns the old replica set and the GC floor.
+    pub(crate) fn split_floor(&self) -> (&[ReplicaSlot], Hlc) {
+        let split = || {
+            let (last, replicas) =
+                self.old.split_last().filter(|(last, _)| last.node == ClusterState::RESERVED_NODE)?;
+            Some((replicas, Hlc::from_ticks(last.life.0 ^ FLOOR_BIT)?))
+        };
+        split().unwrap_or((&self.old, Hlc::ZERO))
+    }
+
+    pub(super) fn raise_floor(&mut self, floor: Hlc) {
+        let (replicas, current) = self.split_floor();
+        if floor > current {
+            self.old.truncate(replicas.len());
+            let life = Epoch(floor.as_ticks() | FLOOR_BIT);
+            self.old.push(ReplicaSlot { node: ClusterState::RESERVED_NODE, life, counted: false });
+        }
     }
 
     /// Replaces a node's lost or unusable replica with a new generation that is out of sync.
@@ -81,7 +106,9 @@ impl PartitionConfig {
                 && distinct
                 && replicas.iter().all(|replica| replica.life <= self.epoch)
         };
-        self.epoch > ClusterState::BOOTSTRAP_EPOCH && side(&self.old) && (self.new.is_empty() || side(&self.new))
+        self.epoch > ClusterState::BOOTSTRAP_EPOCH
+            && side(self.split_floor().0)
+            && (self.new.is_empty() || side(&self.new))
     }
 }
 
@@ -90,6 +117,7 @@ impl PartitionConfig {
 pub struct Replicas<'a> {
     /// The partition's epoch, which its data messages carry.
     pub epoch: Epoch,
+    floor: Hlc,
     old: ReplicaList<'a>,
     new: ReplicaList<'a>,
 }
@@ -127,6 +155,7 @@ impl<'a> Replicas<'a> {
     pub(super) fn bootstrapped(nodes: &'a [NodeId]) -> Self {
         Self {
             epoch: ClusterState::BOOTSTRAP_EPOCH,
+            floor: Hlc::ZERO,
             old: ReplicaList::Bootstrap(nodes),
             new: ReplicaList::Bootstrap(&[]),
         }
@@ -140,6 +169,11 @@ impl<'a> Replicas<'a> {
     /// Returns the move stage.
     pub fn stage(self) -> Stage {
         if self.new.len() == 0 { Stage::Settled } else { Stage::WriteBoth }
+    }
+
+    /// See [`ClusterState::gc_floor`].
+    pub(crate) fn floor(self) -> Hlc {
+        self.floor
     }
 
     /// Returns the number of current replicas; during a move, of the old set.

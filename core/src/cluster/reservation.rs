@@ -14,8 +14,9 @@ use super::layout::{GroupShape, Layout, Reservation};
 use super::placement::Placement;
 use super::{ClusterRow, ClusterState, KeyLocation, PartitionConfig, ReplicaSlot};
 use crate::types::config::Member;
-use crate::types::id::{Epoch, GroupId, Key, NodeId};
-use crate::types::keyspace::Keyspace;
+use crate::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
+use crate::types::keyspace::{Keyspace, Versions};
+use crate::types::version::Record;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Reverse;
@@ -53,6 +54,14 @@ impl ClusterState {
     /// Like [`Self::locate`], but returns `None` for a fenced key.
     pub(crate) fn locate_served(&self, key: &Key) -> Option<KeyLocation<'_>> {
         self.locate(key).filter(|_| !self.is_fenced(key))
+    }
+
+    /// Returns whether a record from a peer may be stored in a partition: its key is served there, in its mode.
+    pub(crate) fn is_record_of(&self, partition: (GroupId, PartitionId), key: &Key, record: &Record) -> bool {
+        self.locate_served(key).is_some_and(|location| {
+            (location.group, location.partition) == partition
+                && matches!(record, Record::Siblings(_)) == (location.keyspace.rules().versions == Versions::Home)
+        })
     }
 
     /// Returns the group of the keyspace that encloses the reserved prefix.

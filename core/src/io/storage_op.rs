@@ -67,7 +67,7 @@ pub enum Step {
     },
     /// Overwrites a row.
     Put {
-        /// The row, which must be of a kind that holds bytes.
+        /// The row, which must be of a kind that holds bytes, except in a [`Step::purge`].
         row: Row,
         /// The new value.
         value: Bytes,
@@ -84,7 +84,8 @@ pub enum Step {
         range: RowRange,
         /// Exclusive start key.
         after: Option<Bytes>,
-        /// Chunk size, as for a scan.
+        /// Chunk size, as for a scan. For [`RowKind::Hint`], whose total size is limited, `u32::MAX` deletes all rows,
+        /// or none if some are corrupt.
         bytes_max: u32,
     },
     /// Removes one chunk of expired values, in order of expiry. The store maintains the [`RowKind::Expiry`] index
@@ -217,6 +218,21 @@ impl StoreOp {
 }
 
 impl Step {
+    /// Returns a step that deletes a data row if it holds exactly this record. Its outcome is [`StepOutcome::Merged`].
+    ///
+    /// `Step` is a released enum, so this is an envelope: a put on a data row, which cluster version 1 forbids.
+    pub fn purge(row: Row, record: Record) -> Self {
+        Self::Put { row, value: record.with_empty_values().encode() }
+    }
+
+    /// Returns the row that a [`Self::purge`] may delete, or `None` for any other step.
+    pub fn purged_row(&self) -> Option<&Row> {
+        match self {
+            Self::Put { row, .. } if row.range.kind == RowKind::Data => Some(row),
+            _ => None,
+        }
+    }
+
     /// Returns the row range that the step affects.
     pub fn range(&self) -> RowRange {
         match self {

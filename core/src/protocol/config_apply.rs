@@ -143,7 +143,7 @@ impl Configuration {
         group: GroupId,
         partition: PartitionId,
     ) {
-        let config = cx.shared.cluster.partition_config(group, partition);
+        let config = cx.shared.cluster.config_for_peer(group, partition);
         cx.send(replica, Body::Configuration(ConfigurationMessage::Newer { config }));
     }
 
@@ -238,7 +238,7 @@ impl Configuration {
         }
         // After a forced recovery, the log may contradict a learned configuration without giving it a newer epoch.
         let is_replaced =
-            |config: &&PartitionConfig| cx.shared.cluster.partition_config(config.group, config.partition) != **config;
+            |config: &&PartitionConfig| cx.shared.cluster.config_for_peer(config.group, config.partition) != **config;
         changed.partitions.extend(learned.iter().filter(is_replaced).map(|config| (config.group, config.partition)));
         self.announce(cx, &entry, &changed);
         self.persist_next(cx);

@@ -32,6 +32,8 @@ use crate::types::chain_update::{row_at, update_range};
 use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Epoch, Owner, StoreToken};
 use crate::types::non_empty::NonEmpty;
+use crate::types::row::{RowKind, RowRange};
+use crate::types::version::Hlc;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -119,6 +121,13 @@ impl DataLoss {
         more.extend(
             chains.map(|partition_ref| Step::Delete { row: row_at(update_range(partition_ref.0, partition_ref.1), 0) }),
         );
+        // Salvage can restore fallback records that were handed off long ago, and whose tombstones are purged.
+        let collected = written_off
+            .partitions
+            .iter()
+            .filter(|(group, partition)| cx.shared.cluster.gc_floor(*group, *partition) > Hlc::ZERO);
+        let ranges = collected.map(|&(group, partition)| RowRange { kind: RowKind::Hint, group, partition });
+        more.extend(ranges.map(|range| Step::DeleteRange { range, after: None, bytes_max: u32::MAX }));
         let steps = NonEmpty { first: Step::WriteOff(Box::new(written_off.clone())), more };
         let token = cx.store(Owner::Losses, StoreOp::Apply { steps });
         self.in_flight = Some((token, written_off));
@@ -170,7 +179,6 @@ coverage_points! {
 mod tests {
     use super::*;
     use crate::types::id::{GroupId, PartitionId};
-    use crate::types::row::{RowKind, RowRange};
     use bytes::Bytes;
 
     #[test]

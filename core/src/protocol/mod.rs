@@ -17,10 +17,12 @@
 //! | `hints` | hinted handoff |
 //! | `anti_entropy` | Merkle-tree repair |
 //! | `backfill` | indexing of existing data |
+//! | `stream` | the bulk copy that precedes a rebuild |
 //! | `rebuild` | rebuilding a replica from the other replicas |
 //! | `data_loss` | recovery from the loss of local rows |
 //! | `cleanup` | dropping partitions that have moved away |
 //! | `ttl` | expiry of values |
+//! | `gc` | garbage collection of tombstones |
 
 pub(crate) mod anti_entropy;
 pub(crate) mod backfill;
@@ -29,6 +31,7 @@ pub(crate) mod cleanup;
 pub(crate) mod config_apply;
 pub(crate) mod coordinator;
 pub(crate) mod data_loss;
+pub(crate) mod gc;
 pub(crate) mod hints;
 pub(crate) mod identity;
 pub(crate) mod join_contacts;
@@ -38,6 +41,7 @@ pub(crate) mod rebuild;
 pub(crate) mod region_relay;
 pub(crate) mod replica;
 pub(crate) mod scan;
+pub(crate) mod stream;
 pub(crate) mod swim;
 pub(crate) mod ttl;
 pub(crate) mod version_gate;

@@ -12,6 +12,8 @@
 //! copy. When enough sources have finished, the replica proposes [`Step::Count`] to mark itself in sync, and repeats
 //! the proposal until it commits.
 //!
+//! From cluster version 2 on, `stream` first copies a partition in bulk, and the sources then send only what differs.
+//!
 //! A remaining replica of a shrinking partition reconciles in the same way, from all the others, and stays in sync
 //! meanwhile.
 //!
@@ -104,6 +106,7 @@ impl Rebuild {
         cx: &mut Context<'_>,
         RebuildTimer::Look: RebuildTimer,
         is_serving: bool,
+        is_streaming: impl Fn(PartitionRef) -> bool,
     ) -> Option<Change> {
         self.schedule_check(cx);
         if !is_serving {
@@ -118,6 +121,12 @@ impl Rebuild {
         for (&(group, partition), pending_replica) in candidates {
             if cx.shared.damaged_partitions.contains_key(&(group, partition)) {
                 // The damaged previous copy cannot be read or written until its loss is written off.
+                continue;
+            }
+            if !cx.is_screened((group, partition))
+                || is_streaming((group, partition))
+                || cx.shared.awaits_hashes((group, partition))
+            {
                 continue;
             }
             let replicas = cx.shared.cluster.replicas(group, partition);

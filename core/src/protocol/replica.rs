@@ -66,6 +66,8 @@ impl Replica {
     ) -> Option<Admitted> {
         let from = region_relay::forward(cx, from, &mut request)?;
         match admit(cx, from, &request) {
+            // The coordinator resends the request.
+            Ok(partition_ref) if !cx.is_screened(partition_ref) => None,
             Ok(partition_ref) => Some(Admitted { from, partition: partition_ref, request }),
             Err(refusal) => {
                 refuse(cx, from, request.round(), refusal);
@@ -121,7 +123,7 @@ impl Replica {
         // an older one. The write stays stored, and its coordinator restarts with the current replicas.
         let ((group, partition), cluster) = (partition_ref, &cx.shared.cluster);
         if round.epoch < cluster.partition_epoch(group, partition) {
-            let refusal = ReplicaRefusal::StaleEpoch { config: cluster.partition_config(group, partition) };
+            let refusal = ReplicaRefusal::StaleEpoch { config: cluster.config_for_peer(group, partition) };
             sometimes!(cx, "replica: the epoch changed while a request waited for the disk");
             return cx.send(from, Body::ReplicaReply(ReplicaReply::Refused { round, refusal }));
         }
@@ -218,7 +220,7 @@ fn admit(
     let replicas = cluster.replicas(group, partition);
     let epoch = request.round().epoch;
     if epoch < replicas.epoch {
-        let config = cluster.partition_config(group, partition);
+        let config = cluster.config_for_peer(group, partition);
         sometimes!(cx, "replica: a request has a stale epoch");
         return Err(ReplicaRefusal::StaleEpoch { config });
     }

@@ -12,6 +12,7 @@ use crate::state::merkle::{MerkleHashes, PartitionRef};
 use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::ReadLease;
+use crate::state::rebuilds::Rebuilds;
 use crate::state::timestamps::TimestampAllocator;
 use crate::types::config::Config;
 use crate::types::coverage::CoveragePoint;
@@ -20,7 +21,7 @@ use crate::types::id::{
 };
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::{Instant, Now};
-use crate::types::version::{Actor, Version};
+use crate::types::version::{Actor, Hlc, Version};
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -76,6 +77,20 @@ impl NodeState {
     pub(crate) fn uses_indexes(&self) -> bool {
         self.cluster.version() > ClusterVersion::INITIAL
     }
+
+    /// Returns whether a rebuild must wait for a partition's Merkle hashes. Without them, the sources would send
+    /// everything that has just been streamed.
+    pub(crate) fn awaits_hashes(&self, partition: PartitionRef) -> bool {
+        self.uses_indexes() && self.merkle.needs_scan(partition)
+    }
+
+    /// Returns the generation of the local replica if it is new, and may have kept values whose tombstones are purged.
+    pub(crate) fn generation_to_screen(&self, (group, partition): PartitionRef) -> Option<Epoch> {
+        let replicas = self.cluster.replicas(group, partition);
+        let is_at_risk =
+            replicas.floor() > Hlc::ZERO && replicas.needs_rebuild(self.me) && !self.cluster.is_chain(group);
+        is_at_risk.then(|| replicas.pending_transfer(self.me))?
+    }
 }
 
 /// A message from a node to itself.
@@ -103,6 +118,7 @@ pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) shared: &'a mut NodeState,
     pub(crate) lease_guard: &'a mut LeaseGuard,
+    pub(crate) rebuilds: &'a mut Rebuilds,
     pub(crate) effects: &'a mut Effects,
 }
 
@@ -110,6 +126,13 @@ impl Context<'_> {
     /// Returns the monotonic clock reading.
     pub(crate) fn instant(&self) -> Instant {
         self.now.monotonic
+    }
+
+    /// Returns whether the local rows of a partition may be used; see `protocol/gc/screening.rs`.
+    pub(crate) fn is_screened(&self, partition: PartitionRef) -> bool {
+        self.shared
+            .generation_to_screen(partition)
+            .is_none_or(|generation| self.rebuilds.screened.get(&partition) == Some(&generation))
     }
 
     /// Returns the actor id for write events created on this node.

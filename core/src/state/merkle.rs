@@ -159,8 +159,12 @@ impl MerkleHashes {
     /// Tracks a storage operation that has been issued.
     pub(crate) fn on_issued(&mut self, token: StoreToken, op: &StoreOp) {
         let StoreOp::Apply { steps } = op else { return };
-        let (Step::Merge { row, .. } | Step::Mint { row, .. }) = &steps.first else { return };
-        if row.range.kind == RowKind::Data {
+        // Writes of data rows come first in their operation.
+        for step in steps.iter() {
+            let (Step::Merge { row, .. } | Step::Mint { row, .. } | Step::Put { row, .. }) = step else { return };
+            if row.range.kind != RowKind::Data {
+                return;
+            }
             let partition = (row.range.group, row.range.partition);
             self.in_flight.push_back(InFlightWrite { token, partition, key: row.key.clone() });
         }
@@ -168,25 +172,31 @@ impl MerkleHashes {
 
     /// Updates the hashes for a completed storage operation.
     pub(crate) fn on_completed(&mut self, token: StoreToken, outcome: &StoreOutcome) {
-        let at = match self.in_flight.front() {
+        let first = match self.in_flight.front() {
             Some(first) if first.token == token => 0,
             // Most operations complete in order, but a write that changes nothing may complete early.
-            _ => match self.in_flight.binary_search_by_key(&token.number, |write| write.token.number) {
-                Ok(at) => at,
-                Err(_) => return,
-            },
+            _ => self.in_flight.partition_point(|write| write.token.number < token.number),
         };
-        let InFlightWrite { partition, key, .. } = self.in_flight.remove(at).expect("the index was just found");
-        let StoreOutcome::Applied { done, at } = outcome else { return };
+        let mut step = 0_usize;
+        while self.in_flight.get(first).is_some_and(|write| write.token == token) {
+            let write = self.in_flight.remove(first).expect("the index was just checked");
+            if let StoreOutcome::Applied { done, at } = outcome {
+                self.on_written(write, step.checked_sub(1).map_or(&done.first, |later| &done.more[later]), *at);
+            }
+            step += 1;
+        }
+    }
+
+    fn on_written(&mut self, InFlightWrite { partition, key, .. }: InFlightWrite, done: &StepOutcome, at: LogPosition) {
         let minted;
-        let (old, new) = match &done.first {
+        let (old, new) = match done {
             StepOutcome::Merged { old, new } => (old, new),
             StepOutcome::Minted(done) => {
                 minted = done.record.summary();
                 (&done.old, &minted)
             }
             StepOutcome::Written | StepOutcome::Expired { .. } | StepOutcome::Cleared { .. } => {
-                unreachable!("a data write is a merge or a dot assignment")
+                unreachable!("a data write is a merge, a purge or a dot assignment")
             }
         };
         if old == new {
@@ -198,7 +208,7 @@ impl MerkleHashes {
         let Some(state) = self.trees.get_mut(&partition) else { return };
         let hash = KeyHash::of(self.seed, &key);
         let (leaf, number) = (hash.leaf(), hash.entry_hash(old) ^ hash.entry_hash(new));
-        state.apply(LeafChange { key, at: *at, leaf, number });
+        state.apply(LeafChange { key, at, leaf, number });
     }
 
     /// Returns a partition's tree, or `None` if it is unreadable or not fully scanned.

@@ -9,4 +9,5 @@ pub(crate) mod merkle;
 pub(crate) mod next_expiry;
 pub(crate) mod reachability;
 pub(crate) mod read_lease;
+pub(crate) mod rebuilds;
 pub(crate) mod timestamps;

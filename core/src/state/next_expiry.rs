@@ -19,13 +19,14 @@ impl NextExpiry {
     /// Records the expiry time of an issued write, if it has one. Returns true if it is the partition's new earliest.
     pub(crate) fn on_issued(&mut self, op: &StoreOp) -> bool {
         let StoreOp::Apply { steps } = op else { return false };
-        let expires_at = match &steps.first {
+        let expiry_of = |step: &Step| match step {
             Step::Merge { record, .. } => record.earliest_expiry(),
             Step::Mint { put, .. } if put.content != Content::Tombstone => put.ends,
             _ => None,
         };
         let range = steps.first.range();
-        let Some(expires_at) = expires_at.filter(|_| range.kind == RowKind::Data) else { return false };
+        let data_steps = steps.iter().take_while(|step| step.range().kind == RowKind::Data);
+        let Some(expires_at) = data_steps.filter_map(expiry_of).min() else { return false };
         self.record((range.group, range.partition), expires_at)
     }
 

@@ -76,7 +76,8 @@ pub struct Config {
     pub lease: Duration,
     /// Number of Raft voters, if the cluster has that many members. An odd number from 1 to 9; default 5.
     pub voters_max: u8,
-    /// Maximum number of partitions moved concurrently when members join or leave. 0 disables moves. At most 256;
+    /// Maximum number of concurrent moves that a member takes part in; at cluster version 1, of the whole cluster.
+    /// 0 disables moves. At most 256;
     /// default 32.
     pub moves_max: u16,
     /// Interval between failure-detector probes. 0 disables them. At most 60 s; default 1 s.

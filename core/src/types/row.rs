@@ -27,7 +27,7 @@ pub enum RowKind {
     Hint = 3,
     /// A row of a partition's index, which the store maintains: Merkle leaves, entry hashes and tombstones by age.
     Floor = 4,
-    /// A client's session state in a partition.
+    /// The progress of a replica's rebuild.
     Session = 5,
     /// A fact about this node itself.
     Fact = 6,

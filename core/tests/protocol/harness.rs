@@ -11,7 +11,7 @@ use quorate_core::io::message::{Body, ConfigurationMessage, HintMessage, Kind, M
 use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use quorate_core::storage::store::{self, MapTree};
 use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{CallId, ClusterId, Epoch, Key, LogPosition, NodeId, OperationId, StoreToken};
+use quorate_core::types::id::{CallId, ClusterId, Epoch, Key, LogPosition, NodeId, OperationId, Owner, StoreToken};
 use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
 use quorate_core::types::row::{Row, RowKind};
 use quorate_core::types::time::{Duration, Instant, Now, WallTime};
@@ -32,9 +32,14 @@ pub(crate) struct Host {
     pub(crate) is_slow: bool,
     /// Hint deletions fail with a full-disk error.
     pub(crate) fails_hint_deletes: bool,
+    /// The deletion of a partition that has moved away fails with a full-disk error.
+    pub(crate) fails_cleanup: bool,
+    /// The number of records that were merged into the disk.
+    pub(crate) merges: usize,
     pub(crate) wall_clock_offset_micros: i64,
     /// The inputs queued while the process is paused, or `None` if it is running.
     queued_inputs: Option<Vec<Input>>,
+    is_releasing: bool,
     up: bool,
     starts: u64,
 }
@@ -51,13 +56,19 @@ impl Host {
             is_storage_stalled: false,
             is_slow: false,
             fails_hint_deletes: false,
+            fails_cleanup: false,
+            merges: 0,
             wall_clock_offset_micros: 0,
             queued_inputs: None,
+            is_releasing: false,
             up: true,
             starts: 0,
         }
     }
 }
+
+/// A condition on the receiver and the body of a message.
+type MessageFilter = dyn Fn(u32, &Body) -> bool;
 
 pub(crate) struct TestCluster {
     pub(crate) hosts: BTreeMap<u32, Host>,
@@ -71,6 +82,9 @@ pub(crate) struct TestCluster {
     pub(crate) blocked_replay_key: Option<Key>,
     /// Messages of the kind with this name are dropped.
     pub(crate) dropped_kind: Option<&'static str>,
+    /// Selects the messages that go to `held` instead of their receivers.
+    holds: Box<MessageFilter>,
+    held: Vec<(u32, u32, Message)>,
     /// The kinds of all delivered messages.
     pub(crate) delivered: Vec<Kind>,
     /// The kind, sender and receiver of all delivered messages.
@@ -189,6 +203,8 @@ impl TestCluster {
             lost_connections: BTreeSet::new(),
             blocked_replay_key: None,
             dropped_kind: None,
+            holds: Box::new(|_, _| false),
+            held: Vec::new(),
             delivered: Vec::new(),
             delivered_routes: Vec::new(),
             responses: BTreeMap::new(),
@@ -267,9 +283,14 @@ impl TestCluster {
 
     /// Completes all pending storage operations of node `id`, in order.
     pub(crate) fn release_storage(&mut self, id: u32) {
+        // Each completion is an input, which would otherwise complete the next one in a deeper call.
+        if std::mem::replace(&mut self.hosts.get_mut(&id).unwrap().is_releasing, true) {
+            return;
+        }
         while !self.hosts[&id].pending_storage.is_empty() {
             self.complete_next_storage_op(id);
         }
+        self.hosts.get_mut(&id).unwrap().is_releasing = false;
     }
 
     /// Completes the oldest pending storage operation of node `id`.
@@ -277,18 +298,32 @@ impl TestCluster {
         let (token, op) =
             self.hosts.get_mut(&id).unwrap().pending_storage.pop_front().expect("an operation is pending");
         let deletes_hint = |step: &Step| matches!(step, Step::Delete { row } if row.range.kind == RowKind::Missed);
-        let is_rejected = self.hosts[&id].fails_hint_deletes
-            && matches!(&op, StoreOp::Apply { steps } if steps.iter().any(deletes_hint));
-        let disk = &mut self.hosts.get_mut(&id).unwrap().disk;
+        let drops_data = |step: &Step| matches!(step, Step::DeleteRange { range, .. } if range.kind == RowKind::Data);
+        let host = self.hosts.get_mut(&id).unwrap();
+        let is_rejected = host.fails_hint_deletes && count_steps(&op, deletes_hint) > 0
+            || host.fails_cleanup && token.owner == Owner::Vacate && count_steps(&op, drops_data) > 0;
+        host.merges += count_steps(&op, is_merge);
+        let disk = &mut host.disk;
         let outcome = if is_rejected { StoreOutcome::Failed { error: StoreError::Full } } else { disk.execute(op) };
         let synced = LogPosition(disk.applied().0);
         self.handle(id, Input::Stored { token, outcome, synced });
+    }
+
+    /// Completes the pending storage operations of node `id` that precede its first merge.
+    pub(crate) fn complete_storage_before_merge(&mut self, id: u32) {
+        while self.hosts[&id].pending_storage.front().is_some_and(|(_, op)| count_steps(op, is_merge) == 0) {
+            self.complete_next_storage_op(id);
+        }
     }
 
     /// Delivers messages until none is left, without advancing time.
     pub(crate) fn deliver(&mut self) {
         let delivered_before = self.delivered.len();
         while let Some((from, to, message)) = self.in_flight.pop_front() {
+            if (self.holds)(to, &message.body) {
+                self.held.push((from, to, message));
+                continue;
+            }
             let is_lost = matches!(&message.body, Body::Hint(HintMessage::Bring { key, .. })
                 if Some(key) == self.blocked_replay_key.as_ref());
             let is_lost = is_lost || self.dropped_kind == Some(message.body.kind().name());
@@ -299,6 +334,17 @@ impl TestCluster {
                 self.handle(to, Input::Message { from: NodeId(from), message });
             }
         }
+    }
+
+    /// Holds back the matching messages from now on. Sends on those that were held so far, and returns copies of them.
+    pub(crate) fn hold(&mut self, filter: impl Fn(u32, &Body) -> bool + 'static) -> Vec<(u32, u32, Message)> {
+        self.holds = Box::new(filter);
+        self.in_flight.extend(self.held.clone());
+        std::mem::take(&mut self.held)
+    }
+
+    pub(crate) fn is_holding(&self) -> bool {
+        !self.held.is_empty()
     }
 
     /// Delivers only the messages from one node to another.
@@ -531,6 +577,14 @@ impl TestCluster {
         let row = Row::data(place.group, place.partition, key(k));
         self.hosts[&id].disk.value(&row)?.record()
     }
+}
+
+fn count_steps(op: &StoreOp, is_counted: impl Fn(&Step) -> bool) -> usize {
+    if let StoreOp::Apply { steps } = op { steps.iter().filter(|step| is_counted(step)).count() } else { 0 }
+}
+
+fn is_merge(step: &Step) -> bool {
+    matches!(step, Step::Merge { .. })
 }
 
 pub(crate) fn key(k: &str) -> Key {

@@ -154,6 +154,7 @@ fn differences_in_several_key_lists_are_found_once_whichever_side_has_an_index()
     let common: Vec<String> = keys.chunks(50).flat_map(|chunk| &chunk[2..]).cloned().collect();
     for unindexed in [&[][..], &[1], &[2], &[1, 2]] {
         let mut cluster = indexed_pair(&common);
+        take_scanned(&mut cluster, 2);
         write_offline(&mut cluster, 1, every(0), 2);
         write_offline(&mut cluster, 2, every(1), 2);
         unindexed.iter().for_each(|&id| discard_index(&mut cluster, id));

@@ -6,6 +6,7 @@ use quorate_core::Input;
 use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion};
 use quorate_core::io::effect::{Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::Lifetime;
+use quorate_core::io::message::{Body, ChainMessage};
 use quorate_core::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage, ScanQuery};
 use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::{ClusterId, GroupId, NodeId, PartitionId};
@@ -161,7 +162,10 @@ fn replica_that_missed_writes_and_deletes_changes_nothing() {
 fn rebuilding_replica_does_not_count() {
     let mut cluster = finalized(3);
     write(&mut cluster, &["{p}"], 3);
-    cluster.blocked_replay_key = Some(key("{p}1"));
+    // Nothing is copied while the replica waits for its stream.
+    cluster.hold(|to, body| {
+        to == 3 && matches!(body, Body::Chain(ChainMessage::Answer { request, .. }) if request.slot == u32::MAX - 2)
+    });
     cluster.crash(3);
     cluster.restart_wiped(3, 777);
     cluster.handle(3, Input::disk_version_raised(ClusterVersion(2)));

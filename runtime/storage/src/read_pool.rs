@@ -74,14 +74,14 @@ impl ReadPool {
         let mut rows = Vec::new();
         for step in steps {
             match step {
-                Step::Delete { row } if row.range.kind != RowKind::Data => {}
-                Step::Merge { row, .. } | Step::Mint { row, .. } | Step::Delete { row } => {
+                Step::Delete { row } | Step::Put { row, .. } if row.range.kind != RowKind::Data => {}
+                Step::Merge { row, .. } | Step::Mint { row, .. } | Step::Delete { row } | Step::Put { row, .. } => {
                     rows.extend(tree.get_from_memory(row).is_none().then(|| row.clone()));
                 }
                 Step::DeleteRange { .. } | Step::Expire { .. } | Step::Settle { .. } => {
                     self.send_prefetch(Job::Rehearse(tree.snapshot(), step.clone()));
                 }
-                Step::Put { .. } | Step::Fact(_) | Step::WriteOff(_) => {}
+                Step::Fact(_) | Step::WriteOff(_) => {}
             }
         }
         for rows in rows.chunks(rows.len().div_ceil(self.threads).max(PREFETCH_ROWS_MIN)) {

@@ -20,6 +20,7 @@ mod compound_faults;
 mod contention;
 mod divergent_logs;
 mod faults;
+mod gc;
 mod gossip;
 mod hints;
 mod large_counters;
@@ -438,6 +439,7 @@ mod tests {
                 ("scans", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Scan(_)))),
                 ("transactions", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Transaction(_)))),
                 ("slow reads", plan.workload_steps().any(|step| matches!(step, WorkloadStep::SlowReads(_)))),
+                ("tombstone GC", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Gc { .. }))),
                 ("TTL changes", plan.ops.iter().any(|op| op.what == OpKind::Expire)),
             ] {
                 *seeds_with.entry(what).or_default() += u32::from(holds);

@@ -1,10 +1,10 @@
-//! Chooses the runs that reach cluster version 2, and gives them its workloads: scans, and TTLs on chain keys.
+//! Chooses the runs that reach cluster version 2, and gives them its workloads: scans, TTLs on chain keys, and GC.
 //!
 //! Finalization is a change of the configuration, so it needs a Raft log or a configuration service. The other runs
 //! stay at version 1, like a cluster that has not been upgraded.
 
 use super::topology::GeneratedShape;
-use super::{GenerateOptions, chain_ttl, scans};
+use super::{GenerateOptions, chain_ttl, gc, scans};
 use crate::rng::{Purpose, Stream};
 use quorate_traces::{Plan, WorkloadStep};
 
@@ -14,13 +14,14 @@ pub(super) struct Features {
     seed: u64,
     is_enabled: bool,
     has_scans: bool,
+    has_gc: bool,
 }
 
 impl Features {
     pub(super) fn choose(seed: u64, options: &GenerateOptions) -> Self {
         let mut rng = Stream::new(seed, Purpose::Version2, 0);
         let is_enabled = !options.scenario.fails_on_purpose() && !rng.one_in(3);
-        Self { seed, is_enabled, has_scans: is_enabled && !rng.one_in(3) }
+        Self { seed, is_enabled, has_scans: is_enabled && !rng.one_in(3), has_gc: is_enabled && rng.one_in(2) }
     }
 
     fn rng(self, index: u64) -> Stream {
@@ -29,6 +30,9 @@ impl Features {
 
     /// Delays the workload until the first leader has had time to finalize the version.
     pub(super) fn delay_workload(self, generated: &mut GeneratedShape) {
+        if self.has_gc {
+            gc::stretch_workload(generated);
+        }
         let delay = if self.is_enabled { 2 * generated.shape.patience.election } else { 0 };
         generated.work_from += delay;
         generated.work_to += delay;
@@ -53,6 +57,9 @@ impl Features {
             plan.directives.push(WorkloadStep::Finalize { at: 0 }.into());
         }
         chain_ttl::generate(plan, &mut self.rng(2));
+        if self.has_gc {
+            gc::generate(plan, &mut self.rng(4));
+        }
         if self.has_scans {
             scans::generate(options, plan, &mut self.rng(3));
         }

@@ -77,6 +77,8 @@ struct KeyLog {
     states: Vec<(Version, KeyModel)>,
     /// The index of the newest state that a client was told about.
     reported: usize,
+    /// Deletions up to this position may read as if the key had never been written.
+    gc_floor: Hlc,
 }
 
 impl Sequenced {
@@ -103,7 +105,10 @@ impl ChainLogOracle {
             ops_by_request_id: BTreeMap::new(),
             sequenced: BTreeMap::new(),
             committed: BTreeMap::new(),
-            keys: Table::filled(KeyLog { states: vec![(Version::ABSENT, KeyModel::default())], reported: 0 }, keys),
+            keys: Table::filled(
+                KeyLog { states: vec![(Version::ABSENT, KeyModel::default())], reported: 0, gc_floor: Hlc::ZERO },
+                keys,
+            ),
             last_expiry_at: None,
         }
     }
@@ -135,6 +140,12 @@ impl ChainLogOracle {
     /// Returns the committed states of `key` from index `floor` on.
     pub(super) fn states_from(&self, key: usize, floor: usize) -> &[(Version, KeyModel)] {
         &self.keys[key].states[floor..]
+    }
+
+    pub(super) fn on_gc_floor(&mut self, key: usize, floor: Hlc) {
+        if floor > self.keys[key].gc_floor {
+            self.keys[key].gc_floor = floor;
+        }
     }
 
     pub(super) fn on_trust_changed(&mut self, node: usize, is_trusted: bool) {
@@ -235,7 +246,11 @@ impl ChainLogOracle {
             let message = format!("{name} evaluated a request on {seen_version}, long after its deadline");
             return fail_check(Property::EndsOnTime, message);
         }
-        let expected = state.request.evaluate(version, &before, *head, self.value_bytes_max);
+        let evaluate = |version| state.request.evaluate(version, &before, *head, self.value_bytes_max);
+        let mut expected = evaluate(version);
+        if self.keys[*key].is_collected(seen) && expected.is_some() != update.record().is_some() {
+            expected = evaluate(Version::ABSENT);
+        }
         let (written, wanted) = (update.record().as_ref().map(content_of), expected.as_ref().map(KeyModel::content));
         if written != wanted {
             let has_same_value = written.as_ref().map(|(value, _)| value) == wanted.as_ref().map(|(value, _)| value);
@@ -302,7 +317,9 @@ impl ChainLogOracle {
         value: Option<&Bytes>,
     ) -> Result<usize, super::PendingViolation> {
         let states = &self.keys[state.key].states;
-        let index = states.iter().rposition(|(version, _)| *version == response.version);
+        let is_collected = |index: &usize| response.version.is_absent() && self.keys[state.key].is_collected(*index);
+        let by_version = || states.iter().rposition(|(version, _)| *version == response.version);
+        let index = (state.floor..states.len()).find(is_collected).or_else(by_version);
         let (property, problem) = match index.map(|index| (index, &states[index].1)) {
             None => (Property::Linearizable, "which is not committed".to_owned()),
             Some((index, _)) if index < state.floor => {
@@ -357,6 +374,11 @@ impl ChainLogOracle {
 }
 
 impl KeyLog {
+    fn is_collected(&self, index: usize) -> bool {
+        let (version, state) = &self.states[index];
+        state.value.is_none() && version.hlc <= self.gc_floor
+    }
+
     fn newest(&self) -> &(Version, KeyModel) {
         self.states.last().expect("the list starts with the absent state")
     }

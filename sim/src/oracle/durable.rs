@@ -32,6 +32,14 @@ struct DiskContents {
     now: Summary,
     /// All versions that were ever on disk. Injected damage does not invalidate earlier acknowledgements.
     ever: Summary,
+    /// The purged tombstones, which count as held by every disk.
+    purged: Summary,
+}
+
+impl DiskContents {
+    fn clear(&mut self) {
+        self.now.clone_from(&self.purged);
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -46,7 +54,7 @@ struct WalState {
 
 impl DurabilityOracle {
     pub(crate) fn new(nodes: usize, keys: usize) -> Self {
-        let nothing = DiskContents { now: Summary::ABSENT, ever: Summary::ABSENT };
+        let nothing = DiskContents { now: Summary::ABSENT, ever: Summary::ABSENT, purged: Summary::ABSENT };
         Self {
             nodes,
             disks: Table::filled(nothing, nodes * keys),
@@ -90,13 +98,20 @@ impl DurabilityOracle {
                     KeyWrite::HintStored(summary) => self.hints.entry((node, key as usize)).or_default().join(&summary),
                     KeyWrite::HintDeleted => drop(self.hints.remove(&(node, key as usize))),
                     KeyWrite::ReplicaDropped => {
-                        self.disks[key as usize * self.nodes + node].now = Summary::ABSENT;
+                        self.disks[key as usize * self.nodes + node].clear();
                         dropped.push(key as usize);
                     }
                 }
             }
         }
         dropped
+    }
+
+    pub(crate) fn on_purged(&mut self, key: usize, tombstone: &Summary) {
+        for node in 0..self.nodes {
+            self.disks[key * self.nodes + node].purged.join(tombstone);
+            self.record_held(node, key, tombstone);
+        }
     }
 
     fn record_held(&mut self, node: usize, key: usize, summary: &Summary) {
@@ -133,7 +148,7 @@ impl DurabilityOracle {
         let is_cleared =
             |(key, written): (u32, KeyWrite)| matches!(written, KeyWrite::ReplicaDropped).then_some(key as usize);
         let cleared: Vec<usize> = log.waiting.into_iter().flatten().filter_map(is_cleared).collect();
-        cleared.iter().for_each(|key| self.disks[key * self.nodes + node].now = Summary::ABSENT);
+        cleared.iter().for_each(|key| self.disks[key * self.nodes + node].clear());
         cleared
     }
 
@@ -217,7 +232,7 @@ impl DurabilityOracle {
 
     /// Records that the disk of `node` is lost, or is treated as lost.
     pub(crate) fn on_disk_lost(&mut self, node: usize) {
-        (node..self.disks.len()).step_by(self.nodes).for_each(|at| self.disks[at].now = Summary::ABSENT);
+        (node..self.disks.len()).step_by(self.nodes).for_each(|at| self.disks[at].clear());
         let lost: Vec<_> = self.hints.keys().copied().filter(|&(holder, _)| holder == node).collect();
         for at in lost {
             let held = self.hints.remove(&at).expect("the key was just listed");

@@ -29,6 +29,7 @@
 //! | detection.rs | crashed nodes are detected in time, and live nodes are not declared dead |
 //! | rebuild.rs | a new replica is in sync only once it holds what its sources held |
 //! | garbage.rs | a node accepts and keeps no data that belongs elsewhere or has expired |
+//! | purges.rs | a deleted value never returns once its tombstone is purged |
 //! | votes.rs | a voter grants no vote while a leader relies on its lease promise |
 //! | election.rs | a connected majority of voters elects a leader soon |
 //! | raft_safety.rs | cluster changes are totally ordered, and each term has at most one leader |
@@ -58,6 +59,7 @@ mod monotonic;
 mod observation;
 mod operations;
 mod property;
+mod purges;
 mod quorums;
 mod raft_safety;
 mod rebuild;
@@ -102,6 +104,7 @@ use linearizable::LinearizabilityOracle;
 use load::LoadOracle;
 use monotonic::MonotonicReadOracle;
 use property::{CheckResult, fail_check};
+use purges::PurgeOracle;
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::keyspace::Need;
 use quorate_core::types::version::{Hlc, Record, Summary, Version};
@@ -160,6 +163,7 @@ pub(crate) struct Oracles {
     has_chain_logs: bool,
     pub(crate) chain_log: ChainLogOracle,
     pub(crate) scans: ScanOracle,
+    pub(crate) purges: PurgeOracle,
 }
 
 /// The oracles' record of an operation that has started.
@@ -256,6 +260,7 @@ impl Oracles {
             chains: ChainOracle::default(),
             has_chain_logs,
             scans: ScanOracle::default(),
+            purges: PurgeOracle::default(),
             chain_log: ChainLogOracle::new(plan, keys),
         }
     }
@@ -265,7 +270,9 @@ impl Oracles {
         let mut violations = ViolationSink(Vec::new());
         if !self.is_over {
             let disk_owner = observation.local_node();
-            self.dispatch(keys, observation, &mut violations);
+            let restored = observation.final_records().map(|(key, held)| self.restore_records(key, held));
+            let restored = restored.as_deref().map(borrow_records);
+            self.dispatch(keys, observation.with_final_records(restored.as_deref()), &mut violations);
             if !violations.0.is_empty() {
                 let is_disk_trusted = disk_owner.is_some_and(|node| !self.rolled_back_nodes.contains(&node));
                 violations.0.retain(|violation| is_disk_trusted || self.is_required(violation.relies_on_disks));
@@ -305,6 +312,12 @@ impl Oracles {
 
     fn on_config_applied(&mut self, keys: &Keys, node: usize, cluster: &ClusterState, violations: &mut ViolationSink) {
         self.chains.on_config_applied(cluster);
+        for (key, info) in keys.iter().enumerate() {
+            let floor = cluster.gc_floor(info.partition.0, info.partition.1);
+            let epoch = cluster.partition_epoch(info.partition.0, info.partition.1);
+            violations.record(key, None, self.purges.check_floor(key, epoch, floor));
+            self.chain_log.on_gc_floor(key, floor);
+        }
         self.clocks.on_config_applied(cluster.members_len());
         violations.record(None, None, self.order.check_applied_state(node, cluster));
         if !self.copies.advance_epoch(cluster.epoch()) {
@@ -384,7 +397,12 @@ impl Oracles {
 
     /// Returns whether the replicas of `key` are equal.
     pub(crate) fn replicas_agree(&self, key: usize, held: &[(usize, Option<&Record>)]) -> bool {
-        self.check_converged(key, held).is_ok()
+        self.check_converged(key, &borrow_records(&self.restore_records(key, held))).is_ok()
+    }
+
+    /// Returns the records of a key's replicas as they would be without GC.
+    fn restore_records(&self, key: usize, held: &[(usize, Option<&Record>)]) -> Vec<(usize, Option<Record>)> {
+        held.iter().map(|&(node, record)| (node, self.purges.restore_record(node, key, record))).collect()
     }
 
     /// Returns whether the history of `key` must be linearizable.
@@ -419,4 +437,8 @@ impl Oracles {
             self.linear.replay(event, &record_of(event.op()), chosen);
         }
     }
+}
+
+fn borrow_records(held: &[(usize, Option<Record>)]) -> Vec<(usize, Option<&Record>)> {
+    held.iter().map(|(node, record)| (*node, record.as_ref())).collect()
 }

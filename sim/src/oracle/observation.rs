@@ -12,7 +12,7 @@ use quorate_core::cluster::ClusterState;
 use quorate_core::io::effect::{ClientResponse, FenceReason, Outcome, PhaseKind};
 use quorate_core::io::message::ConfigLogMessage;
 use quorate_core::storage::wal;
-use quorate_core::types::id::{Boot, EntryId, GroupId, Incarnation, LogPosition, PartitionId, RequestId, Term};
+use quorate_core::types::id::{Boot, EntryId, Epoch, GroupId, Incarnation, LogPosition, PartitionId, RequestId, Term};
 use quorate_core::types::keyspace::Need;
 use quorate_core::types::member_state::Rumour;
 use quorate_core::types::time::{Instant, Now};
@@ -107,6 +107,11 @@ pub(crate) enum Observation<'a> {
     /// A node reports to others the versions that it holds for a key.
     VersionsReported { node: usize, key: usize, held: &'a Summary },
 
+    /// A replica is about to purge a tombstone under this partition epoch.
+    Purging { key: usize, epoch: Epoch, tombstone: &'a Record },
+    /// In a run with GC, a node holds or stores this record under this partition epoch.
+    RecordHeld { node: usize, key: usize, epoch: Epoch, record: &'a Record },
+
     /// Damage is about to be injected into a node's disk.
     DiskDamaged { node: usize },
     /// A node's record of a key has become unreadable.
@@ -198,7 +203,33 @@ pub(crate) enum Observation<'a> {
     RunEnded,
 }
 
-impl Observation<'_> {
+/// The record of a key on each of some nodes.
+type Records<'a> = &'a [(usize, Option<&'a Record>)];
+
+impl<'a> Observation<'a> {
+    /// Returns the key and its records, if this is a check of the replicas after healing.
+    pub(super) fn final_records(&self) -> Option<(usize, Records<'a>)> {
+        match *self {
+            Self::HintsDrained { key, held, .. }
+            | Self::ReadTwice { key, held, .. }
+            | Self::FinalUnread { key, held }
+            | Self::Final { key, held, .. } => Some((key, held)),
+            _ => None,
+        }
+    }
+
+    /// Replaces the records of [`Self::final_records`].
+    pub(super) fn with_final_records(mut self, records: Option<Records<'a>>) -> Self {
+        if let Self::HintsDrained { held, .. }
+        | Self::ReadTwice { held, .. }
+        | Self::FinalUnread { held, .. }
+        | Self::Final { held, .. } = &mut self
+        {
+            *held = records.unwrap_or(held);
+        }
+        self
+    }
+
     /// Returns the node whose own disk and clock fully determine this observation, if there is one. A lie by another
     /// node's disk does not excuse a violation here.
     pub(super) fn local_node(&self) -> Option<usize> {

@@ -94,6 +94,9 @@ impl Oracles {
                 // A response that counts fallback replicas is not from a strict quorum, and guarantees nothing about
                 // later reads.
                 let is_strict = record.hints == 0 && record.what != OpKind::Expire;
+                // A single value that was read stands for itself, and must not borrow the version of a later tombstone.
+                let is_single_value = record.value.is_some() && keys[key].versions != Versions::Home;
+                let seen = if is_single_value { seen } else { self.purges.restore_summary(key, &seen) };
                 if record.what == OpKind::Get {
                     violations.record(
                         key,

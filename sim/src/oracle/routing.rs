@@ -129,7 +129,10 @@ impl Oracles {
             }
             Observation::PhaseDone { by, key, phase, summary, repliers } => match phase {
                 PhaseKind::Store | PhaseKind::WriteBack => self.quorums.on_store_done(key, summary, repliers),
-                PhaseKind::Query => violations.record(key, None, self.quorums.check_query(by, key, &summary, repliers)),
+                PhaseKind::Query => {
+                    let found = self.purges.restore_summary(key, &summary);
+                    violations.record(key, None, self.quorums.check_query(by, key, &found, repliers))
+                }
             },
             Observation::HintUsage { node, bytes, bytes_max } => {
                 violations.record(None, None, bytes.check_limit(node, bytes_max))
@@ -175,7 +178,15 @@ impl Oracles {
                     .into_iter()
                     .for_each(|key| self.values.on_record_dropped(node, key));
             }
+            Observation::Purging { key, epoch, tombstone } => {
+                self.purges.on_purge(key, epoch, tombstone);
+                self.durable.on_purged(key, &tombstone.summary());
+            }
+            Observation::RecordHeld { node, key, epoch, record } => {
+                violations.record(key, None, self.purges.check_record(node, key, epoch, record))
+            }
             Observation::VersionsReported { node, key, held } => {
+                let held = &self.purges.restore_summary(key, held);
                 violations.record(key, None, self.durable.check_reported(node, key, held));
                 violations.record(key, None, self.values.check_reported(node, key, held));
             }
@@ -204,6 +215,7 @@ impl Oracles {
                 violations.record(None, None, WalLossOracle::report_silent_truncation(node, synced, recovered));
             }
             Observation::Recovered { node, key, held } => {
+                let held = &self.purges.restore_summary(key, held);
                 let is_damaged = self.wal_loss.is_damaged(node);
                 violations.record(key, None, self.durable.check_recovered(node, key, held, is_damaged));
                 violations.record(key, None, self.values.check_reported(node, key, held));

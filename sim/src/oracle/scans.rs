@@ -212,7 +212,10 @@ impl Oracles {
             let message = format!("a scan listed {listed}, which is outdated, uncommitted or has another content");
             return if matches { Ok(()) } else { fail_check(Property::MonotonicReads, message) };
         }
-        if entry.version < floor.versions.newest() {
+        let purged = self.purges.restore_summary(key, &Summary::ABSENT).newest();
+        // A sibling can be older than a concurrent deletion whose tombstone is purged.
+        let newest = if info.versions == Versions::Home { entry.version.max(purged) } else { entry.version };
+        if newest < floor.versions.newest() {
             let newer = describe_versions(floor.versions.newest());
             let message = format!("a scan listed {listed} although {newer} was acknowledged or read before the page");
             return fail_check(Property::MonotonicReads, message);

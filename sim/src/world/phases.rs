@@ -11,6 +11,7 @@
 //!    of each read is dropped on every link, because a cluster that never resends would otherwise pass.
 //! 4. Once no messages are in flight, the replicas of each key are compared with each other and with the acknowledged
 //!    writes. All replicas also run anti-entropy once more, which must find no difference and transfer nothing.
+//!    Tombstone GC, which has paused since the healing, must then purge every tombstone.
 //! 5. After all checks of stored data, each key is written once more, and the write must be acknowledged. Nothing else
 //!    would expose a cluster that answers every write with an unknown outcome.
 //! 6. In a run with scans, one more scan must complete.
@@ -32,7 +33,7 @@ use super::machine::hosts::Hosts;
 use super::probes::{chain_log, garbage};
 use super::service::ConfigService;
 use crate::history::Ending;
-use crate::oracle::{MessageCounts, Observation, node_id_at};
+use crate::oracle::{Leftover, MessageCounts, Observation, node_id_at};
 use quorate_core::IdentityStatus;
 use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::id::{Epoch, NodeId};
@@ -116,6 +117,7 @@ impl Phase {
         let within = cx.plan.shape.phases.live_within.unwrap_or(FINAL_READS_TIMEOUT);
         *self = Self::Healed { deadline: cx.now.saturating_add(within) };
         faults.heal(cx, hosts);
+        hosts.enable_gc(cx, false);
         hosts.healed = (cx.now, hosts.sent);
         cx.schedule_at(cx.now + PHASE_CHECK_INTERVAL, 0, Event::CheckDone);
     }
@@ -517,12 +519,17 @@ fn await_cleanup(
 ) -> Phase {
     // A node that has left meanwhile is rightly considered dead, and no longer cleans up.
     let all_intact = (0..hosts.len()).all(|node| hosts.is_intact_member(node));
-    let Some(leftover) =
-        garbage::first_leftover(cx, hosts, since).filter(|_| all_intact && !cx.oracles.has_undetected_rollback())
-    else {
+    let leftover = garbage::first_leftover(cx, hosts, since).or_else(|| hosts.first_tombstone(cx, since));
+    let leftover = leftover.filter(|_| all_intact && !cx.oracles.has_undetected_rollback());
+    if let Some(Leftover::Tombstone { .. }) = leftover {
+        // Replicas purge one after another.
+        hosts.equal_when_idle = None;
+        hosts.enable_gc(cx, true);
+    }
+    let Some(leftover) = leftover else {
         return start_closing_writes(cx, clients, hosts, service, deadline.saturating_add(cx.now - since));
     };
-    if cx.now - since > IDLE_DURATION + garbage::cleanup_bound(&cx.plan) {
+    if cx.now - since > IDLE_DURATION + garbage::cleanup_bound(&cx.plan, hosts.gc_delay) {
         cx.observe(Observation::LeftoverRemains(leftover));
     }
     Phase::CleaningUp { deadline, since }
@@ -543,7 +550,9 @@ fn finish_reads(
     let (healed, before) = hosts.healed;
     let (span, ops) = (cx.now - healed, clients.count() as u64 + clients.scans.request_count());
     cx.observe(Observation::Quiesced { span, ops, sent: hosts.sent.since(before) });
-    if !requires_anti_entropy(cx) || (0..cx.keys.len()).any(|key| may_propagate_late(cx, hosts, service, key)) {
+    let may_differ = (0..cx.keys.len()).any(|key| may_propagate_late(cx, hosts, service, key))
+        || cx.oracles.purges.keys().into_iter().any(|key| is_partly_purged(cx, hosts, service, key));
+    if !requires_anti_entropy(cx) || may_differ {
         return enter_idle(cx, clients, hosts, service, deadline);
     }
     hosts.start_final_comparison(cx);
@@ -639,6 +648,14 @@ fn may_propagate_late(cx: &Context, hosts: &Hosts, service: &ConfigService, key:
     };
     let damaged = service.in_sync_replicas(&cx.keys[key].key).into_iter().filter(is_damaged);
     damaged.filter_map(|replica| hosts.all[replica].tree().record(&row)).any(is_missing_elsewhere)
+}
+
+/// Returns whether the replicas of a purged key differ. A read that overlaps the purge can write the tombstone back.
+fn is_partly_purged(cx: &Context, hosts: &Hosts, service: &ConfigService, key: usize) -> bool {
+    let row = cx.keys[key].row();
+    let summary = |replica: usize| hosts.all[replica].tree().record(&row).map(Record::summary);
+    let summaries: Vec<_> = service.in_sync_replicas(&cx.keys[key].key).into_iter().map(summary).collect();
+    summaries.windows(2).any(|pair| pair[0] != pair[1])
 }
 
 fn describe_pending(clients: &Clients, hosts: &Hosts, service: &ConfigService) -> String {

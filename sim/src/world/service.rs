@@ -380,7 +380,12 @@ impl ConfigService {
         // Delay only full members: a returning node must learn the membership before it can serve again.
         let is_late = self.plan.as_ref().is_some_and(|plan| plan.late.contains(&NodeId(node as u32 + 1)));
         let is_late = is_late && hosts.is_member(node);
-        let moves = self.changes.iter().position(|change| matches!(change, Change::Partitions(_)));
+        // An envelope has the same variant as a move, but names a partition that does not exist.
+        let is_move = |step: &PartitionChange| step.partition.0 < self.cluster.partitions();
+        let moves = self
+            .changes
+            .iter()
+            .position(|change| matches!(change, Change::Partitions(steps) if steps.iter().any(is_move)));
         match moves.filter(|_| is_late && self.stage != ReplacementStage::Done) {
             Some(before) => Epoch(ClusterState::BOOTSTRAP_EPOCH.0 + before as u64),
             None => self.cluster.epoch(),

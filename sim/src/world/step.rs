@@ -21,7 +21,8 @@ use quorate_core::io::effect::{
 use quorate_core::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
 use quorate_core::io::scan::ScanPage;
 use quorate_core::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
-use quorate_core::types::id::{CallId, Key, NodeId, StoreToken};
+use quorate_core::storage::store::Piece;
+use quorate_core::types::id::{CallId, Key, NodeId, Owner, StoreToken};
 
 use quorate_core::types::row::RowKind;
 use quorate_core::types::time::{Instant, Now};
@@ -187,7 +188,8 @@ impl Hosts {
                 {
                     cx.observe(Observation::StrayRecord { node, key: *key as usize });
                 }
-                keys.push(written.as_ref().map(|(key, _)| *key));
+                keys.push(written.clone());
+                writes.extend(self.report_gc_step(cx, node, step));
                 writes.extend(written);
                 writes.extend(hint_and_drop_writes(cx, self.all[node].tree(), step));
                 writes.extend(written_off_keys(cx, self.all[node].tree(), step));
@@ -196,6 +198,12 @@ impl Hosts {
         cx.record_action(|keys| {
             let name = |key: usize| keys[key].name.clone();
             let description = match (&op, read) {
+                (StoreOp::Apply { steps }, _) if steps.first.purged_row().is_some() => {
+                    format!(
+                        "purges {}",
+                        name(keys.index_of(&steps.first.purged_row().expect("checked by the guard").key))
+                    )
+                }
                 (StoreOp::Apply { .. }, _) if writes.is_empty() => "writes its metadata".to_owned(),
                 (StoreOp::Apply { .. }, _) => {
                     let description = |(key, written): &(u32, KeyWrite)| match written {
@@ -218,6 +226,9 @@ impl Hosts {
             };
             Action::by_node(node, description)
         });
+        if let Some(key) = read.filter(|_| token.owner == Owner::Replica) {
+            self.report_served_key(cx, node, key);
+        }
         if !matches!(op, StoreOp::Apply { .. }) {
             return completed.extend(self.submit_read(cx, node, token, op).map(|outcome| (token, outcome)));
         }
@@ -357,6 +368,7 @@ impl Hosts {
                     cx.observe(Observation::RaftLogEnd { node, read: cluster.last_applied(), last });
                 }
                 self.check_chains_served(cx, node, &cluster);
+                self.report_purged_keys(cx, node);
                 cx.outputs.push(NodeOutput::Configured { node: node as u32, epoch, cluster });
             }
             // Information from peers runs ahead of the changes that this node has applied, and the service relies only
@@ -498,7 +510,7 @@ fn hint_and_drop_writes(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, 
         // The node is no longer a replica of the partition.
         Step::DeleteRange { range, after, bytes_max } if range.kind == RowKind::Data => {
             // The rows after this chunk stay, and count again if the partition moves back.
-            let mut chunk = quorate_core::storage::store::Piece::default();
+            let mut chunk = Piece::default();
             let mut rows = tree.rows(*range).filter(|(key, _)| Some(*key) > after.as_ref());
             let last = rows.find(|&(key, value)| chunk.push(key.clone(), value.clone(), *bytes_max));
             let is_dropped = |key: &usize| {

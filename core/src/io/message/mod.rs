@@ -17,6 +17,7 @@ mod kind;
 mod membership;
 mod repair;
 mod replica;
+mod tunnel;
 
 pub use chain::{ChainAnswer, ChainId, ChainKind, ChainMessage, JoinBase, ObservedValue};
 pub use config_log::{ConfigLogKind, ConfigLogMessage};
@@ -31,6 +32,7 @@ pub use replica::{
     Found, QueryDetail, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind, ReplicaRequest, Round, Route,
     TimestampRule,
 };
+pub(crate) use tunnel::Tunnel;
 
 use crate::types::id::{Boot, Epoch, Incarnation, LogPosition};
 use crate::types::version::Hlc;

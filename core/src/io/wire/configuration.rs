@@ -68,13 +68,14 @@ pub(super) fn decode_partition_config(meta: Partition) -> Result<PartitionConfig
             life: Epoch(replica.generation),
             counted: replica.is_in_sync,
         };
-        if replicas.len() > usize::from(BootstrapConfig::RF_LIMIT) {
-            return Err(malformed("config.replicas", Fault::OutOfRange));
-        }
-        Ok(replicas.into_iter().map(replica).collect())
+        replicas.into_iter().map(replica).collect()
     };
-    let (old, new) = (replicas(meta.old)?, replicas(meta.new)?);
-    Ok(PartitionConfig { group, partition, epoch: Epoch(meta.epoch), old, new })
+    let (old, new) = (replicas(meta.old), replicas(meta.new));
+    let config = PartitionConfig { group, partition, epoch: Epoch(meta.epoch), old, new };
+    if config.split_floor().0.len().max(config.new.len()) > usize::from(BootstrapConfig::RF_LIMIT) {
+        return Err(malformed("config.replicas", Fault::OutOfRange));
+    }
+    Ok(config)
 }
 
 pub(super) fn decode_partition_ids(group: u32, partition: u32) -> Result<(GroupId, PartitionId), FrameError> {

@@ -149,9 +149,7 @@ impl Repair {
             return;
         }
         self.current_diff = None;
-        if !self.is_loading_hashes() {
-            self.load_hashes(cx);
-        }
+        self.load_missing_hashes(cx);
         if self.is_loading_hashes() {
             // The hashes are still being rebuilt, so there is nothing to compare yet.
             return;
@@ -180,6 +178,13 @@ impl Repair {
         }
         let requested = self.requested_peers.first();
         requested.or_else(|| members.iter().find(|&&node| node > self.last_peer)).or(members.first()).copied()
+    }
+
+    /// Starts to load the Merkle hashes that are missing, unless that is in progress.
+    pub(crate) fn load_missing_hashes(&mut self, cx: &mut Context<'_>) {
+        if !self.is_loading_hashes() {
+            self.load_hashes(cx);
+        }
     }
 
     fn is_loading_hashes(&self) -> bool {

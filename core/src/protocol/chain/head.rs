@@ -102,7 +102,7 @@ impl Chain {
         key: Key,
         outcome: StoreOutcome,
     ) {
-        match stored_state(outcome) {
+        match stored_state(cx, partition, outcome) {
             Ok(current) => self.sequence_queued(cx, partition, key, Some(current)),
             Err(()) => self.mark_damaged(cx, partition),
         }

@@ -12,7 +12,7 @@
 
 use super::link::{Joining, Link, LinkState, PendingCheckpoint, WriteState};
 use super::{Chain, ReplicaInstance, StorePurpose, checkpoint_steps};
-use crate::cluster::{Change, Stage as Move};
+use crate::cluster::{Change, ClusterVersion, Stage as Move};
 use crate::io::message::{Body, ChainMessage, JoinBase};
 use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ChainTimer;
@@ -197,12 +197,10 @@ impl Chain {
             } => {
                 self.clear(cx, partition, from);
             }
-            StoreOutcome::Applied { .. } => {
-                match &mut self.links.get_mut(&partition).expect("the caller has checked that the link exists").stage {
-                    LinkState::Joining(joining) => joining.is_cleared = true,
-                    _ => self.finish_opening(cx, partition),
-                }
-            }
+            StoreOutcome::Applied { .. } => match self.links[&partition].stage {
+                LinkState::Joining(_) => self.prepare_transfer(cx, partition),
+                _ => self.finish_opening(cx, partition),
+            },
             _ => self.mark_damaged(cx, partition),
         }
     }
@@ -226,9 +224,9 @@ impl Chain {
         let above = link.checkpoint.lacks.unwrap_or(link.checkpoint.settled);
         let is_based = link.checkpoint.joined == link.chain.epoch;
         sometimes!(cx, is_based, "joining: a node restarts while joining");
-        link.stage =
-            LinkState::Joining(Joining { above, is_cleared: is_based, has_base: is_based, ..Joining::default() });
+        link.stage = LinkState::Joining(Joining { above, has_base: is_based, ..Joining::default() });
         if is_based {
+            self.prepare_transfer(cx, partition);
             return self.send_ready(cx, partition);
         }
         // The latest updates were never seen committed here; the other members know their outcome.
@@ -352,7 +350,13 @@ impl Chain {
         }
         let merge =
             |(key, record): (Key, Record)| Step::Merge { row: Row::data(partition.0, partition.1, key), record };
+        let bytes = rows.iter().map(|(key, record)| key.bytes().len() + record.encoded_bytes()).sum();
+        cx.rebuilds.on_received(cx.now.monotonic, bytes);
         steps.extend(rows.into_iter().map(merge));
+        let resume = joining.end_of_chunk(resume);
+        if !steps.is_empty() && cx.shared.cluster.version() > ClusterVersion::INITIAL {
+            steps.extend(resume.clone().map(|last_key| joining.cursor_step(link.chain, last_key)));
+        }
         let Some(steps) = NonEmpty::of(steps) else { return self.on_rows_stored(cx, partition, resume, None) };
         let instance = link.instance;
         let token = cx.store(Owner::Chain, StoreOp::Apply { steps });
@@ -446,12 +450,14 @@ impl Chain {
                 if joining.is_cleared
                     && !joining.has_all_rows
                     && !joining.is_writing
+// Updates wait until the joiner has its base, so the first chunk is exempt from the rate limit.
+&& (!joining.has_base || now >= cx.rebuilds.next_request_at())
                     && joining.requested_at.is_none_or(|requested_at| now >= requested_at + joining.backoff) =>
             {
                 let max_backoff = cx.shared.config.request_timeout.max(resend);
                 joining.requested_at = Some(now);
                 joining.backoff = (joining.backoff + joining.backoff).clamp(resend, max_backoff);
-                let (above, after) = (joining.above, joining.resume_after.clone());
+                let (above, after) = (joining.needed_above(), joining.resume_after.clone());
                 if let Some(predecessor) = link.members.predecessor(cx.shared.me) {
                     cx.send(predecessor, Body::Chain(ChainMessage::Fetch { of: chain, above, after }));
                 }

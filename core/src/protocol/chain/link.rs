@@ -95,7 +95,7 @@ pub(super) enum LinkState {
 pub(super) struct Joining {
     /// The replica has all writes up to this sequence number.
     pub(super) above: u64,
-    /// Whether the updates that it never saw committed have been deleted.
+    /// Whether the updates that it never saw committed, and the rows that are behind the GC floor, have been deleted.
     pub(super) is_cleared: bool,
     /// Whether the base checkpoint is durable, so that it accepts updates. Earlier updates are covered by the fetched
     /// rows.
@@ -111,6 +111,15 @@ pub(super) struct Joining {
     pub(super) backoff: Duration,
     /// Whether a fetched chunk is being written.
     pub(super) is_writing: bool,
+    /// The progress of an interrupted transfer.
+    pub(super) copied: Option<CopiedKeys>,
+}
+
+/// The keys up to `last_key` have all writes up to the sequence number `up_to`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct CopiedKeys {
+    pub(super) last_key: Key,
+    pub(super) up_to: u64,
 }
 
 /// An update that has not been applied yet.

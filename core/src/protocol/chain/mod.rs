@@ -20,6 +20,7 @@
 //! | requests | requests from this node's clients |
 //! | eviction | removal and readmission of members |
 //! | join | catch-up of a returning member |
+//! | resume | a joiner's cursor, and the rows that it keeps |
 //! | mod | propagation of updates, and shared state |
 //!
 //! The cluster metadata defines the members, and they accept only messages of their current epoch. A successor's
@@ -40,6 +41,7 @@ mod link;
 mod read;
 mod read_queue;
 mod requests;
+mod resume;
 mod scan;
 
 use crate::cluster::ClusterState;
@@ -130,6 +132,10 @@ enum StorePurpose {
     Fetch { to: NodeId, above: u64, after: Option<Key> },
     /// Writing rows fetched while joining.
     Rows { resume: Option<Key>, has_checkpoint: bool },
+    /// Reading a joiner's cursor.
+    Cursor,
+    /// Deleting the data rows of a joiner that is behind the GC floor.
+    DropRows,
 }
 
 /// Returns the id of a partition's chain at this node's current epoch.
@@ -263,7 +269,7 @@ impl Chain {
         let current = chain_id(cluster, (chain.group, chain.partition));
         if chain.epoch < current.epoch {
             sometimes!(cx, "chain: a message has a stale epoch");
-            let config = cx.shared.cluster.partition_config(chain.group, chain.partition);
+            let config = cx.shared.cluster.config_for_peer(chain.group, chain.partition);
             cx.send(from, Body::Configuration(ConfigurationMessage::Newer { config }));
         } else if chain.epoch > current.epoch && !matches!(message, ChainMessage::Behind { .. }) {
             sometimes!(cx, "chain: a message has an epoch that is not known yet");
@@ -369,6 +375,8 @@ impl Chain {
                 }
                 self.on_written(cx, partition, at, failed.is_none());
             }
+            StorePurpose::Cursor => self.on_cursor_read(cx, partition, outcome),
+            StorePurpose::DropRows => self.on_rows_dropped(cx, partition, outcome),
             StorePurpose::Checkpoint => self.on_checkpoint_written(cx, partition, failed),
             StorePurpose::ReadForWrite(key) => self.on_key_read(cx, partition, key, outcome),
             StorePurpose::Read(reader) => self.on_read(cx, partition, reader, outcome),
@@ -616,6 +624,7 @@ pub(crate) const TABLES: &[&CoverageTable] = &[
     &expiry::COVERAGE_POINTS,
     &head::COVERAGE_POINTS,
     &join::COVERAGE_POINTS,
+    &resume::COVERAGE_POINTS,
     &eviction::COVERAGE_POINTS,
     &read::COVERAGE_POINTS,
     &requests::COVERAGE_POINTS,

@@ -27,7 +27,7 @@ use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::envelope::Envelope;
 use crate::types::id::NodeId;
 use crate::types::row::{Row, RowValue};
-use crate::types::version::{Record, VersionedValue};
+use crate::types::version::{Content, Record, VersionedValue};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -68,7 +68,7 @@ impl Chain {
         reader: ReadRequest,
         outcome: StoreOutcome,
     ) {
-        match stored_state(outcome) {
+        match stored_state(cx, partition, outcome) {
             Ok(current) => self.reply_when_confirmed(cx, partition, reader, current),
             Err(()) => {
                 self.mark_damaged(cx, partition);
@@ -166,10 +166,19 @@ impl Chain {
 ///
 /// # Errors
 /// The row is unreadable or is not a chain record.
-pub(super) fn stored_state(outcome: StoreOutcome) -> Result<Option<VersionedValue>, ()> {
+pub(super) fn stored_state(
+    cx: &Context<'_>,
+    (group, partition): PartitionRef,
+    outcome: StoreOutcome,
+) -> Result<Option<VersionedValue>, ()> {
     match outcome {
         StoreOutcome::Found { value: None } => Ok(None),
-        StoreOutcome::Found { value: Some(RowValue::Record(Record::Stamped(current))) } => Ok(Some(current)),
+        StoreOutcome::Found { value: Some(RowValue::Record(Record::Stamped(current))) } => {
+            // Members purge at different times, but must agree on a key's version.
+            let is_collected = current.content == Content::Tombstone
+                && current.version.hlc <= cx.shared.cluster.gc_floor(group, partition);
+            Ok((!is_collected).then_some(current))
+        }
         StoreOutcome::Found { .. } | StoreOutcome::Failed { .. } => Err(()),
         StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => {
             unreachable!("a single-row read cannot return a scan or write outcome")

@@ -34,6 +34,7 @@ impl Coordinator {
     pub(super) fn dot_actor(&mut self, cx: &mut Context<'_>, request: RequestId) -> Option<Actor> {
         let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
         match cx.shared.cluster.replicas(pending.group, pending.partition).replica_on(cx.shared.me) {
+            Some(_) if !cx.is_screened((pending.group, pending.partition)) => None,
             Some(replica) => replica.counted.then(|| cx.actor().for_generation(replica.life)),
             None => {
                 let is_fallback = sloppy::is_local_fallback(cx, pending);
@@ -130,7 +131,7 @@ impl Coordinator {
             other => unreachable!("a dot assignment cannot have the outcome {other:?}"),
         };
         match assigned.seen {
-            Some(seen) => self.replicate_put(cx, request, assigned.record, seen),
+            Some(seen) => self.replicate_put(cx, request, assigned.record, (version, seen)),
             None => {
                 sometimes!(cx, "dots: a key has too many siblings");
                 cx.trace_request(|| CoordinatorNotice::Withdrawn { request, version });
@@ -143,7 +144,13 @@ impl Coordinator {
     }
 
     /// Replicates a put that is now durable locally, by sending the key's whole record to the other replicas.
-    fn replicate_put(&mut self, cx: &mut Context<'_>, request: RequestId, record: Siblings, seen: Summary) {
+    fn replicate_put(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: RequestId,
+        record: Siblings,
+        assigned: (Version, Summary),
+    ) {
         let pending = self.pending(request).expect("a request is kept while its put is in storage");
         let assigned_epoch = pending.epoch;
         let mut tally = Self::new_tally(cx, pending);
@@ -152,7 +159,8 @@ impl Coordinator {
         } else {
             sometimes!(cx, "dots: the replicas changed during the assignment");
         }
-        self.begin_store_with_dot(cx, request, (seen.newest(), seen), tally, record.into());
+        let is_from_replica = pending.epoch == assigned_epoch && tally.is_replica(cx.shared.me);
+        self.begin_store_with_dot(cx, request, assigned, tally, record.into(), is_from_replica);
     }
 
     /// Starts the store phase for a record that contains the put, sending it to the replicas that have not acked.
@@ -163,13 +171,24 @@ impl Coordinator {
         assigned: (Version, Summary),
         tally: Tally,
         record: Record,
+        is_from_replica: bool,
     ) {
         let pending = self.pending(request).expect("only a request in flight can be stored");
+        let is_forwarded = pending.is_forwarded();
         let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes are assigned a dot") };
-        let version = assigned.0;
-        write.assigned = Some(Box::new(assigned));
+        let (version, mut context) = assigned;
+        // The reply to a forwarded put has one field for its version and for the newest version of its context.
+        if is_forwarded && context.newest() != version {
+            context = Summary::of_event(version);
+            context.join(&write.seen);
+        }
+        write.assigned = Some(Box::new((version, context)));
+        let must_verify = !is_from_replica && record.has_value_up_to(pending.gc_floor(cx));
         if let Some(id) = pending.id.clone() {
             self.operations.set_version(&id, version);
+        }
+        if must_verify {
+            return self.store_or_verify(cx, request, record, false);
         }
         let has_quorum = tally.verdict() == Verdict::Reached;
         self.begin_phase(cx, request, Phase::Store { tally, record, write_back: false });
@@ -199,6 +218,7 @@ impl Coordinator {
             self.answer(cx, request, rejection);
             return self.finish(cx, request);
         };
+        let is_from_replica = pending.may_store_result(cx);
         let holders: Vec<NodeId> = query.up_to_date_nodes().collect();
         let mut tally = Self::new_tally(cx, pending);
         for holder in holders {
@@ -206,7 +226,7 @@ impl Coordinator {
         }
         let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes have a version") };
         let seen = record.context_after_write(version, &write.seen);
-        self.begin_store_with_dot(cx, request, (version, seen), tally, Record::Siblings(record));
+        self.begin_store_with_dot(cx, request, (version, seen), tally, Record::Siblings(record), is_from_replica);
     }
 
     /// Replies `Unknown` to the callers of a put whose deadline passed while it was in storage. The put itself

@@ -42,6 +42,9 @@ impl Coordinator {
             let previous_change = versioned.expiry.as_ref().map_or(versioned.version.hlc, |expiry| expiry.said);
             let record =
                 record.with_expiry(Some(Expiry { said: now.max(previous_change.successor()), ends: expires_at }));
+            if !pending.may_store_result(cx) {
+                return self.store_or_verify(cx, request, record, false);
+            }
             let tally = Self::new_tally(cx, pending);
             return self.begin_phase(cx, request, Phase::Store { tally, record, write_back: false });
         }

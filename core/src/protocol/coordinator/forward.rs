@@ -29,6 +29,7 @@ use crate::state::context::Context;
 use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Boot, CallId, Incarnation, NodeId, RequestId};
 use crate::types::keyspace::Versions;
+use crate::types::version::Hlc;
 use crate::types::version::{CausalContext, Content, Version};
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +61,10 @@ impl Coordinator {
         let floor = seen.newest();
         let is_blind_delete = *content == Content::Tombstone && seen.is_absent() && !has_queried;
         let key = pending.key.clone();
+        // All writes above a floor that is ahead of the clock would get the same timestamp.
+        let is_floor_ahead = pending.gc_floor(cx) > Hlc::of_wall_clock(cx.now.wall);
         let has_future_version = has_future_context
+            || is_floor_ahead
             || cx.shared.timestamps.is_behind_earlier_timestamps(cx.now.wall)
             || self.future_versions.get(&key).is_some();
         match versions {

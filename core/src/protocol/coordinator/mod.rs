@@ -38,6 +38,7 @@ mod forwarded;
 mod future_versions;
 mod hedging;
 mod late_acks;
+mod old_values;
 mod operations;
 mod pending;
 mod phase;
@@ -208,6 +209,7 @@ impl Coordinator {
             // A placeholder; the first phase replaces it within this input.
             phase: Phase::AwaitTimestamp { floor: Version::ABSENT },
             phase_number: 0,
+            unverified: None,
         };
         self.write_bytes += pending.write_bytes();
         self.in_flight.insert(pending);
@@ -350,6 +352,11 @@ impl Coordinator {
             (goal @ (RequestKind::Write(_) | RequestKind::Expire { .. }), Phase::Store { tally, record, .. }) => {
                 sometimes!(cx, "coordinator: a write has an unknown outcome");
                 (Outcome::Unknown, goal.stored_version(record.summary()).0, tally.acks())
+            }
+            // The record may have been stored under an earlier epoch, or by an earlier attempt.
+            (goal, _) if pending.unverified.is_some() => {
+                let sent = pending.unverified.as_ref().expect("checked by the match guard").summary();
+                (Outcome::Unknown, goal.stored_version(sent).0, 0)
             }
             // A retry: the earlier attempt may have taken effect, whatever happens to this one.
             (RequestKind::Write(Write { presented: Some(version), .. }), Phase::Query(_)) => {
@@ -621,6 +628,7 @@ pub(crate) const TABLES: &[&CoverageTable] = &[
     &COVERAGE_POINTS,
     &admission::COVERAGE_POINTS,
     &phase::COVERAGE_POINTS,
+    &old_values::COVERAGE_POINTS,
     &expire::COVERAGE_POINTS,
     &forward::COVERAGE_POINTS,
     &dots::COVERAGE_POINTS,

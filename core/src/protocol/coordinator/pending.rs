@@ -38,6 +38,8 @@ pub(super) struct PendingRequest {
     pub(super) phase: Phase,
     /// The number of the current phase, counted from 1 and including restarts. Responses carry it.
     pub(super) phase_number: u32,
+    /// The record to store, while a query verifies its old values; see `old_values`.
+    pub(super) unverified: Option<Box<Record>>,
 }
 
 /// The operation that a request performs.
@@ -129,6 +131,8 @@ pub(super) struct Query {
     pub(super) record: Option<Record>,
     /// The summary that each responding replica reported.
     pub(super) reported: Vec<(NodeId, Summary)>,
+    /// The values that replicas have returned. Kept only if the request has, or may get, values from another source.
+    pub(super) from_replicas: Vec<Version>,
 }
 
 impl PendingRequest {

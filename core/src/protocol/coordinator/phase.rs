@@ -56,8 +56,7 @@ impl Coordinator {
             Phase::Store { record, write_back, .. } => {
                 sometimes!(cx, "coordinator: a store phase restarts in a new epoch");
                 let (record, write_back) = (record.clone(), *write_back);
-                let tally = Self::new_tally(cx, pending);
-                self.begin_phase(cx, request, Phase::Store { tally, record, write_back });
+                self.store_or_verify(cx, request, record, write_back);
             }
             // Nothing has been sent yet; the next phase uses the epoch current at that time.
             Phase::AwaitTimestamp { .. } | Phase::AssignDot => {}

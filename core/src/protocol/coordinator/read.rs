@@ -117,6 +117,7 @@ impl Coordinator {
             seen: Summary::ABSENT,
             record: None,
             reported,
+            from_replicas: Vec::new(),
         };
         self.begin_phase(cx, request, Phase::Query(query));
     }
@@ -141,6 +142,12 @@ impl Coordinator {
                 );
                 let newer = !query.reported.is_empty() && !query.seen.covers(&summary);
                 sometimes!(cx, newer, "coordinator: a later response has a newer version");
+                if let Found::Record(record) = &found
+                    && (pending.is_sloppy || pending.unverified.is_some())
+                    && query.tally.is_replica(from)
+                {
+                    query.from_replicas.extend(record.value_versions());
+                }
                 if query.add(from, summary, found) == Verdict::Reached {
                     self.on_query_quorum(cx, request);
                 }
@@ -175,6 +182,10 @@ impl Coordinator {
         let Phase::Query(query) = &pending.phase else {
             unreachable!("the caller has checked that the request is in its query phase")
         };
+        if pending.unverified.is_some() {
+            return self.on_verification_quorum(cx, request);
+        }
+        let gc_floor = || cx.shared.cluster.gc_floor(pending.group, pending.partition);
         match &mut pending.goal {
             RequestKind::Write(Write { versions: Versions::Home, presented: Some(version), .. }) => {
                 let is_found = query.seen.covers(&Summary::of_event(*version));
@@ -184,7 +195,8 @@ impl Coordinator {
                 }
             }
             RequestKind::Get { client_context: Some(client_context), is_behind, .. }
-                if !query.seen.covers(client_context) =>
+                if !query.seen.covers(client_context)
+                    && !query.may_lack_purged(client_context, gc_floor(), pending.is_sloppy) =>
             {
                 // Other replicas may cover the context. If none does, the query is resent later.
                 *is_behind = true;
@@ -255,7 +267,7 @@ impl Coordinator {
             }
             RequestKind::Get { blocking_repair, .. } => {
                 let is_on_quorum = query.tally.is_met_by(query.up_to_date_nodes());
-                let blocking_repair = *blocking_repair;
+                let blocking_repair = *blocking_repair && pending.may_store_result(cx);
                 if newest.hlc > Hlc::of_wall_clock(cx.now.wall).later_by(cx.shared.config.clock_drift_max) {
                     self.record_future_version(cx, request, newest);
                 }
@@ -304,8 +316,9 @@ impl Coordinator {
         let tally = query.tally.clone();
         let found_deleted = response.outcome == Outcome::Missing && record.is_some();
         sometimes!(cx, found_deleted, "coordinator: a read finds a tombstone");
+        let may_repair = pending.may_store_result(cx);
         self.answer(cx, request, response);
-        match record {
+        match record.filter(|_| may_repair) {
             Some(record) => self.linger(cx, request, record, tally, &laggards),
             None => self.finish(cx, request),
         }

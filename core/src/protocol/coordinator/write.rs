@@ -17,13 +17,15 @@ use crate::types::keyspace::Versions;
 use crate::types::version::{CausalContext, ClockAhead, Expiry, Hlc, Record, Summary, Version};
 
 impl Coordinator {
-    /// Chooses a version above `floor`, or waits for a timestamp lease that covers one or for the end of the restart
-    /// hold.
+    /// Chooses a version above `floor` and the GC floor, or waits for a timestamp lease that covers one or for the end of
+    /// the restart hold.
     pub(super) fn choose_version(&mut self, cx: &mut Context<'_>, request: RequestId, floor: Version) {
         let pending = self.pending(request).expect("only a request in flight can choose a version");
         let RequestKind::Write(Write { versions, .. }) = pending.goal else {
             unreachable!("only writes choose versions")
         };
+        let gc_floor = pending.gc_floor(cx);
+        let floor = floor.max(Version { hlc: gc_floor, ..Version::ABSENT });
         let actor = match versions {
             Versions::Clock | Versions::Quorum | Versions::Head => cx.actor(),
             Versions::Home => {
@@ -52,7 +54,7 @@ impl Coordinator {
                 if let RequestKind::Write(write @ Write { future_bound: Some(_), .. }) = &mut pending.goal {
                     write.future_bound =
                         Some(Hlc::of_wall_clock(wall_clock).later_by(cx.shared.config.clock_drift_max));
-                    if write.has_queried && is_direct_successor {
+                    if (write.has_queried || floor.hlc == gc_floor) && is_direct_successor {
                         // The successor of a future version is in the future too, so replicas must not check it against
                         // their clocks.
                         write.timestamp_rule = TimestampRule::Existing;
@@ -110,9 +112,10 @@ impl Coordinator {
             self.future_versions.forget(&key);
         }
         let pending = self.pending(request).expect("checked above");
+        let gc_floor = pending.gc_floor(cx);
         let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes supersede a version") };
         let claimed = write.presented.unwrap_or(write.seen.newest());
-        if claimed.hlc > bound && claimed > highest {
+        if claimed.hlc > bound.max(gc_floor) && claimed > highest {
             sometimes!(cx, "coordinator: a client presents a future version that the quorum does not have");
             let by_micros = claimed.hlc.ahead_of(cx.now.wall).as_micros();
             cx.notice(Notice::ClockRefused { peer: cx.shared.me, by_micros });
@@ -180,11 +183,10 @@ impl Coordinator {
             sometimes!(cx, "coordinator: a tombstone is stored");
         }
         let pending = self.pending(request).expect("checked above");
-        let tally = Self::new_tally(cx, pending);
         if let Some(id) = pending.id.clone() {
             self.operations.set_version(&id, version);
         }
-        self.begin_phase(cx, request, Phase::Store { tally, record, write_back: false });
+        self.store_or_verify(cx, request, record, false);
     }
 
     pub(super) fn on_store_ack(&mut self, cx: &mut Context<'_>, request: RequestId, from: NodeId, stored: Summary) {

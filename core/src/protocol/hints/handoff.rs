@@ -26,6 +26,7 @@ use crate::types::id::{Key, NodeId, Owner, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowRange, RowValue};
 use crate::types::time::{Duration, Instant};
+use crate::types::version::Record;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -201,6 +202,11 @@ impl Hints {
                     transfer.pending_store = Some(token);
                     self.in_flight.insert(token, StorePurpose::Read { replica, next });
                     return;
+                }
+                Some(QueuedRecord { hint, record: Some(record), .. })
+                    if !may_send(cx, transfer.target, &hint, &record) =>
+                {
+                    transfer.delivered.extend((transfer.phase == TransferPhase::HintedKeys).then_some(hint));
                 }
                 Some(QueuedRecord { hint, mut region_peers, record: Some(record) }) => {
                     let bytes = hint.key.bytes().len() + record.encoded_bytes();
@@ -508,6 +514,14 @@ impl Hints {
             cx.send(replica, Body::Hint(HintMessage::Done));
         }
     }
+}
+
+/// Returns whether tombstone GC lets this node send a record. Only a complete replica is sure to have received the
+/// tombstone of a value at or below the floor. GC waits for the records of a fallback.
+fn may_send(cx: &Context<'_>, target: HintTarget, hint: &KeyHint, record: &Record) -> bool {
+    let replicas = cx.shared.cluster.replicas(target.group, target.partition);
+    let is_complete = || is_local_replica(cx, target) && !replicas.needs_rebuild(cx.shared.me);
+    !record.has_value_up_to(replicas.floor()) || hint.location == RecordLocation::HintRows || is_complete()
 }
 
 /// Returns whether this node is itself a replica of the partition.

@@ -248,6 +248,11 @@ impl Hints {
     /// of them.
     pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<(GroupId, PartitionId)>) {
         self.comparisons.retain(|target, _| !partitions.contains(&(target.group, target.partition)));
+        // A record that was read under an earlier epoch may have been deleted since, and its tombstone purged.
+        let is_outdated = |HintTarget { group, partition, .. }| {
+            partitions.contains(&(group, partition)) && cx.shared.cluster.gc_floor(group, partition) > Hlc::ZERO
+        };
+        self.handoffs.retain(|_, handoff| !handoff.current_target().is_some_and(is_outdated));
         for &(group, partition) in partitions {
             let replicas = cx.shared.cluster.replicas(group, partition);
             self.rebuilds.retain(|target, (generation, _)| {

@@ -172,7 +172,7 @@ fn accepting_partition(
     if replayed.epoch < replicas.epoch {
         // The sender's epoch is stale. Other replicas may need the record too, or instead: a transfer from this node
         // may already have passed this key.
-        let config = cx.shared.cluster.partition_config(group, partition);
+        let config = cx.shared.cluster.config_for_peer(group, partition);
         sometimes!(cx, "hint receiver: replica set has changed since the sender's epoch");
         cx.send(from, Body::Hint(HintMessage::Moved { config }));
         return None;
@@ -180,7 +180,7 @@ fn accepting_partition(
     // If the sender's epoch is newer, drop the record. It is replayed again after this node catches up.
     let is_acceptable =
         is_acceptable && replayed.epoch == replicas.epoch && replicas.replica_on(cx.shared.me).is_some();
-    is_acceptable.then_some((group, partition))
+    (is_acceptable && cx.is_screened((group, partition))).then_some((group, partition))
 }
 
 coverage_points! {

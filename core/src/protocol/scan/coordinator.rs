@@ -235,7 +235,7 @@ impl Scan {
             RowsReply::Rows(_, rows) => round.merged.add(rows),
             RowsReply::Refused(_) | RowsReply::Elsewhere => false,
             RowsReply::Behind => {
-                let config = cx.shared.cluster.partition_config(self.query.cursor.group, self.query.cursor.partition);
+                let config = cx.shared.cluster.config_for_peer(self.query.cursor.group, self.query.cursor.partition);
                 cx.send(from, Body::Configuration(ConfigurationMessage::Newer { config }));
                 return true;
             }

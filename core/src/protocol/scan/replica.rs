@@ -47,6 +47,7 @@ impl ScanReplica {
         let is_duplicate = |read: &Read| (read.request.id, read.request.of) == (request.id, request.of);
         // The coordinator resends a request that is dropped.
         if !admits(cx, from, &request)
+            || !cx.is_screened(partition_of(&request))
             || self.reads.iter().any(is_duplicate)
             || !has_capacity(self.reads.iter().map(|read| read.request.selection.limit))
         {
@@ -129,7 +130,7 @@ fn admits(cx: &mut Context<'_>, from: NodeId, request: &RowsRequest) -> bool {
     let refusal = if !cluster.has_partition(group, partition) || epoch > cluster.partition_epoch(group, partition) {
         RowsReply::Behind.to_body(request.id)
     } else if epoch < cluster.partition_epoch(group, partition) {
-        Body::Configuration(ConfigurationMessage::Newer { config: cluster.partition_config(group, partition) })
+        Body::Configuration(ConfigurationMessage::Newer { config: cluster.config_for_peer(group, partition) })
     } else if cluster.replicas(group, partition).replica_on(cx.shared.me).is_none()
         || cx.shared.damaged_partitions.contains_key(&(group, partition))
         || cx.shared.clearing == Some((group, partition))

@@ -119,6 +119,16 @@ proptest! {
 }
 
 #[test]
+fn key_with_an_outdated_expiry_entry_expires_once() {
+    let mut tree = MapTree::default();
+    run(&mut tree, [put(0, 1)]);
+    tree.change(TreeBatch { rows: vec![(row(0), None)], applied: tree.applied(), keys_more: -1 });
+    backfill_all(&mut tree, SEED);
+    run(&mut tree, [put(0, 2), expire(12)]);
+    assert_eq!(status(&tree), IndexStatus::Complete);
+}
+
+#[test]
 fn indexed_write_reads_only_its_data_row() {
     let mut tree = TestTree::default();
     run(&mut tree, (0..3_000).map(|key| tombstone(key, 1)));

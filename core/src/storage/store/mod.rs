@@ -141,6 +141,8 @@ impl<T: Tree> Store<T> {
     /// Returns [`OpenError`] if recovery fails. Retry, or treat the disk as lost.
     pub fn open<D: Disk + ?Sized>(disk: &mut D, tree: T, options: wal::Options) -> Result<(Self, Opened), OpenError> {
         let applied = tree.cut().map_err(OpenError::Tree)?.max(LogPosition(options.counts_from));
+        let flushed_facts = facts(&tree).map_err(OpenError::Tree)?;
+        let tree = CachedTree::open(tree, &flushed_facts);
         let mut replay = Replay::new(tree, applied);
         let (log, recovered) =
             Log::open(disk, options, applied, &mut |record| replay.apply_record(record)).map_err(OpenError::Log)?;
@@ -149,7 +151,6 @@ impl<T: Tree> Store<T> {
         sometimes!(reached, records > 0 && last.0 > records, "store: replay starts after the tree's flushed position");
         sometimes!(reached, records == 0 && last > LogPosition::ZERO, "store: nothing to replay");
         let facts = facts(&tree).map_err(OpenError::Tree)?;
-        let tree = CachedTree::open(tree, &facts);
         let opened = Opened { facts, recovered: last, replayed: records, lost, cut };
         Ok((Self { log, tree, applied, waiting: VecDeque::new(), is_full: false, reached }, opened))
     }
@@ -380,8 +381,13 @@ pub fn facts<T: Tree + ?Sized>(tree: &T) -> Result<DurableState, StoreError> {
 fn already_stored<T: Tree + ?Sized>(tree: &T, steps: &NonEmpty<Step>) -> Option<NonEmpty<StepOutcome>> {
     let stored = |step: &Step| {
         let Step::Merge { row, record } = step else { return None };
-        let stored = tree.get(row).ok()??.into_record()?.summary();
-        stored.covers(&record.summary()).then(|| StepOutcome::Merged { old: stored.clone(), new: stored })
+        let stored = tree.get(row).ok()??.into_record()?;
+        // The tombstone of an expired value has the value's summary.
+        let removes_value =
+            record.is_deleted() && stored.earliest_expiry().is_some() && stored.clone().join(record.clone()) != stored;
+        let stored = stored.summary();
+        (stored.covers(&record.summary()) && !removes_value)
+            .then(|| StepOutcome::Merged { old: stored.clone(), new: stored })
     };
     NonEmpty::of(steps.iter().map(stored).collect::<Option<Vec<_>>>()?)
 }
@@ -394,7 +400,7 @@ fn needs_space(step: &Step) -> bool {
             let content = Update::decode(value).and_then(|update| update.content);
             matches!(content, Some(Content::Value(_)))
         }
-        Step::Put { row, .. } => !row.range.kind.is_own(),
+        Step::Put { row, .. } => !row.range.kind.is_own() && step.purged_row().is_none(),
         Step::DeleteRange { .. } => Backfill::of(step).is_some(),
         Step::Delete { .. } | Step::Expire { .. } | Step::Settle { .. } | Step::Fact(_) | Step::WriteOff(_) => false,
     }

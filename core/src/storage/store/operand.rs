@@ -75,7 +75,8 @@ fn label(steps: &NonEmpty<Step>) -> Label {
                 assert!(row.range.kind.holds_records(), "merges apply only to rows that hold records");
             }
             Step::Put { row, .. } => {
-                assert!(!row.range.kind.holds_records(), "a row that holds records must be merged, not put")
+                let is_purge = step.purged_row().is_some();
+                assert!(is_purge || !row.range.kind.holds_records(), "a row that holds records must be merged, not put")
             }
             Step::Expire { range, .. } => assert!(range.kind == RowKind::Data, "only data rows expire"),
             Step::Settle { range, .. } => assert!(range.kind == RowKind::Chain, "only chain rows hold updates"),

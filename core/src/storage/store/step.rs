@@ -18,7 +18,7 @@ use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::version::{Hlc, Put, Record, Siblings, Summary};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 use core::ops::Bound;
@@ -195,6 +195,7 @@ fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> 
     match step {
         Step::Merge { row, record } => merge(tree, changes, row, record),
         Step::Mint { row, put } => assign_dot(tree, changes, row, &put),
+        Step::Put { row, value } if row.range.kind == RowKind::Data => purge(tree, changes, row, &value),
         Step::Put { row, value } => {
             changes.insert(row, Some(RowValue::Bytes(value)));
             Ok(StepOutcome::Written)
@@ -211,7 +212,13 @@ fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> 
             Ok(StepOutcome::Written)
         }
         Step::DeleteRange { range, after, bytes_max } => {
-            let piece = changes.scan(tree, range, after.as_ref(), bytes_max.min(SCAN_BYTES_MAX))?;
+            let is_unlimited = range.kind == RowKind::Hint && bytes_max == u32::MAX;
+            let bytes_max = if is_unlimited { bytes_max } else { bytes_max.min(SCAN_BYTES_MAX) };
+            let piece = match changes.scan(tree, range, after.as_ref(), bytes_max) {
+                // This is part of a write-off, which new damage must not block. That damage gets its own write-off.
+                Err(StoreError::Corrupt) if is_unlimited => Piece::default(),
+                scanned => scanned?,
+            };
             for (key, stored) in piece.rows {
                 changes.replace(tree, range.row(key), IndexedState::of(stored.record()), None);
             }
@@ -303,10 +310,12 @@ fn expire<T: Tree + ?Sized>(
         expired.push((index_range.row(index_key), row, before, remaining));
     }
     let records = expired.len() as u32;
+    // After a loss of rows, a key can have outdated entries as well as its current one.
+    let mut replaced = BTreeSet::new();
     for (index_key, row, before, remaining) in expired {
         // Remove the index entry even if the record has changed or is gone.
         changes.insert(index_key, None);
-        if remaining.is_some() {
+        if remaining.is_some() && replaced.insert(row.key.clone()) {
             next = next.into_iter().chain(IndexedState::of(remaining.as_ref()).expires_at).min();
             changes.replace(tree, row, before, remaining);
         }
@@ -390,9 +399,11 @@ fn merge<T: Tree + ?Sized>(
     let stored = stored_record(tree, changes, &row)?;
     let old = stored.as_ref().map_or(Summary::ABSENT, Record::summary);
     let before = IndexedState::of(stored.as_ref());
+    let value_count = stored.as_ref().map_or(0, |stored| stored.value_versions().count());
     let merged = Record::joined(stored, incoming);
     let new = merged.summary();
-    if new != old {
+    // The tombstone of an expired value has the value's summary.
+    if new != old || merged.value_versions().count() < value_count {
         sometimes!(changes.reached, merged.is_deleted() && !old.is_absent(), "store: a deletion replaces a value");
         changes.replace(tree, row, before, Some(merged));
     } else {
@@ -401,10 +412,42 @@ fn merge<T: Tree + ?Sized>(
     Ok(StepOutcome::Merged { old, new })
 }
 
+/// Executes a [`Step::purge`].
+fn purge<T: Tree + ?Sized>(
+    tree: &T,
+    changes: &mut Changes,
+    row: Row,
+    expected: &Bytes,
+) -> Result<StepOutcome, StoreError> {
+    let stored = stored_record(tree, changes, &row)?;
+    let (old, before) = (stored.as_ref().map_or(Summary::ABSENT, Record::summary), IndexedState::of(stored.as_ref()));
+    if stored.is_none_or(|stored| stored.with_empty_values().encode() != *expected) {
+        return Ok(StepOutcome::Merged { new: old.clone(), old });
+    }
+    changes.replace(tree, row, before, None);
+    Ok(StepOutcome::Merged { old, new: Summary::ABSENT })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::store::MapTree;
+    use crate::io::storage_op::StoreOp;
+    use crate::storage::store::{MapTree, execute};
+    use crate::types::version::{Content, Version};
+
+    #[test]
+    fn only_hints_can_be_deleted_without_a_limit() {
+        for kind in [RowKind::Hint, RowKind::Data] {
+            let (mut tree, range) = (MapTree::default(), RowRange::own(kind));
+            let content = Content::Value(alloc::vec![0; SCAN_BYTES_MAX as usize].into());
+            let record = Record::versioned(Version { hlc: Hlc::from_ticks(1).unwrap(), ..Version::ABSENT }, content);
+            let merges = ["a", "b", "c"].map(|key| Step::Merge { row: range.row(key.into()), record: record.clone() });
+            for step in merges.into_iter().chain([Step::DeleteRange { range, after: None, bytes_max: u32::MAX }]) {
+                execute(&mut tree, StoreOp::Apply { steps: NonEmpty::one(step) });
+            }
+            assert_eq!(tree.rows(range).count(), if kind == RowKind::Hint { 0 } else { 2 });
+        }
+    }
 
     #[test]
     fn settling_after_the_maximum_position_changes_nothing() {

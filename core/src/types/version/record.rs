@@ -218,6 +218,20 @@ impl Record {
         }
     }
 
+    /// Returns the version of each value, expired or not.
+    pub fn value_versions(&self) -> impl Iterator<Item = Version> + '_ {
+        let (single, siblings) = match self {
+            Self::Stamped(versioned) => ((!self.is_deleted()).then_some(versioned.version), &[][..]),
+            Self::Siblings(siblings) => (None, siblings.values()),
+        };
+        single.into_iter().chain(siblings.iter().map(|sibling| sibling.version))
+    }
+
+    /// Returns whether the record has a value at or below a GC floor. A floor of zero has never been raised.
+    pub(crate) fn has_value_up_to(&self, floor: Hlc) -> bool {
+        floor > Hlc::ZERO && self.value_versions().any(|version| version.hlc <= floor)
+    }
+
     /// Returns the total size of the values in bytes.
     pub fn value_bytes(&self) -> usize {
         match self {

@@ -144,7 +144,9 @@ impl Siblings {
     /// seen, and keep the values it superseded forever.
     pub fn context_after_write(&self, writer: Version, before: &Summary) -> Summary {
         let concurrent = self.values.iter().map(|value| value.version.dot).filter(|&other| other != writer.dot);
-        Summary::of_events(writer.max(before.newest()), self.seen.without(concurrent))
+        // A write with this context must be newer than every event in it, or one could be above the GC floor that the
+        // write's tombstone raises.
+        Summary::of_events(self.newest.max(writer).max(before.newest()), self.seen.without(concurrent))
     }
 
     /// See [`super::Record::context_of_newest_value`].

@@ -64,7 +64,7 @@ impl Summary {
         Self { newest, more: detail }
     }
 
-    pub(super) fn events(&self) -> Option<&EventSet> {
+    pub(crate) fn events(&self) -> Option<&EventSet> {
         match self.more.as_deref() {
             Some(SummaryDetail::Events(events)) => Some(events),
             Some(SummaryDetail::Expiry(_)) | None => None,

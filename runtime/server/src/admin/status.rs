@@ -148,6 +148,8 @@ fn node(status: &Status, health: &Health) -> Value {
     problems.extend(peer_problems.into_iter().chain(status.security.reload_problem()));
     notes.extend(status.security.expiry_notes());
     notes.extend(metrics.admission_notes());
+    let maintenance = metrics.maintenance();
+    notes.extend(maintenance.notes());
     let mut settings = metrics.shared_settings.get().cloned().unwrap_or_default();
     settings.extend(status.security.cluster_wide_settings());
     if !status.is_alive(Instant::now()) {
@@ -186,6 +188,8 @@ fn node(status: &Status, health: &Health) -> Value {
         "kept_for": kept_for,
         // Computed from the current cluster view, because tools act on this value and it must not be a second old.
         "refilling": status.cluster().rebuilding_count(),
+        "rebuild": maintenance.rebuild_json(),
+        "gc": maintenance.gc_json(),
         "leader": leader,
         "equal_us": equal.collect::<Map<String, Value>>(),
         "repair_bytes": metrics.repair_bytes(),

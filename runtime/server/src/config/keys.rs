@@ -29,6 +29,9 @@ macro_rules! section {
     ($sections:ident, tls) => {
         $sections.listen.tls
     };
+    ($sections:ident, gc) => {
+        $sections.storage.gc
+    };
     ($sections:ident, $section:ident) => {
         $sections.$section
     };
@@ -228,7 +231,7 @@ sections! {
         drain: Span = Span::millis(10_000), TIMEOUT_RANGE;
     }
     /// `[storage]`: the storage engine.
-    storage: StorageSection {
+    storage: StorageSection holds gc: GcSection {
         /// `lsm`: on disk; a write is durable before it is acknowledged. `rocksdb`: the same on RocksDB, in a build with
         /// that cargo feature. `memory`: all data is lost when the process exits; for tests.
         engine: String = "lsm".to_owned(), ["lsm", "rocksdb", "memory"];
@@ -256,6 +259,12 @@ sections! {
         /// Maximum size of a value; at most 1 MiB.
         max_value: Size = Size(1 << 20), Size(1)..=Size(NodeConfig::VALUE_BYTES_LIMIT as u64);
     }
+    /// `[gc]`: garbage collection of tombstones.
+    gc: GcSection {
+        /// The age from which tombstones are purged. Any delay is safe, but a write or a retry that takes longer may have
+        /// an unknown outcome. Set the same value on all members. 0s keeps tombstones for ever; at most 365 days.
+        delay: Span = Span::millis(3_600_000), Span::millis(0)..=Span::millis(365 * 24 * 3_600_000);
+    }
     /// `[limits]`: resource limits.
     limits: LimitsSection {
         /// Maximum number of RESP and gRPC connections and HTTP key requests together; 1 to 1,000,000.
@@ -275,13 +284,16 @@ sections! {
         /// How long hints are recorded for an unreachable member. A member that is away for longer is repaired by
         /// anti-entropy when it returns; 0 to 30 days.
         hints_age: Span = Span::millis(3 * 3_600_000), Span::millis(0)..=Span::millis(30 * 24 * 3_600_000);
-        /// Maximum share of its time that this node spends on data streamed to it after a disk loss or an outage. With
-        /// a larger share it is in sync sooner, but client latency is higher meanwhile; `1%` to `100%`.
+        /// Maximum share of its time that this node spends on data streamed to it, and on deleting partitions that have
+        /// moved away. With a larger share it is in sync sooner, but client latency is higher meanwhile; `1%` to `100%`.
         refill: Share = Share(25), Share(1)..=Share(100);
+        /// Maximum bytes per second that this node pulls for rebuilds and partition moves; 0 means no limit.
+        rebuild_rate: Size = Size(0);
         /// Maximum total bytes of buffered client requests and unread replies. Above it, clients that do not read their
         /// replies get no further ones; 16 MiB to 64 GiB.
         client_buffers: Size = Size(512 << 20), Size(16 << 20)..=Size(64 << 30);
-        /// Maximum bytes queued for one peer before messages to it are dropped; 1 MiB to 4 GiB.
+        /// Maximum bytes queued for one peer before messages to it are dropped. All peers share four times as much;
+        /// 1 MiB to 4 GiB.
         peer_buffer: Size = Size(64 << 20), Size(1 << 20)..=Size(4 << 30);
     }
     /// `[auth]`: authentication.

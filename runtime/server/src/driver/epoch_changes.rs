@@ -44,6 +44,11 @@ impl ChangeReporter {
         };
         let change = EpochChange::between(&before, last, timestamp(), name);
         let entry = HistoryEntry { change, amendments: amendments::describe(&before, last, name) };
+        // Tombstone GC starts epochs all day, which would push everything else out of the history and the log.
+        if !entry.is_notable() && entry.change.term.is_none() && is_gc_fence(&before, last) {
+            self.unlogged = self.unlogged.take().map(|unlogged| unlogged.followed_by(entry.change));
+            return;
+        }
         metrics.epochs.push_entry(entry.clone());
         if entry.is_notable() {
             self.flush_log(metrics);
@@ -61,6 +66,18 @@ impl ChangeReporter {
             log(&HistoryEntry { change: unlogged, amendments: Vec::new() }, metrics);
         }
     }
+}
+
+/// Returns whether some partitions have a new epoch, and all of them kept their replicas.
+fn is_gc_fence(before: &ClusterState, after: &ClusterState) -> bool {
+    let pairs = after
+        .changed_partitions()
+        .map(|(group, partition)| [before, after].map(|state| state.replicas(group, partition)));
+    let mut changed = pairs.filter(|[before, after]| before.epoch != after.epoch).peekable();
+    changed.peek().is_some()
+        && changed.all(|[before, after]| {
+            before.old_replicas().eq(after.old_replicas()) && before.new_replicas().eq(after.new_replicas())
+        })
 }
 
 fn log(entry: &HistoryEntry, metrics: &Metrics) {

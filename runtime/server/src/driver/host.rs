@@ -115,6 +115,8 @@ impl Host {
             last_commit: Instant::ZERO,
             next_housekeeping: Instant::ZERO,
             log_bytes_seen: 0,
+            streamed_bytes_seen: (0, 0),
+            rebuild_progress: Default::default(),
             inputs: 0,
             failed: false,
             should_transfer_leadership: false,
@@ -190,6 +192,14 @@ impl Host {
     /// Delay after which a member that lost its disk is readmitted automatically. Zero disables this.
     pub fn set_replace_after(&self, after: Duration) {
         self.driver.borrow_mut().replace_after = after;
+    }
+
+    /// Sets the age from which tombstones are collected, and the limit on incoming rebuilds in bytes per second. Zero
+    /// turns off either. A node recording that has already begun would no longer replay.
+    pub fn configure_maintenance(&self, gc_delay: Duration, rebuild_rate: u64) {
+        let node = &mut self.driver.borrow_mut().node;
+        node.set_gc_delay(gc_delay);
+        node.set_rebuild_rate(rebuild_rate);
     }
 
     /// Updates the per-connection limits, the maximum bytes of pending writes on this node, and the maximum bytes

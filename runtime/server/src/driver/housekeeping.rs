@@ -8,7 +8,9 @@ use quorate_core::types::time::{Duration, Instant};
 use quorate_core::types::version::Hlc;
 
 use super::Driver;
+use super::rebuild_progress::replicas_to_come;
 use crate::observe::health::{MemberHealth, ReplicationStatus};
+use crate::observe::metrics::{Direction, MaintenanceStatus};
 use crate::observe::process::ProcessUsage;
 use crate::peer::{PeerCounters, PeerState, SILENT_AFTER};
 use crate::view::NodeStats;
@@ -88,6 +90,27 @@ impl Driver {
         }
     }
 
+    /// Publishes the progress of tombstone GC and of incoming rebuilds.
+    fn report_maintenance(&mut self) {
+        let (metrics, view, gc) = (&self.cluster.metrics, self.cluster.view(), self.node.gc_status());
+        let (sent, received) = self.node.streamed_bytes();
+        let (sent_before, received_before) = std::mem::replace(&mut self.streamed_bytes_seen, (sent, received));
+        metrics.rebalance_bytes(Direction::Out).inc_by(sent.saturating_sub(sent_before));
+        metrics.rebalance_bytes(Direction::In).inc_by(received.saturating_sub(received_before));
+        let left =
+            if self.node.rebuilding_partitions() > 0 { replicas_to_come(view.state(), self.peers.me()) } else { 0 };
+        metrics.set_maintenance(MaintenanceStatus {
+            tombstones: gc.tombstones,
+            purged: gc.purged,
+            gc_blocked_by: gc.blocked_by.into_iter().map(|member| view.name_of(member)).collect(),
+            rebuild: self.rebuild_progress.update(
+                self.now.monotonic,
+                left,
+                metrics.rebalance_bytes(Direction::In).get(),
+            ),
+        });
+    }
+
     pub(super) fn run_housekeeping(&mut self) {
         self.next_housekeeping = self.now.monotonic + INTERVAL;
         self.clients.on_tick(self.now.monotonic);
@@ -100,6 +123,7 @@ impl Driver {
         self.watch_peers();
         self.watch_lease_settings();
         self.readmit_members_with_lost_disk();
+        self.report_maintenance();
         let (syncs, in_progress) = self.engine.sync_times();
         syncs.iter().for_each(|sync| self.cluster.metrics.wal_sync_seconds.observe(sync.as_secs_f64()));
         let micros = |time: std::time::Duration| Duration::from_micros(time.as_micros() as u64);

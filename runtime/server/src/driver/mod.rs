@@ -31,6 +31,7 @@ mod leadership;
 mod members;
 mod notices;
 mod own_address;
+mod rebuild_progress;
 mod replica_requests;
 mod scans;
 mod service_calls;
@@ -136,6 +137,9 @@ struct Driver {
     last_commit: Instant,
     next_housekeeping: Instant,
     log_bytes_seen: u64,
+    /// The bytes that streams had sent and received at the last update of the metrics.
+    streamed_bytes_seen: (u64, u64),
+    rebuild_progress: rebuild_progress::RebuildProgress,
     inputs: u64,
     failed: bool,
     /// Whether to start a leadership transfer, because this node is the leader and is shutting down.

@@ -360,6 +360,7 @@ fn create_host(
     let endpoint = Rc::new(settings.endpoint(Rc::clone(cluster)));
     let is_durable = matches!(engine, Engine::Disk(_));
     let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
+    host.configure_maintenance(settings.sections.storage.gc.delay.0, settings.sections.limits.rebuild_rate.0);
     start_recording(&host, settings);
     host.set_members(settings.members.clone(), &settings.applicant);
     if is_durable {
@@ -480,9 +481,8 @@ async fn bind_for_cluster_clients(settings: &Settings) -> Result<Option<(TcpList
 
 /// Limits the clients to `wanted`, or to the file descriptors that are left for them.
 fn limit_clients(host: &Host, wanted: usize) {
-    // A member has two connections while one replaces the other.
-    let for_members = 2 * host.watch_cluster().borrow().members().len();
-    let allowed = wanted.min(Budget::current().remainder.saturating_sub(for_members).max(1));
+    let members = host.watch_cluster().borrow().members().len();
+    let allowed = wanted.min(Budget::current().clients(members));
     if allowed < wanted {
         warn!(
             ev = "client.limit",

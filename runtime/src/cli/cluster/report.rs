@@ -155,6 +155,11 @@ pub(super) fn text(report: &Report, console: &Console) -> String {
     let partitions = u64_field(&value["partitions"], "all");
     lines.push(String::new());
     lines.extend(replication_lines(report.members()));
+    let tombstones: u64 = report.members().iter().map(|member| u64_field(&member["node"]["gc"], "tombstones")).sum();
+    lines.extend(
+        (tombstones > 0)
+            .then(|| format!("tombstones on all replicas, to be purged after gc.delay: {}", grouped(tombstones))),
+    );
     lines.extend(layout::lines(value, report.members()));
     lines.push(format!("{partitions} partitions, seen by {}", report.text("seen_by")));
     for member in report.members() {

@@ -8,6 +8,7 @@ use super::clock::HostClock;
 use super::disk::SimDisk;
 use super::tree::SimTree;
 use crate::audit::Role;
+use crate::oracle::KeyWrite;
 use crate::rng::{Purpose, Stream};
 use crate::world::event::Event;
 use crate::world::machine::votes::RaftPromise;
@@ -18,6 +19,7 @@ use quorate_core::storage::wal::{self, Batch, DiskError, Prepare};
 use quorate_core::types::config::{BootstrapConfig, Config};
 use quorate_core::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
 use quorate_core::types::row::Row;
+use quorate_core::types::time::Duration;
 use quorate_core::{Effect, IdentityStatus, Node};
 use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
@@ -68,6 +70,8 @@ pub(crate) struct Host {
     /// Backups of the disk and tree, by the number of the fault that will restore them.
     pub(crate) backups: Vec<(u32, SimDisk, SimTree)>,
     pub(crate) versions: HostVersions,
+    /// Zero while the node is to start no GC rounds.
+    pub(crate) gc_delay: Duration,
 }
 
 /// The cluster versions of a machine. They stay at 1 in a plan without operator steps or a finalization.
@@ -108,7 +112,7 @@ pub(crate) struct Running {
     pub(crate) batch: Option<(Batch, Result<(), DiskError>)>,
     pub(crate) preparing: Option<Prepare>,
     /// For each operation buffered in the WAL, in order, the key that each of its steps merges, if any.
-    pub(crate) keys_waiting: VecDeque<Vec<Option<u32>>>,
+    pub(crate) keys_waiting: VecDeque<Vec<Option<(u32, KeyWrite)>>>,
     /// The slow reads and scans in progress.
     pub(crate) reads: BTreeMap<StoreToken, PendingRead>,
     /// The time of the next scheduled wake-up.
@@ -171,7 +175,7 @@ pub(crate) enum EmptyDisk {
 }
 
 impl Host {
-    pub(crate) fn new(shape: &Shape, index: u32) -> Self {
+    pub(crate) fn new(shape: &Shape, index: u32, gc_delay: Option<u64>) -> Self {
         let seed = shape.seed;
         Self {
             id: NodeId(index + 1),
@@ -190,6 +194,7 @@ impl Host {
             down_after_stop: 0,
             pending_crash: None,
             is_disk_damaged: false,
+            gc_delay: Duration::from_micros(gc_delay.unwrap_or(0)),
             may_hide_rot: false,
             synced: LogPosition::ZERO,
             incarnation: Incarnation(0),
@@ -287,7 +292,8 @@ impl Host {
             self.versions.disk = self.versions.build;
         }
         self.versions.disk_at_start = self.versions.disk;
-        let node = node.with_disk_version(self.versions.disk);
+        let mut node = node.with_disk_version(self.versions.disk);
+        node.set_gc_delay(self.gc_delay);
         // Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
         if let (Some(sender), false) = (node.sender(), self.was_member) {
             self.incarnation = sender.incarnation;

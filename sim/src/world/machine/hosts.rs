@@ -54,6 +54,8 @@ pub(crate) struct Hosts {
     admits_joiners: bool,
     /// The latency of a read that misses the cache. `None` if all reads complete at once.
     pub(super) miss_latency: Option<Latency>,
+    /// The GC delay in microseconds, if the plan has tombstone GC.
+    pub(crate) gc_delay: Option<u64>,
     /// The node being recorded, and its trace so far.
     #[serde(skip)]
     pub(crate) recording: Option<(usize, Option<NodeTrace>)>,
@@ -79,6 +81,12 @@ fn may_roll_back(faults: &[FaultRecord]) -> bool {
     faults.iter().any(|record| matches!(record.fault, Fault::Rot { .. } | Fault::Restore { marked: false, .. }))
 }
 
+/// Returns the GC delay, if the plan has tombstone GC and the Raft log that it needs.
+fn gc_delay(plan: &Plan) -> Option<u64> {
+    let delay_of = |step| if let WorkloadStep::Gc { delay } = step { Some(delay) } else { None };
+    plan.workload_steps().find_map(delay_of).filter(|delay| *delay > 0 && plan.shape.patience.election > 0)
+}
+
 /// Returns the latency of a read that misses the cache, if the plan has slow reads.
 fn miss_latency(plan: &Plan) -> Option<Latency> {
     plan.workload_steps()
@@ -90,9 +98,10 @@ impl Hosts {
     pub(crate) fn new(cx: &Context, bootstrap: BootstrapConfig, config: Config) -> Self {
         let shape = &cx.plan.shape;
         let (nodes, seed) = (shape.cluster.machines(), shape.seed);
+        let gc_delay = gc_delay(&cx.plan);
         let failure_domains = (shape.cluster.racks, shape.cluster.regions);
         Self {
-            all: (0..nodes).map(|node| Host::new(shape, node)).collect(),
+            all: (0..nodes).map(|node| Host::new(shape, node, gc_delay)).collect(),
             network: Network::new(seed, nodes, failure_domains, &shape.net, &shape.scheduler, &cx.plan.directives),
             bootstrap,
             config,
@@ -107,6 +116,7 @@ impl Hosts {
             effects: Effects::default(),
             admits_joiners: shape.service.is_some(),
             miss_latency: miss_latency(&cx.plan),
+            gc_delay,
             recording: None,
         }
     }
@@ -334,7 +344,9 @@ impl Hosts {
     /// Returns whether the cluster is quiescent: no foreground messages are in flight, and no node has work pending.
     /// Periodic traffic does not count.
     pub(crate) fn is_quiescent(&self) -> bool {
-        let idle = |host: &Host| host.running().is_none_or(|running| running.is_idle());
+        let idle = |host: &Host| {
+            host.running().is_none_or(|running| running.is_idle() && !running.node.gc_status().is_collecting)
+        };
         self.in_flight.foreground == 0 && self.all.iter().all(idle) && !self.has_pending_hints()
     }
 
@@ -353,6 +365,15 @@ impl Hosts {
     /// Returns whether a node is a full member with no damaged rows.
     pub(crate) fn is_intact_member(&self, node: usize) -> bool {
         self.is_member(node) && !self.all[node].tree().is_damaged_anywhere()
+    }
+
+    /// Discards what has been recorded of `node`. The recording starts again with its next input.
+    pub(in crate::world) fn restart_recording(&mut self, node: usize) {
+        if let Some((recorded, trace)) = &mut self.recording
+            && *recorded == node
+        {
+            *trace = None;
+        }
     }
 
     /// Draws random choices from another seed from now on.

@@ -6,6 +6,7 @@
 use super::host::{EmptyDisk, Host, PendingCrash, Process, Start};
 use super::hosts::Hosts;
 use crate::node_settings;
+use crate::oracle::KeyWrite;
 use crate::oracle::Observation;
 use crate::world::context::{Context, NodeOutput};
 use crate::world::event::Event;
@@ -136,7 +137,7 @@ impl Hosts {
 
     fn report_completed(&mut self, cx: &mut Context, node: usize, completed: Vec<(StoreToken, StoreOutcome)>) {
         let generation = self.all[node].generation;
-        let keys: Vec<Vec<Option<u32>>> = match self.all[node].running_mut() {
+        let keys: Vec<Vec<Option<(u32, KeyWrite)>>> = match self.all[node].running_mut() {
             Some(running) => running.keys_waiting.drain(..completed.len()).collect(),
             None => return,
         };
@@ -239,12 +240,8 @@ impl Hosts {
         self.all[node].stopped_at = cx.now;
         cx.observe(Observation::UnsyncedLost { node });
         cx.outputs.push(NodeOutput::Reset { node: node as u32 });
-        if let Some((recorded, trace)) = &mut self.recording
-            && *recorded == node
-        {
-            // Only the last process is recorded.
-            *trace = None;
-        }
+        // Only the last process is recorded.
+        self.restart_recording(node);
         let generation = self.all[node].generation;
         let at = cx.now.saturating_add(down.max(1));
         cx.schedule_at(at, node, Event::Restart { node: node as u32, generation });
@@ -361,17 +358,17 @@ pub(in crate::world) fn on_store_error(cx: &mut Context, error: StoreError) {
 pub(in crate::world) fn report_completed_writes(
     cx: &mut Context,
     node: usize,
-    keys: &[Option<u32>],
+    keys: &[Option<(u32, KeyWrite)>],
     done: &NonEmpty<StepOutcome>,
 ) {
     for (key, done) in keys.iter().zip(done.iter()) {
-        let Some(key) = key.map(|key| key as usize) else { continue };
+        let Some((key, write)) = key.as_ref().map(|(key, write)| (*key as usize, write)) else { continue };
         match done {
             StepOutcome::Merged { new, .. } => cx.observe(Observation::VersionsReported { node, key, held: new }),
             StepOutcome::Minted(minted) => {
                 let held = minted.record.summary();
-                if let Some(seen) = &minted.seen {
-                    cx.observe(Observation::DotAssigned { node, key, version: seen.newest(), held: &held });
+                if let (Some(_), &KeyWrite::DotAssigned(version)) = (&minted.seen, write) {
+                    cx.observe(Observation::DotAssigned { node, key, version, held: &held });
                 }
                 cx.observe(Observation::VersionsReported { node, key, held: &held });
             }

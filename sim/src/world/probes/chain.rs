@@ -57,7 +57,8 @@ impl Hosts {
             if last == 0 || !is_serving() || !cx.oracles.chains.is_latest(info.partition, epoch()) {
                 continue;
             }
-            let data = tree.record(&info.row()).map_or(0, |record| record.summary().newest().hlc.as_ticks());
+            let record = cx.oracles.purges.restore_record(node, key, tree.record(&info.row()));
+            let data = record.map_or(0, |record| record.summary().newest().hlc.as_ticks());
             if data < last {
                 let rows = tree.rows(update_range(group, partition));
                 let key_updates =

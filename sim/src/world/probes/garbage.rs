@@ -15,10 +15,12 @@ use quorate_traces::{FaultKind, Plan};
 const CLEANUP_TIMEOUT_MAX: u64 = 100_000;
 
 /// Returns the time within which an idle cluster must finish all cleanup, in microseconds.
-pub(in crate::world) fn cleanup_bound(plan: &Plan) -> u64 {
+pub(in crate::world) fn cleanup_bound(plan: &Plan, gc_delay: Option<u64>) -> u64 {
     let (cluster, timeout) = (&plan.shape.cluster, &plan.shape.patience);
     let partitions = u64::from(cluster.partitions) * cluster.keyspaces.len() as u64;
-    2 * (partitions * timeout.request + timeout.drift_max) + 200 * timeout.probe
+    let gc =
+        gc_delay.map_or(0, |delay| 10 * (delay + timeout.request + u64::from(cluster.machines()) * timeout.repair));
+    2 * (partitions * timeout.request + timeout.drift_max) + 200 * timeout.probe + gc
 }
 
 /// Returns the first leftover among the things that were due for cleanup at time `since`.

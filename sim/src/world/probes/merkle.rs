@@ -26,14 +26,27 @@ impl Hosts {
         }
     }
 
-    /// Returns whether all intact members have found each other equal in the final round.
+    /// Returns whether all intact co-replicas have found each other equal in the final round.
     pub(crate) fn is_final_comparison_done(&self) -> bool {
         let intact = || (0..self.len()).filter(|&node| self.is_intact_member(node));
         let found_equal = |one: usize, other: usize| {
             let pair = (one as u32, self.all[other].id);
             self.equal_when_idle.as_ref().is_some_and(|same| same.contains(&pair))
         };
-        intact().all(|one| intact().all(|other| one == other || found_equal(one, other)))
+        // Only co-replicas repeat a comparison whose message was lost.
+        let is_done = |one, other| one == other || found_equal(one, other) || self.share_no_partition(one, other);
+        intact().all(|one| intact().all(|other| is_done(one, other)))
+    }
+
+    /// Returns whether two nodes have no partition in common, apart from chains.
+    fn share_no_partition(&self, one: usize, other: usize) -> bool {
+        self.all[one].running().and_then(|running| running.node.cluster()).is_some_and(|cluster| {
+            cluster.all_partitions().filter(|(group, _)| !cluster.is_chain(*group)).all(|(group, partition)| {
+                [one, other]
+                    .iter()
+                    .any(|node| cluster.replicas(group, partition).replica_on(self.all[*node].id).is_none())
+            })
+        })
     }
 
     /// Handles the result of an anti-entropy comparison between `node` and a peer.

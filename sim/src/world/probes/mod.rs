@@ -3,6 +3,7 @@
 pub(crate) mod chain;
 pub(super) mod chain_log;
 pub(crate) mod garbage;
+mod gc;
 mod index;
 pub(crate) mod layout;
 pub(crate) mod merkle;

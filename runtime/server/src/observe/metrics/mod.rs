@@ -14,10 +14,13 @@
 
 mod background;
 mod labels;
+mod maintenance;
 mod members;
 mod replicas;
 mod requests;
 mod text_format;
+
+pub(crate) use maintenance::{MaintenanceStatus, RebuildStatus};
 
 pub(crate) use labels::Api;
 pub use labels::{
@@ -92,6 +95,7 @@ macro_rules! metrics {
             address_note: Mutex<Option<String>>,
             pending_voters: Mutex<Vec<u32>>,
             serving_peers: Mutex<Vec<(NodeId, Incarnation)>>,
+            maintenance: Mutex<MaintenanceStatus>,
             pub(crate) security: SecurityMetrics,
             /// The problems with the authentication and the versions of the members, and the notes about them.
             peer_auth: Mutex<(Vec<String>, Vec<String>)>,
@@ -128,6 +132,7 @@ macro_rules! metrics {
                     address_note: Mutex::new(None),
                     pending_voters: Mutex::default(),
                     serving_peers: Mutex::default(),
+                    maintenance: Mutex::default(),
                     troubles: Alarms::default(),
                     load: Load::default(),
                     bad_ends: FailureCounts::default(),
@@ -192,6 +197,9 @@ metrics! {
         "Bytes of keys and values streamed to replicas that are not in sync yet, for partition moves and for \
          rebuilds after disk loss";
     pub moves_pending: Gauge, "quorate_rebalance_moves_pending", "Partitions that are moving to other members";
+    gc_tombstones: Gauge, "quorate_gc_tombstones", "Tombstones in this node's replicas, including those younger than gc.delay";
+    gc_purged: Counter, "quorate_gc_purged", "Tombstones that this node has purged";
+    gc_blocked: Family<PeerLabel, Gauge>, "quorate_gc_blocked", "1 for each member that tombstone GC on this node waits for";
     gossip_messages: Family<GossipLabels, Counter>, "quorate_gossip_messages", "Gossip messages for failure detection";
     peer_suspicion: Family<PeerLabel, Gauge>, "quorate_peer_suspicion",
         "State of a member according to gossip: 0 alive, 1 suspect, 2 down";

@@ -1,0 +1,65 @@
+//! The GC floor of a partition, and the fence that raises it. `protocol/gc` describes their use.
+//!
+//! A node must never know a partition's epoch without its floor, so the floor is stored and sent inside the
+//! [`PartitionConfig`]. That type is released and cannot gain a field. A floor above zero is therefore an envelope: a
+//! last slot of the old replica set, for node 0, whose generation is the floor with the highest bit set. The
+//! [`Replicas`] view hides that slot.
+
+use super::{ClusterRow, ClusterState, ClusterVersion, PartitionConfig, Replicas, Stage};
+use crate::types::id::{Epoch, GroupId, PartitionId};
+use crate::types::version::Hlc;
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// Starts a new epoch of a partition and raises its floor. It is void unless the partition is still at `epoch`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fence {
+    pub(crate) partition: (GroupId, PartitionId),
+    pub(crate) epoch: Epoch,
+    pub(crate) floor: Hlc,
+}
+
+impl Replicas<'_> {
+    /// Returns whether tombstones can be collected: the partition is not moving, and every replica is in sync. The
+    /// floor thus never changes while a replica is being rebuilt.
+    pub fn is_collectable(self) -> bool {
+        self.stage() == Stage::Settled && self.old_replicas().all(|slot| slot.counted)
+    }
+}
+
+impl ClusterState {
+    /// Returns a partition's GC floor: tombstones up to this timestamp may have been purged. In a chain it is a
+    /// sequence number.
+    pub fn gc_floor(&self, group: GroupId, partition: PartitionId) -> Hlc {
+        self.rows.newest(group, partition).map_or(Hlc::ZERO, |config| config.replicas().floor())
+    }
+
+    /// Returns a partition's configuration with its floor, for a peer.
+    pub(crate) fn config_for_peer(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
+        let mut config = self.partition_config(group, partition);
+        config.raise_floor(self.gc_floor(group, partition));
+        config
+    }
+
+    /// Returns the rows of the fences that are not void, or `None` if all are.
+    pub(super) fn fence_rows(&self, epoch: Epoch, fences: &[Fence]) -> Option<Vec<ClusterRow>> {
+        let row = |fence: &Fence| {
+            let (group, partition) = fence.partition;
+            let replicas = self.has_partition(group, partition).then(|| self.applied_replicas(group, partition))?;
+            let mut config = PartitionConfig { epoch, ..replicas.config(group, partition) };
+            config.raise_floor(fence.floor);
+            (replicas.epoch == fence.epoch && replicas.is_collectable()).then_some(ClusterRow::Partition(config))
+        };
+        let rows: Vec<ClusterRow> = fences.iter().filter_map(row).collect();
+        (self.version() > ClusterVersion::INITIAL && !rows.is_empty()).then_some(rows)
+    }
+
+    /// Carries each partition's floor over to its new row.
+    pub(super) fn keep_floors(&self, rows: &mut [ClusterRow]) {
+        for row in rows {
+            if let ClusterRow::Partition(config) = row {
+                config.raise_floor(self.applied_replicas(config.group, config.partition).floor());
+            }
+        }
+    }
+}

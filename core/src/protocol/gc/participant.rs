@@ -1,0 +1,132 @@
+//! The participant's side of a GC round: confirms and purges tombstones, and reports that its hints are drained.
+//!
+//! State: at most one request per collector. The collector repeats a request that gets no reply.
+
+use super::message::{Action, GcMessage, Page, Request};
+use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreOp, StoreOutcome};
+use crate::protocol::hints::Hints;
+use crate::state::context::{Context, NodeState};
+use crate::state::merkle::PartitionRef;
+use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::id::{Key, NodeId, Owner, RequestId, StoreToken};
+use crate::types::row::{Row, RowKind, RowRange};
+use crate::types::version::Record;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Participant {
+    jobs: BTreeMap<NodeId, Job>,
+    /// The collector that each storage operation is for.
+    in_flight: BTreeMap<StoreToken, NodeId>,
+    purged: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Job {
+    id: RequestId,
+    partition: PartitionRef,
+    operations_left: usize,
+    has_failed: bool,
+}
+
+impl Participant {
+    pub(super) fn purged(&self) -> u64 {
+        self.purged
+    }
+
+    pub(super) fn on_request(
+        &mut self,
+        cx: &mut Context<'_>,
+        hints: &Hints,
+        from: NodeId,
+        id: RequestId,
+        request: Request,
+    ) {
+        let Request { partition, epoch, action } = request;
+        let cluster = &cx.shared.cluster;
+        // An epoch that is only learned from a peer is not enough: a forced recovery could give it up.
+        let is_current = cluster.has_partition(partition.0, partition.1)
+            && cluster.partition_epoch(partition.0, partition.1) == epoch
+            && cluster.epoch() >= epoch;
+        if !is_current || self.jobs.contains_key(&from) || cx.shared.damaged_partitions.contains_key(&partition) {
+            return;
+        }
+        let operations = match action {
+            Action::Confirm(page) => steps(cx.shared, partition, page, |row, record| Step::Merge { row, record }),
+            Action::Purge(page) => steps(cx.shared, partition, page, Step::purge),
+            Action::Drain if hints.has_hints_for(partition) => return sometimes!(cx, "gc: a round waits for hints"),
+            Action::Drain => {
+                Some([StoreOp::Scan { range: fallback_rows(partition), after: None, bytes_max: 1 }].into())
+            }
+        };
+        // A malformed request is treated as lost.
+        let Some(operations) = operations.filter(|operations| !operations.is_empty()) else { return };
+        self.jobs.insert(from, Job { id, partition, operations_left: operations.len(), has_failed: false });
+        // The owner decides whether the Merkle hashes follow a write, and chains have none.
+        let owner = if cx.shared.cluster.is_chain(partition.0) { Owner::Chain } else { Owner::Vacate };
+        self.in_flight.extend(operations.into_iter().map(|operation| (cx.store(owner, operation), from)));
+    }
+
+    pub(super) fn owns(&self, token: StoreToken) -> bool {
+        self.in_flight.contains_key(&token)
+    }
+
+    pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, hints: &Hints, token: StoreToken, outcome: StoreOutcome) {
+        let from = self.in_flight.remove(&token).expect("the caller has checked the token");
+        let job = self.jobs.get_mut(&from).expect("a job lasts until its last operation completes");
+        match outcome {
+            StoreOutcome::Applied { done, .. } => {
+                let is_purge =
+                    matches!(&done.first, StepOutcome::Merged { old, new } if new.is_absent() && !old.is_absent());
+                sometimes!(cx, is_purge, "gc: a tombstone is purged");
+                self.purged += u64::from(is_purge);
+            }
+            StoreOutcome::Scanned { rows, .. } if rows.is_empty() => {}
+            // A fallback that became a replica keeps its delivered records, and would send them with a rebuild.
+            StoreOutcome::Scanned { .. } if !hints.has_hints_for(job.partition) => {
+                let step =
+                    Step::DeleteRange { range: fallback_rows(job.partition), after: None, bytes_max: SCAN_BYTES_MAX };
+                self.in_flight.insert(cx.store(Owner::Vacate, StoreOp::step(step)), from);
+                (job.operations_left, job.has_failed) = (job.operations_left + 1, true);
+            }
+            StoreOutcome::Scanned { .. } | StoreOutcome::Failed { .. } => job.has_failed = true,
+            StoreOutcome::Found { .. } => unreachable!("a participant issues no single-row reads"),
+        }
+        job.operations_left -= 1;
+        if job.operations_left == 0 {
+            if !job.has_failed {
+                cx.send(from, GcMessage::Done(job.id).into_body());
+            }
+            self.jobs.remove(&from);
+        }
+    }
+}
+
+fn fallback_rows((group, partition): PartitionRef) -> RowRange {
+    RowRange { kind: RowKind::Hint, group, partition }
+}
+
+/// Returns one operation per tombstone, or `None` unless all of them are tombstones of this node's replica.
+fn steps(
+    NodeState { cluster, me, .. }: &NodeState,
+    (group, partition): PartitionRef,
+    page: Page,
+    step: impl Fn(Row, Record) -> Step,
+) -> Option<Vec<StoreOp>> {
+    cluster.replicas(group, partition).replica_on(*me)?;
+    let operation = |(key, encoded): (Key, Bytes)| {
+        let record = Record::decode(encoded).filter(Record::is_deleted)?;
+        cluster
+            .is_record_of((group, partition), &key, &record)
+            .then(|| StoreOp::step(step(Row::data(group, partition, key), record)))
+    };
+    page.into_iter().map(operation).collect()
+}
+
+coverage_points! {
+    "gc: a round waits for hints",
+    "gc: a tombstone is purged",
+}

@@ -1,0 +1,147 @@
+//! Screening: a new generation of a replica deletes every row that it kept with a value at or below the GC floor.
+//!
+//! The leftovers of an earlier move, and rows salvaged from a damaged disk, can hold values whose tombstones are gone.
+//! The rebuild restores those that are still alive. Until the screening ends the replica takes part in nothing
+//! ([`Context::is_screened`]).
+//!
+//! State: one row per partition with the generation that was screened, so that a restart does not delete rebuilt data.
+
+use crate::io::storage_op::{Step, StoreOp, StoreOutcome};
+use crate::state::context::{Context, NodeState};
+use crate::state::merkle::PartitionRef;
+use crate::types::codec;
+use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::id::{Epoch, Owner, StoreToken};
+use crate::types::row::{Row, RowKind, RowRange, RowValue};
+use crate::types::time::Instant;
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Bytes of rows examined at a time.
+const CHUNK_BYTES: u32 = 64 << 10;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Screening {
+    /// The partitions that may need screening. One that fails goes to the back.
+    waiting: VecDeque<PartitionRef>,
+    start_at: Instant,
+    current: Option<Job>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Job {
+    partition: PartitionRef,
+    generation: Epoch,
+    /// The step that follows the operations in flight.
+    next: Next,
+    in_flight: BTreeSet<StoreToken>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum Next {
+    /// A scan sees only durable rows, so a write must first wait for all earlier ones.
+    Barrier,
+    Scan(Option<Bytes>),
+    Record,
+    Finish,
+    Retry,
+}
+
+impl Screening {
+    pub(super) fn recover(shared: &NodeState) -> Self {
+        let partitions = shared.cluster.changed_partitions().chain(shared.cluster.learned_partitions());
+        Self {
+            waiting: partitions.filter(|partition| shared.generation_to_screen(*partition).is_some()).collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        (self.current.is_none() && !self.waiting.is_empty()).then_some(self.start_at)
+    }
+
+    pub(super) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<PartitionRef>) {
+        cx.rebuilds
+            .screened
+            .retain(|partition, generation| cx.shared.generation_to_screen(*partition) == Some(*generation));
+        self.waiting.retain(|partition| !partitions.contains(partition));
+        self.waiting.extend(partitions.iter().filter(|partition| !cx.is_screened(**partition)));
+    }
+
+    pub(super) fn on_tick(&mut self, cx: &mut Context<'_>, is_serving: bool) {
+        if self.deadline().is_none_or(|at| at > cx.instant()) {
+            return;
+        }
+        self.waiting.retain(|partition| !cx.is_screened(*partition));
+        // Salvaged rows become readable only when the loss is written off.
+        let is_ready = |partition| is_serving && !cx.shared.damaged_partitions.contains_key(partition);
+        let Some(partition) = self.waiting.iter().position(is_ready).and_then(|at| self.waiting.remove(at)) else {
+            self.start_at = cx.instant() + cx.shared.config.resend_interval;
+            return;
+        };
+        let generation = cx.shared.generation_to_screen(partition).expect("the partition is not screened");
+        let token = cx.store(Owner::Vacate, StoreOp::Read { row: marker_row(partition) });
+        self.current = Some(Job { partition, generation, next: Next::Barrier, in_flight: [token].into() });
+    }
+
+    pub(super) fn owns(&self, token: StoreToken) -> bool {
+        self.current.as_ref().is_some_and(|job| job.in_flight.contains(&token))
+    }
+
+    pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
+        let mut job = self.current.take().expect("the caller has checked the token");
+        job.in_flight.remove(&token);
+        let (partition, marker) = (job.partition, codec::encode(&job.generation));
+        match outcome {
+            _ if cx.shared.generation_to_screen(partition) != Some(job.generation) => job.next = Next::Retry,
+            StoreOutcome::Failed { .. } => job.next = Next::Retry,
+            StoreOutcome::Found { value: Some(RowValue::Bytes(stored)) } if stored == marker => job.next = Next::Finish,
+            StoreOutcome::Scanned { rows, resume, .. } => {
+                job.in_flight = delete_old_values(cx, partition, rows);
+                job.next = resume.map_or(Next::Record, |after| Next::Scan(Some(after)));
+            }
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => {}
+        }
+        if job.in_flight.is_empty() {
+            let (row, range) = (marker_row(partition), RowRange::data(partition.0, partition.1));
+            let operation;
+            (operation, job.next) = match job.next {
+                Next::Barrier => (StoreOp::step(Step::Delete { row }), Next::Scan(None)),
+                Next::Scan(after) => (StoreOp::Scan { range, after, bytes_max: CHUNK_BYTES }, Next::Retry),
+                Next::Record => (StoreOp::step(Step::Put { row, value: marker }), Next::Finish),
+                Next::Finish => {
+                    sometimes!(cx, "gc: a new generation of a replica is screened");
+                    cx.rebuilds.screened.insert(partition, job.generation);
+                    return;
+                }
+                Next::Retry => {
+                    self.start_at = cx.instant() + cx.shared.config.resend_interval;
+                    return self.waiting.push_back(partition);
+                }
+            };
+            job.in_flight.insert(cx.store(Owner::Vacate, operation));
+        }
+        self.current = Some(job);
+    }
+}
+
+fn delete_old_values(
+    cx: &mut Context<'_>,
+    (group, partition): PartitionRef,
+    rows: Vec<(Bytes, RowValue)>,
+) -> BTreeSet<StoreToken> {
+    let (floor, range) = (cx.shared.cluster.gc_floor(group, partition), RowRange::data(group, partition));
+    let records = rows.into_iter().filter_map(|(key, value)| Some((range.row(key), value.into_record()?)));
+    let old = records.filter(|(_, record)| record.has_value_up_to(floor));
+    old.map(|(row, record)| cx.store(Owner::Vacate, StoreOp::step(Step::purge(row, record)))).collect()
+}
+
+fn marker_row((group, partition): PartitionRef) -> Row {
+    RowRange { kind: RowKind::Session, group, partition }.row(Bytes::from_static(b"screened"))
+}
+
+coverage_points! {
+    "gc: a new generation of a replica is screened",
+}

@@ -1,0 +1,177 @@
+//! Batch selection: one pass over the tombstone indexes of the partitions that this node collects.
+//!
+//! The pass pauses whenever it has enough tombstones for a round, so memory does not grow with the backlog.
+
+use super::message::Page;
+use crate::io::storage_op::{StoreOp, StoreOutcome};
+use crate::protocol::chain::Chain;
+use crate::state::clock_skew::Trust;
+use crate::state::context::{Context, NodeState};
+use crate::state::merkle::PartitionRef;
+use crate::storage::store::{decode_tombstone_entry, tombstone_scan};
+use crate::types::id::{Key, NodeId, Owner, StoreToken};
+use crate::types::row::{Row, RowValue};
+use crate::types::time::{Duration, Instant};
+use crate::types::version::{Hlc, Record};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Bytes of index rows per page, which is one message. Client writes wait behind each page.
+const INDEX_BYTES: u32 = 2 << 10;
+
+/// The limits of one round: partitions, and approximate bytes of memory.
+const ROUND_PARTITIONS_MAX: usize = 64;
+const ROUND_BYTES_MAX: usize = 16 << 20;
+const TOMBSTONE_OVERHEAD_BYTES: usize = 128;
+
+/// The tombstones of one partition in one round.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Batch {
+    pub(super) newest: Hlc,
+    pub(super) pages: Vec<Page>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Selection {
+    /// The rest of the pass; the last partition is next.
+    remaining: Vec<Cursor>,
+    scan: Option<(StoreToken, Cursor)>,
+    reads: BTreeMap<StoreToken, (Cursor, Key)>,
+    page: Page,
+    batches: BTreeMap<PartitionRef, Batch>,
+    bytes: usize,
+    chain_ages: BTreeMap<PartitionRef, ChainAge>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Cursor {
+    partition: PartitionRef,
+    /// The newest timestamp that is old enough.
+    cutoff: Hlc,
+    after: Option<Bytes>,
+}
+
+/// Dates a chain's sequence numbers, since its versions carry no time.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct ChainAge {
+    /// A committed sequence number, and when it was seen.
+    sample: (u64, Instant),
+    /// The last sample that has outlasted the GC delay.
+    aged: u64,
+}
+
+impl Selection {
+    pub(super) fn is_idle(&self) -> bool {
+        self.remaining.is_empty() && self.scan.is_none() && self.reads.is_empty()
+    }
+
+    pub(super) fn begin_pass(
+        &mut self,
+        cx: &mut Context<'_>,
+        chain: &Chain,
+        delay: Duration,
+        partitions: impl Iterator<Item = PartitionRef>,
+    ) {
+        // A wrong clock cannot make GC unsafe, but it could cut the delay short.
+        let is_trusted = cx.wall_clock_trust() == Trust::Trusted;
+        for partition in partitions {
+            let replicas = cx.shared.cluster.replicas(partition.0, partition.1);
+            let can_fence = replicas.old_replicas().next().is_some_and(|first| first.node == cx.shared.me)
+                && replicas.is_collectable()
+                && obstacles(cx.shared, partition).is_empty();
+            let cutoff = match cx.shared.cluster.is_chain(partition.0) {
+                true => chain.progress(cx, partition).map(|(committed, _)| {
+                    let aged = self.age_chain(partition, (committed, cx.instant()), delay);
+                    if can_fence { aged.max(replicas.floor()) } else { replicas.floor() }
+                }),
+                false => (can_fence && is_trusted).then(|| Hlc::of_wall_clock(cx.now.wall).earlier_by(delay)),
+            };
+            self.remaining.extend(cutoff.map(|cutoff| Cursor { partition, cutoff, after: None }));
+        }
+    }
+
+    pub(super) fn end_pass(&mut self) {
+        self.remaining.clear();
+    }
+
+    /// Returns a sequence number that was committed at least `delay` ago.
+    fn age_chain(&mut self, partition: PartitionRef, sample: (u64, Instant), delay: Duration) -> Hlc {
+        let age = self.chain_ages.entry(partition).or_insert(ChainAge { sample, aged: 0 });
+        if sample.1.since(age.sample.1) >= delay {
+            *age = ChainAge { sample, aged: age.sample.0 };
+        }
+        Hlc::from_ticks(age.aged).expect("a sequence number is a valid timestamp")
+    }
+
+    /// Continues the pass. Returns the batches of a round once there are enough, or the pass has ended.
+    pub(super) fn advance(&mut self, cx: &mut Context<'_>) -> Option<BTreeMap<PartitionRef, Batch>> {
+        if self.scan.is_some() || !self.reads.is_empty() {
+            return None;
+        }
+        let has_room = self.batches.len() < ROUND_PARTITIONS_MAX && self.bytes < ROUND_BYTES_MAX;
+        if let Some(cursor) = self.remaining.pop_if(|_| has_room) {
+            let bytes_max = INDEX_BYTES.min(cx.shared.config.hint_window_bytes);
+            let token = cx.store(Owner::Vacate, tombstone_scan(cursor.partition, cursor.after.clone(), bytes_max));
+            self.scan = Some((token, cursor));
+            return None;
+        }
+        self.bytes = 0;
+        (!self.batches.is_empty()).then(|| core::mem::take(&mut self.batches))
+    }
+
+    pub(super) fn owns(&self, token: StoreToken) -> bool {
+        self.scan.as_ref().is_some_and(|(issued, _)| *issued == token) || self.reads.contains_key(&token)
+    }
+
+    /// Handles a scan of the index or a read of a tombstone. Rows that cannot be read are left to the next pass.
+    pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
+        if let Some((cursor, key)) = self.reads.remove(&token) {
+            let value = if let StoreOutcome::Found { value } = outcome { value } else { None };
+            return self.on_read(&cursor, key, value.and_then(RowValue::into_record));
+        }
+        let (_, cursor) = self.scan.take().expect("the caller has checked the token");
+        let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return };
+        for (timestamp, key) in rows.iter().filter_map(|(index_key, _)| decode_tombstone_entry(index_key)) {
+            if timestamp > cursor.cutoff {
+                return;
+            }
+            let row = Row::data(cursor.partition.0, cursor.partition.1, key.clone());
+            self.reads.insert(cx.store(Owner::Vacate, StoreOp::Read { row }), (cursor.clone(), key));
+        }
+        self.remaining.extend(resume.map(|after| Cursor { after: Some(after), ..cursor }));
+    }
+
+    fn on_read(&mut self, cursor: &Cursor, key: Key, record: Option<Record>) {
+        // The key may have been written since the index was read.
+        if let Some(tombstone) = record.filter(Record::is_deleted)
+            && let timestamp = tombstone.summary().newest().hlc
+            && timestamp <= cursor.cutoff
+        {
+            let batch = self.batches.entry(cursor.partition).or_default();
+            batch.newest = batch.newest.max(timestamp);
+            self.bytes += TOMBSTONE_OVERHEAD_BYTES + key.bytes().len() + tombstone.encoded_bytes();
+            self.page.push((key, tombstone.encode()));
+        }
+        if self.reads.is_empty() && !self.page.is_empty() {
+            self.batches.entry(cursor.partition).or_default().pages.push(core::mem::take(&mut self.page));
+        }
+    }
+}
+
+/// Returns whether members other than a partition's replicas may hold its records.
+pub(super) fn is_sloppy(shared: &NodeState, (group, _): PartitionRef) -> bool {
+    shared.cluster.keyspaces_of(group).any(|keyspace| keyspace.sloppy)
+}
+
+/// Returns the members that a round of this partition needs, but that are unreachable or not in sync.
+pub(super) fn obstacles(shared: &NodeState, partition: PartitionRef) -> Vec<NodeId> {
+    let replicas = shared.cluster.replicas(partition.0, partition.1);
+    let is_obstacle =
+        |node: &NodeId| !shared.reachability.is_reachable(*node) || replicas.pending_transfer(*node).is_some();
+    match is_sloppy(shared, partition) {
+        true => shared.cluster.members().map(|member| member.id).filter(is_obstacle).collect(),
+        false => replicas.replicas().map(|slot| slot.node).filter(is_obstacle).collect(),
+    }
+}

@@ -1,0 +1,53 @@
+//! The source of a stream: answers each pull with one scan.
+
+use super::message::{Batch, Pull, StreamMessage};
+use crate::io::storage_op::{StoreOp, StoreOutcome};
+use crate::state::context::{Context, NodeState};
+use crate::types::id::{Key, NodeId, Owner, StoreToken};
+use crate::types::row::RowRange;
+use alloc::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
+
+/// Maximum scans in flight, for all targets.
+const SCANS_MAX: usize = 64;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StreamSource {
+    scans: BTreeMap<StoreToken, (NodeId, Pull)>,
+    /// Bytes of keys and values since the node started.
+    pub(crate) sent_bytes: u64,
+}
+
+impl StreamSource {
+    pub(super) fn on_pull(&mut self, cx: &mut Context<'_>, from: NodeId, pull: Pull) {
+        let (NodeState { cluster, me, .. }, (group, partition)) = (&*cx.shared, pull.partition);
+        let replicas = cluster.has_partition(group, partition).then(|| cluster.replicas(group, partition));
+        // Tombstone GC requires that old values come from a complete replica, under the target's epoch.
+        let is_source = replicas.is_some_and(|replicas| {
+            replicas.epoch == pull.epoch && replicas.replica_on(*me).is_some() && !replicas.needs_rebuild(*me)
+        });
+        let request = (from, pull);
+        // The target repeats a pull that is dropped.
+        if !is_source || self.scans.len() == SCANS_MAX || self.scans.values().any(|scan| *scan == request) {
+            return;
+        }
+        let (after, bytes_max) = (request.1.after.clone().map(Key::into_bytes), request.1.bytes_max);
+        let token =
+            cx.store(Owner::Vacate, StoreOp::Scan { range: RowRange::data(group, partition), after, bytes_max });
+        self.scans.insert(token, request);
+    }
+
+    pub(super) fn owns(&self, token: StoreToken) -> bool {
+        self.scans.contains_key(&token)
+    }
+
+    pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
+        let (to, pull) = self.scans.remove(&token).expect("the caller has checked the token");
+        let StoreOutcome::Scanned { rows, resume, .. } = outcome else {
+            return cx.send(to, StreamMessage::Batch(pull, None).into_body());
+        };
+        let records = rows.iter().filter_map(|(key, value)| Some((key, value.record()?)));
+        self.sent_bytes += records.clone().map(|(key, record)| (key.len() + record.value_bytes()) as u64).sum::<u64>();
+        cx.send(to, StreamMessage::Batch(pull, Some(Batch::new(records, resume.is_none()))).into_body());
+    }
+}

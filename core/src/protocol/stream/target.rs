@@ -1,0 +1,268 @@
+//! The target of streams: pulls a few partitions at a time, within its rate limit and its share of time.
+//!
+//! State: one cursor row per partition, valid for one generation of the replica.
+
+use super::message::{Batch, Pull, StreamMessage};
+use crate::cluster::ClusterVersion;
+use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use crate::state::context::{Context, NodeState};
+use crate::state::merkle::PartitionRef;
+use crate::types::codec;
+use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::id::{Epoch, Key, NodeId, Owner, StoreToken};
+use crate::types::non_empty::NonEmpty;
+use crate::types::row::{Row, RowKind, RowRange, RowValue};
+use crate::types::time::{Duration, Instant};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Partitions streamed at once, each with one batch in flight.
+const STREAMS_MAX: usize = 4;
+
+/// The batch size of a node that keeps time for its clients, whose requests wait while a batch is applied.
+const SHARED_BATCH_BYTES: u32 = 32 << 10;
+
+/// After this many unanswered pulls, a stream makes room for another partition.
+const PULLS_MAX: u32 = 6;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StreamTarget {
+    /// The generation of each new local replica, and whether its stream has ended.
+    replicas: BTreeMap<PartitionRef, (Epoch, bool)>,
+    waiting: VecDeque<PartitionRef>,
+    streams: Vec<Stream>,
+    wake_at: Option<Instant>,
+    /// The next pull waits until this time, and delays the one after it by `time_owed`.
+    pause_until: Instant,
+    time_owed: Duration,
+    /// Bytes of keys and values since the node started.
+    pub(crate) received_bytes: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Stream {
+    partition: PartitionRef,
+    cursor: Cursor,
+    /// Selects the source. It advances when one is silent.
+    source_turn: usize,
+    state: State,
+}
+
+/// The value of a cursor row, as postcard.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Cursor {
+    generation: Epoch,
+    after: Option<Key>,
+    is_complete: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum State {
+    Loading(StoreToken),
+    /// The next pull is due at `at`, after `pulls` unanswered ones.
+    Pulling {
+        at: Instant,
+        pulls: u32,
+    },
+    Storing {
+        token: StoreToken,
+        since: Instant,
+        cursor: Cursor,
+    },
+}
+
+impl StreamTarget {
+    /// Notes which of these partitions have a new local replica.
+    pub(crate) fn track(&mut self, shared: &NodeState, partitions: impl Iterator<Item = PartitionRef>) {
+        for partition in partitions.filter(|(group, _)| !shared.cluster.is_chain(*group)) {
+            let replicas = shared.cluster.replicas(partition.0, partition.1);
+            let is_streamed = replicas.needs_rebuild(shared.me) && shared.cluster.version() > ClusterVersion::INITIAL;
+            match replicas.pending_transfer(shared.me).filter(|_| is_streamed) {
+                Some(generation) if self.replicas.get(&partition).is_some_and(|(known, _)| *known == generation) => {}
+                Some(generation) => {
+                    self.replicas.insert(partition, (generation, false));
+                    self.waiting.push_back(partition);
+                    self.wake_at = Some(Instant::ZERO);
+                }
+                None => drop(self.replicas.remove(&partition)),
+            }
+        }
+    }
+
+    /// Returns whether the rebuild of a partition still waits for its stream.
+    pub(crate) fn is_streaming(&self, partition: PartitionRef) -> bool {
+        self.replicas.get(&partition).is_some_and(|(_, has_ended)| !has_ended)
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.wake_at
+    }
+
+    pub(crate) fn on_tick(&mut self, cx: &mut Context<'_>, is_serving: bool) {
+        let now = cx.instant();
+        if self.wake_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let mut next = now + cx.shared.config.resend_interval;
+        if is_serving {
+            self.streams =
+                core::mem::take(&mut self.streams).into_iter().filter_map(|stream| self.advance(cx, stream)).collect();
+            self.start_streams(cx);
+            let due = |stream: &Stream| if let State::Pulling { at, .. } = stream.state { Some(at) } else { None };
+            next = self.streams.iter().filter_map(due).map(|at| at.max(self.next_pull_at(cx))).fold(next, Instant::min);
+        }
+        self.wake_at = (!self.streams.is_empty() || !self.waiting.is_empty()).then_some(next);
+    }
+
+    fn next_pull_at(&self, cx: &Context<'_>) -> Instant {
+        self.pause_until.max(cx.rebuilds.next_request_at())
+    }
+
+    fn is_current(&self, stream: &Stream) -> bool {
+        self.replicas.get(&stream.partition) == Some(&(stream.cursor.generation, false))
+    }
+
+    /// Sends a stream's pull if it is due. Returns the stream unless it gives up its place.
+    fn advance(&mut self, cx: &mut Context<'_>, mut stream: Stream) -> Option<Stream> {
+        let State::Pulling { at, pulls } = stream.state else { return Some(stream) };
+        if !self.is_current(&stream) {
+            return None;
+        }
+        if stream.cursor.is_complete {
+            self.replicas.insert(stream.partition, (stream.cursor.generation, true));
+            return None;
+        }
+        if cx.instant() < at.max(self.next_pull_at(cx)) {
+            return Some(stream);
+        }
+        let sources = sources(cx.shared, stream.partition);
+        if sources.is_empty() || pulls == PULLS_MAX {
+            self.waiting.push_back(stream.partition);
+            return None;
+        }
+        sometimes!(cx, pulls > 0, "stream: a source does not answer");
+        stream.source_turn += usize::from(pulls > 0);
+        cx.send(sources[stream.source_turn % sources.len()], StreamMessage::Pull(stream.pull(cx.shared)).into_body());
+        let backoff = Duration::from_micros(cx.shared.config.resend_interval.as_micros() << pulls);
+        stream.state =
+            State::Pulling { at: cx.instant() + backoff.min(cx.shared.config.request_timeout), pulls: pulls + 1 };
+        self.pause_until = cx.instant() + core::mem::take(&mut self.time_owed);
+        Some(stream)
+    }
+
+    fn start_streams(&mut self, cx: &mut Context<'_>) {
+        for _ in 0..self.waiting.len() {
+            if self.streams.len() == STREAMS_MAX {
+                return;
+            }
+            let partition = self.waiting.pop_front().expect("the loop visits each waiting partition once");
+            let Some(&(generation, false)) = self.replicas.get(&partition) else { continue };
+            let is_ready = cx.is_screened(partition)
+                && !cx.shared.damaged_partitions.contains_key(&partition)
+                && !sources(cx.shared, partition).is_empty()
+                && self.streams.iter().all(|stream| stream.partition != partition);
+            if !is_ready {
+                self.waiting.push_back(partition);
+                continue;
+            }
+            let state = State::Loading(cx.store(Owner::Vacate, StoreOp::Read { row: cursor_row(partition) }));
+            let cursor = Cursor { generation, after: None, is_complete: false };
+            self.streams.push(Stream { partition, cursor, source_turn: partition.1.0.into(), state });
+        }
+    }
+
+    pub(super) fn on_batch(&mut self, cx: &mut Context<'_>, pull: &Pull, batch: Option<Batch>) {
+        let is_awaited = |stream: &Stream| {
+            matches!(stream.state, State::Pulling { .. })
+                && self.is_current(stream)
+                && !stream.cursor.is_complete
+                && stream.pull(cx.shared) == *pull
+        };
+        // A duplicate needs no action, and rows of an earlier epoch may have been deleted since.
+        let Some(at) = self.streams.iter().position(is_awaited) else { return };
+        let (stream, (group, partition)) = (&mut self.streams[at], pull.partition);
+        let rows = batch.as_ref().and_then(Batch::decode).unwrap_or_default();
+        let are_valid = rows.iter().all(|(key, record)| cx.shared.cluster.is_record_of(pull.partition, key, record));
+        let Some((batch, (last, _))) = batch.zip(rows.last()).filter(|_| are_valid) else {
+            // Either there are no more rows, or the rebuild must fetch them from the other sources.
+            (stream.cursor.is_complete, self.wake_at) = (true, Some(cx.instant()));
+            return;
+        };
+        let cursor = Cursor { after: Some(last.clone()), is_complete: batch.is_last, ..stream.cursor };
+        cx.rebuilds.on_received(cx.now.monotonic, batch.rows.len());
+        self.received_bytes +=
+            rows.iter().map(|(key, record)| (key.bytes().len() + record.value_bytes()) as u64).sum::<u64>();
+        let merges =
+            rows.into_iter().map(|(key, record)| Step::Merge { row: Row::data(group, partition, key), record });
+        let save_cursor = Step::Put { row: cursor_row(pull.partition), value: codec::encode(&cursor) };
+        let steps = NonEmpty::of(merges.chain([save_cursor]).collect()).expect("the cursor is a step");
+        stream.state =
+            State::Storing { token: cx.store(Owner::Vacate, StoreOp::Apply { steps }), since: cx.instant(), cursor };
+    }
+
+    pub(super) fn owns(&self, token: StoreToken) -> bool {
+        self.streams.iter().any(|stream| stream.awaits(token))
+    }
+
+    pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
+        let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
+        let stream =
+            self.streams.iter_mut().find(|stream| stream.awaits(token)).expect("the caller has checked the token");
+        self.wake_at = Some(now);
+        match (core::mem::replace(&mut stream.state, State::Pulling { at: now, pulls: 0 }), outcome) {
+            (State::Loading(_), StoreOutcome::Found { value: Some(RowValue::Bytes(bytes)) }) => {
+                let stored = postcard::from_bytes::<Cursor>(&bytes).ok();
+                if let Some(cursor) = stored.filter(|stored| stored.generation == stream.cursor.generation) {
+                    stream.cursor = cursor;
+                }
+            }
+            // Without a cursor, the stream starts at the first key.
+            (State::Loading(_), _) => {}
+            (State::Storing { since, cursor, .. }, StoreOutcome::Applied { .. }) => {
+                sometimes!(cx, "stream: a batch is stored");
+                stream.cursor = cursor;
+                let share = u64::from(cx.shared.config.refill_share);
+                let period = if share < 100 { now.since(since).as_micros() * 100 / share } else { 0 };
+                // Cap the pause: a stalled disk has already been idle.
+                self.time_owed = self.time_owed + Duration::from_micros(period).min(resend);
+            }
+            // One unreadable row fails a whole batch. The rebuild stores records one by one.
+            (_, StoreOutcome::Failed { error: StoreError::Corrupt }) => stream.cursor.is_complete = true,
+            _ => stream.state = State::Pulling { at: now + cx.shared.config.request_timeout, pulls: 0 },
+        }
+    }
+}
+
+impl Stream {
+    fn awaits(&self, token: StoreToken) -> bool {
+        matches!(self.state, State::Loading(issued) | State::Storing { token: issued, .. } if issued == token)
+    }
+
+    fn pull(&self, NodeState { cluster, config, .. }: &NodeState) -> Pull {
+        // A batch may exceed its size by one record, and must still fit in a log record.
+        let bytes_max = config.hint_window_bytes.min(config.record_bytes_max / 32);
+        let bytes_max = if config.refill_share < 100 { bytes_max.min(SHARED_BATCH_BYTES) } else { bytes_max };
+        let epoch = cluster.partition_epoch(self.partition.0, self.partition.1);
+        Pull { partition: self.partition, epoch, after: self.cursor.after.clone(), bytes_max }
+    }
+}
+
+/// Returns the reachable in-sync replicas; only those of this node's region, if it has any.
+fn sources(NodeState { cluster, reachability, me, .. }: &NodeState, (group, partition): PartitionRef) -> Vec<NodeId> {
+    let in_sync = cluster.replicas(group, partition).old_replicas().filter(|slot| slot.counted).map(|slot| slot.node);
+    let (near, far): (Vec<_>, Vec<_>) = in_sync
+        .filter(|node| reachability.is_reachable(*node))
+        .partition(|node| cluster.region(*node) == cluster.region(*me));
+    if near.is_empty() { far } else { near }
+}
+
+fn cursor_row((group, partition): PartitionRef) -> Row {
+    RowRange { kind: RowKind::Session, group, partition }.row(Bytes::from_static(b"streamed"))
+}
+
+coverage_points! {
+    "stream: a source does not answer",
+    "stream: a batch is stored",
+}

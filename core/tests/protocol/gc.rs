@@ -1,0 +1,404 @@
+//! Tombstone GC tests.
+
+use crate::harness::{TestCluster, delete, expire, get, key, put, value, with_context, with_ttl, with_version};
+use crate::one_partition::BATCH_BYTES;
+use crate::online_changes::finalized;
+use quorate_core::cluster::Step as Move;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::io::input::{ClientRequest, Lifetime};
+use quorate_core::io::message::{Body, ConfigLogMessage, HintMessage, ReplicaRequest, Round, Route, TimestampRule};
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::types::id::{NodeId, RequestId};
+use quorate_core::types::keyspace::Mode;
+use quorate_core::types::row::Row;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Content, Hlc, Put, Record, Siblings, Summary};
+
+const SECOND: Duration = Duration::from_secs(1);
+const DELAY: Duration = Duration::from_secs(2);
+
+fn enable_gc(cluster: &mut TestCluster) {
+    cluster.hosts.values_mut().for_each(|host| host.node.set_gc_delay(DELAY));
+}
+
+fn collect(cluster: &mut TestCluster) {
+    enable_gc(cluster);
+    cluster.run_for(Duration::from_secs(8));
+}
+
+fn call(cluster: &mut TestCluster, on: u32, request: ClientRequest) -> ClientResponse {
+    let call = cluster.submit(on, request);
+    cluster.deliver();
+    cluster.run_until(|cluster| cluster.responses.contains_key(&call));
+    cluster.responses[&call].clone()
+}
+
+fn holders(cluster: &TestCluster, k: &str) -> Vec<u32> {
+    cluster.ids().into_iter().filter(|id| cluster.stored_record(*id, k).is_some()).collect()
+}
+
+fn floor(cluster: &TestCluster, on: u32, k: &str) -> Hlc {
+    let state = cluster.hosts[&on].node.cluster().unwrap();
+    let place = state.locate(&key(k)).unwrap();
+    state.gc_floor(place.group, place.partition)
+}
+
+/// Delivers a slow write of the key `k` to the fallback, under the epoch that the fallback knows.
+fn write_late_to_fallback(cluster: &mut TestCluster, record: Record) {
+    let [a, b, _, d] = cluster.roles();
+    let sender = cluster.hosts[&a].node.sender().unwrap();
+    let request = RequestId { incarnation: sender.incarnation, boot: sender.boot, counter: u64::MAX, slot: 0 };
+    let epoch = cluster.hosts[&d].node.cluster().unwrap().partition_epoch(Default::default(), Default::default());
+    let (round, stamp, keep_for) = (Round { request, phase: 1, epoch }, TimestampRule::Existing, vec![NodeId(b)]);
+    let store = ReplicaRequest::Store {
+        round,
+        within: SECOND,
+        key: key("{p64}k"),
+        record,
+        stamp,
+        keep_for,
+        route: Route::Direct,
+    };
+    cluster.inject(a, d, Body::Replica(store));
+}
+
+/// Returns a sloppy cluster with a tombstone that is old enough to collect, and the value that it covers.
+fn sloppy_with_tombstone(k: &str) -> (TestCluster, Record) {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, true);
+    let [a, .., d] = cluster.roles();
+    if cluster.hosts[&d].node.leader().1 == Some(NodeId(d)) {
+        cluster.handle(d, quorate_core::Input::HandOver);
+    }
+    call(&mut cluster, a, put(k, "v"));
+    let record = cluster.stored_record(a, k).unwrap().clone();
+    call(&mut cluster, a, delete(k));
+    cluster.run_for(DELAY + SECOND);
+    (cluster, record)
+}
+
+#[test]
+fn tombstones_and_expired_values_are_purged_after_the_delay_in_every_mode() {
+    let mut cluster = finalized(4);
+    let prefixes = ["", "reg/", "sib/", "any/", "anysib/", "cas/"];
+    enable_gc(&mut cluster);
+    for round in 1..=2 {
+        for prefix in prefixes {
+            call(&mut cluster, 1, put(&format!("{prefix}{{a}}live{round}"), "v"));
+            call(&mut cluster, 1, put(&format!("{prefix}{{a}}deleted"), "v"));
+            call(&mut cluster, 2, delete(&format!("{prefix}{{a}}deleted")));
+            call(&mut cluster, 3, with_ttl(put(&format!("{prefix}{{a}}expired"), "v"), Lifetime::For(SECOND)));
+        }
+        cluster.run_for(SECOND);
+        prefixes.iter().for_each(|prefix| assert_eq!(holders(&cluster, &format!("{prefix}{{a}}deleted")).len(), 3));
+        collect(&mut cluster);
+        for prefix in prefixes {
+            assert_eq!(holders(&cluster, &format!("{prefix}{{a}}deleted")), [], "{prefix}");
+            assert_eq!(holders(&cluster, &format!("{prefix}{{a}}expired")), [], "{prefix}");
+            assert_eq!(value(&call(&mut cluster, 4, get(&format!("{prefix}{{a}}live1")))), "v");
+        }
+        let statuses = cluster.hosts.values().map(|host| host.node.gc_status());
+        let totals = statuses.fold((0, 0), |(left, purged), status| (left + status.tombstones, purged + status.purged));
+        // A register takes no TTL.
+        assert_eq!(totals, (0, round * 3 * 11));
+    }
+}
+
+#[test]
+fn member_that_is_down_is_named_and_blocks_the_purge() {
+    for mode in [Mode::Lww, Mode::Siblings, Mode::Register, Mode::Chain] {
+        let mut cluster = TestCluster::one_partition(mode, false);
+        let [a, b, c, _] = cluster.roles();
+        call(&mut cluster, a, put("{p64}k", "v"));
+        cluster.crash(c);
+        cluster.run_for(Duration::from_secs(10));
+        call(&mut cluster, a, delete("{p64}k"));
+        collect(&mut cluster);
+        for id in [a, b] {
+            let status = cluster.hosts[&id].node.gc_status();
+            assert_eq!((status.tombstones, status.blocked_by), (1, vec![NodeId(c)]), "{mode:?}");
+        }
+        cluster.restart(c);
+        collect(&mut cluster);
+        assert_eq!(
+            (holders(&cluster, "{p64}k"), cluster.hosts[&a].node.gc_status().blocked_by),
+            (vec![], vec![]),
+            "{mode:?}"
+        );
+    }
+}
+
+#[test]
+fn former_replica_that_returns_after_two_rounds_brings_no_value_back() {
+    for mode in [Mode::Lww, Mode::Siblings, Mode::Register, Mode::Chain] {
+        let mut cluster = TestCluster::one_partition(mode, false);
+        let [a, b, c, d] = cluster.roles();
+        ["{p64}first", "{p64}second", "{p64}live"].into_iter().for_each(|k| drop(call(&mut cluster, a, put(k, "v"))));
+        cluster.run_for(SECOND);
+        cluster.move_to([a, b, d]);
+        cluster.run_until(|cluster| cluster.is_settled(a));
+        cluster.crash(c);
+        cluster.run_for(DELAY);
+        for k in ["{p64}first", "{p64}second"] {
+            call(&mut cluster, a, delete(k));
+            collect(&mut cluster);
+            assert_eq!(holders(&cluster, k), [c], "{mode:?}");
+        }
+        // The partition must be back before its old copy is dropped.
+        cluster.hosts.get_mut(&c).unwrap().fails_cleanup = true;
+        cluster.restart(c);
+        cluster.run_for(DELAY);
+        cluster.move_to([a, b, c]);
+        cluster.run_until(|cluster| cluster.is_settled(a));
+        assert_eq!(
+            ["{p64}first", "{p64}second", "{p64}live"].map(|k| cluster.stored_record(c, k).is_some()),
+            [false, false, true],
+            "{mode:?}"
+        );
+    }
+}
+
+#[test]
+fn former_replica_does_not_replay_a_deleted_value() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, b, c, d] = cluster.roles();
+    call(&mut cluster, a, put("{p64}k", "v"));
+    cluster.blocked_replay_key = Some(key("{p64}k"));
+    cluster.request_hint(c, b, "{p64}k");
+    cluster.move_to([a, b, d]);
+    cluster.run_until(|cluster| cluster.is_settled(a));
+    call(&mut cluster, a, delete("{p64}k"));
+    collect(&mut cluster);
+    cluster.blocked_replay_key = None;
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(holders(&cluster, "{p64}k"), []);
+}
+
+#[test]
+fn new_generation_drops_a_salvaged_value_whose_tombstone_is_purged() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, _, c, _] = cluster.roles();
+    call(&mut cluster, a, put("{p64}k", "v"));
+    let record = cluster.stored_record(c, "{p64}k").unwrap().clone();
+    call(&mut cluster, a, delete("{p64}k"));
+    collect(&mut cluster);
+    let row = Row::data(Default::default(), Default::default(), key("{p64}k"));
+    cluster.hosts.get_mut(&c).unwrap().disk.execute(StoreOp::step(Step::Merge { row, record }));
+    cluster.change_partition(a, Move::Out { node: NodeId(c) });
+    cluster.run_until(|cluster| cluster.is_settled(a));
+    assert_eq!(holders(&cluster, "{p64}k"), []);
+}
+
+#[test]
+fn retry_below_the_floor_succeeds_only_if_its_value_is_still_stored() {
+    for mode in [Mode::Lww, Mode::Siblings, Mode::Register] {
+        let mut cluster = TestCluster::one_partition(mode, false);
+        let [live, deleted] = ["{p64}live", "{p64}deleted"].map(|k| call(&mut cluster, 1, put(k, "v")).version);
+        call(&mut cluster, 1, delete("{p64}deleted"));
+        collect(&mut cluster);
+        assert_eq!(
+            call(&mut cluster, 2, with_version(put("{p64}live", "v"), live)).outcome,
+            Outcome::Stored,
+            "{mode:?}"
+        );
+        let retry = call(&mut cluster, 2, with_version(put("{p64}deleted", "v"), deleted));
+        assert_eq!(
+            (retry.outcome, retry.version, holders(&cluster, "{p64}deleted")),
+            (Outcome::Unknown, deleted, vec![])
+        );
+    }
+}
+
+#[test]
+fn ttl_change_of_an_old_value_survives_a_fence() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, ..] = cluster.roles();
+    call(&mut cluster, a, put("{p64}k", "v"));
+    call(&mut cluster, a, delete("{p64}other"));
+    cluster.run_for(Duration::from_secs(3));
+    cluster.dropped_kind = Some("Store");
+    let change = cluster.submit(a, expire("{p64}k", Some(Duration::from_secs(100))));
+    cluster.deliver();
+    enable_gc(&mut cluster);
+    cluster.run_until(|cluster| floor(cluster, a, "{p64}k") > Hlc::ZERO);
+    assert!(!cluster.responses.contains_key(&change));
+    cluster.dropped_kind = None;
+    cluster.run_for(SECOND);
+    assert_eq!(cluster.responses[&change].outcome, Outcome::Stored);
+}
+
+#[test]
+fn session_read_is_answered_after_its_deletion_is_purged() {
+    for mode in [Mode::Lww, Mode::Siblings] {
+        let mut cluster = TestCluster::one_partition(mode, false);
+        call(&mut cluster, 1, put("{p64}k", "v"));
+        let context = call(&mut cluster, 1, delete("{p64}k")).context;
+        collect(&mut cluster);
+        let read = call(&mut cluster, 2, with_context(get("{p64}k"), context));
+        assert_eq!((read.outcome, read.version.is_absent()), (Outcome::Missing, true));
+    }
+}
+
+#[test]
+fn keys_stay_writable_when_wrong_clocks_have_put_the_floor_in_the_future() {
+    for mode in [Mode::Lww, Mode::Siblings, Mode::Register] {
+        let mut cluster = TestCluster::one_partition(mode, false);
+        cluster.set_wall_clock_offsets(&[1, 2, 3, 4], 3_600_000_000);
+        call(&mut cluster, 1, put("{p64}k", "v"));
+        call(&mut cluster, 1, delete("{p64}k"));
+        collect(&mut cluster);
+        cluster.set_wall_clock_offsets(&[1, 2, 3, 4], 0);
+        assert_eq!(holders(&cluster, "{p64}k"), []);
+        for (on, text) in [(4, "a"), (3, "b"), (2, "c"), (1, "d")] {
+            let context = call(&mut cluster, on, get("{p64}k")).context;
+            let written = call(&mut cluster, on, with_context(put("{p64}k", text), context));
+            assert_eq!(written.outcome, Outcome::Stored, "{mode:?}");
+            assert!(written.version.hlc > floor(&cluster, on, "{p64}k"));
+            assert_eq!(value(&call(&mut cluster, 1, get("{p64}k"))), text, "{mode:?}");
+        }
+    }
+}
+
+#[test]
+fn purge_waits_for_a_fallback_that_holds_the_deleted_value() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, true);
+    let [a, b, c, d] = cluster.roles();
+    cluster.partition(&[a, d], &[b, c]);
+    assert_eq!(call(&mut cluster, a, put("{p64}k", "v")).hints, 1);
+    cluster.blocked_replay_key = Some(key("{p64}k"));
+    cluster.heal();
+    cluster.run_for(DELAY);
+    call(&mut cluster, a, delete("{p64}k"));
+    collect(&mut cluster);
+    assert_eq!(holders(&cluster, "{p64}k").len(), 3);
+    assert!(cluster.hosts[&a].node.gc_status().blocked_by.contains(&NodeId(d)));
+    cluster.blocked_replay_key = None;
+    collect(&mut cluster);
+    assert_eq!(holders(&cluster, "{p64}k"), []);
+}
+
+#[test]
+fn late_write_to_a_fallback_does_not_outlive_the_purge() {
+    let (mut cluster, record) = sloppy_with_tombstone("{p64}k");
+    let [a, .., d] = cluster.roles();
+    // The fallback learns of the fence late, and takes the write just before.
+    cluster.hold(move |to, body| {
+        to == d && matches!(body, Body::ConfigLog(ConfigLogMessage::Append { .. } | ConfigLogMessage::Entries { .. }))
+    });
+    enable_gc(&mut cluster);
+    cluster.run_until(|cluster| floor(cluster, a, "{p64}k") > Hlc::ZERO);
+    cluster.run_for(Duration::from_millis(100));
+    write_late_to_fallback(&mut cluster, record);
+    cluster.hold(|_, body| matches!(body, Body::Hint(HintMessage::Bring { .. })));
+    cluster.run_until(TestCluster::is_holding);
+    let handoffs = cluster.hold(|_, _| false);
+    collect(&mut cluster);
+    for (from, to, duplicate) in handoffs {
+        cluster.inject(from, to, Body::Hint(HintMessage::Offer));
+        cluster.receive(to, from, duplicate);
+    }
+    assert_eq!(holders(&cluster, "{p64}k"), []);
+}
+
+#[test]
+fn old_value_on_a_fallback_is_handed_off_but_not_written_back() {
+    let (mut cluster, record) = sloppy_with_tombstone("{p64}other");
+    let [a, b, c, d] = cluster.roles();
+    collect(&mut cluster);
+    write_late_to_fallback(&mut cluster, record);
+    cluster.partition(&[a, d], &[b, c]);
+    assert_eq!((value(&call(&mut cluster, a, get("{p64}k"))), holders(&cluster, "{p64}k")), ("v".to_owned(), vec![]));
+    cluster.heal();
+    cluster.run_until(|cluster| holders(cluster, "{p64}k").contains(&b));
+}
+
+#[test]
+fn hint_that_was_read_before_a_fence_is_read_again() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, b, c, _] = cluster.roles();
+    // The first record fills the window, so the second one is read and waits.
+    for k in ["{p64}first", "{p64}second"] {
+        call(&mut cluster, a, put(k, &"v".repeat(BATCH_BYTES as usize)));
+        cluster.request_hint(c, b, k);
+    }
+    cluster.hold(|_, body| matches!(body, Body::Hint(HintMessage::Taken { .. })));
+    cluster.run_until(TestCluster::is_holding);
+    call(&mut cluster, a, delete("{p64}second"));
+    cluster.hosts.get_mut(&a).unwrap().node.set_gc_delay(Duration::from_micros(1));
+    cluster.run_until(|cluster| holders(cluster, "{p64}second").is_empty());
+    cluster.hold(|_, _| false);
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(holders(&cluster, "{p64}second"), []);
+}
+
+#[test]
+fn deletion_reaches_every_replica_before_its_purge_and_a_later_write_survives() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, _, c, _] = cluster.roles();
+    call(&mut cluster, a, put("{p64}missed", "v"));
+    cluster.blocked_replay_key = Some(key("{p64}missed"));
+    let is_missed = move |to, body: &Body| {
+        to == c && matches!(body, Body::Replica(request) if *request.key() == key("{p64}missed"))
+    };
+    cluster.hold(is_missed);
+    ["{p64}missed", "{p64}rewritten"].into_iter().for_each(|k| drop(call(&mut cluster, a, delete(k))));
+    cluster.run_for(DELAY + SECOND);
+    enable_gc(&mut cluster);
+    cluster.run_until(|cluster| floor(cluster, a, "{p64}missed") > Hlc::ZERO);
+    call(&mut cluster, a, put("{p64}rewritten", "v"));
+    collect(&mut cluster);
+    assert_eq!((holders(&cluster, "{p64}missed"), holders(&cluster, "{p64}rewritten").len()), (vec![], 3));
+}
+
+#[test]
+fn context_of_a_write_is_as_new_as_every_event_in_it() {
+    let put_at = |version: &str, content| {
+        let (version, seen) = (version.parse().unwrap(), Summary::ABSENT);
+        Put { version, content, ends: None, seen, values_max: 9, bytes_max: 999, is_alone: false }
+    };
+    let (newer, older) = (put_at("90.n1.i1.1", Content::Tombstone), put_at("20.n2.i2.1", Content::Value("v".into())));
+    let stored = Siblings::apply_put(None, &newer).unwrap().record;
+    let context = Siblings::apply_put(Some(stored), &older).unwrap().seen.unwrap();
+    assert!(context.covers(&Summary::of_event(newer.version)));
+    assert_eq!(context.newest(), newer.version);
+}
+
+#[test]
+fn change_of_the_replicas_is_not_taken_for_a_fence() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, _, c, _] = cluster.roles();
+    cluster.handle(a, quorate_core::Input::HandOver);
+    call(&mut cluster, a, delete("{p64}k"));
+    cluster.hold(|_, body| matches!(body, Body::ConfigLog(ConfigLogMessage::Propose { .. })));
+    enable_gc(&mut cluster);
+    cluster.run_until(TestCluster::is_holding);
+    let leader = cluster.hosts.values().find_map(|host| host.node.leader().1).unwrap();
+    cluster.change_partition(leader.0, Move::Out { node: NodeId(c) });
+    cluster.run_for(DELAY);
+    assert_eq!((holders(&cluster, "{p64}k").len(), floor(&cluster, a, "{p64}k")), (3, Hlc::ZERO));
+}
+
+#[test]
+fn live_value_below_the_floor_is_still_repaired() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, _, c, _] = cluster.roles();
+    call(&mut cluster, a, put("{p64}k", "v"));
+    call(&mut cluster, a, delete("{p64}other"));
+    collect(&mut cluster);
+    let row = Row::data(Default::default(), Default::default(), key("{p64}k"));
+    cluster.hosts.get_mut(&c).unwrap().disk.execute(StoreOp::step(Step::Delete { row }));
+    cluster.request_hint(a, c, "{p64}k");
+    cluster.run_until(|cluster| holders(cluster, "{p64}k").contains(&c));
+}
+
+#[test]
+fn coordinator_that_learns_an_epoch_from_a_replica_learns_its_floor() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, .., d] = cluster.roles();
+    cluster.hold(move |to, body| to == d && matches!(body, Body::ConfigLog(_)));
+    let version = call(&mut cluster, a, put("{p64}k", "v")).version;
+    call(&mut cluster, a, delete("{p64}k"));
+    collect(&mut cluster);
+    assert_eq!(floor(&cluster, d, "{p64}k"), Hlc::ZERO);
+    let retry = call(&mut cluster, d, with_version(put("{p64}k", "v"), version));
+    assert_eq!((retry.outcome, holders(&cluster, "{p64}k")), (Outcome::Unknown, vec![]));
+}

@@ -1,0 +1,130 @@
+//! Streaming tests: the volume and the rate of a transfer, across crashes.
+
+use crate::harness::{TestCluster, key, put};
+use crate::one_partition::BATCH_BYTES;
+use quorate_core::cluster::Step;
+use quorate_core::io::input::ClientRequest;
+use quorate_core::types::keyspace::{Consistency, Mode};
+use quorate_core::types::time::Duration;
+
+const KEYS: usize = 600;
+const VALUE_BYTES: usize = 100;
+const KEYS_PER_BATCH: usize = BATCH_BYTES as usize / VALUE_BYTES;
+const RATE: u64 = 10_000;
+
+fn name(number: usize) -> String {
+    format!("{{p64}}{number:03}")
+}
+
+/// Returns a cluster whose partition has started to move to the fourth node.
+fn moving(mode: Mode) -> (TestCluster, [u32; 4]) {
+    let mut cluster = TestCluster::one_partition(mode, false);
+    let roles @ [a, b, _, d] = cluster.roles();
+    (0..KEYS).for_each(|number| drop(cluster.execute(a, put(&name(number), &"v".repeat(VALUE_BYTES)))));
+    cluster.run_for(Duration::from_secs(1));
+    cluster.hosts.get_mut(&d).unwrap().node.set_rebuild_rate(RATE);
+    cluster.move_to([a, b, d]);
+    (cluster, roles)
+}
+
+fn run_until_copied(cluster: &mut TestCluster, target: u32, number: usize) {
+    cluster.run_until(|cluster| cluster.stored_record(target, &name(number)).is_some());
+}
+
+fn restart(cluster: &mut TestCluster, id: u32) {
+    cluster.restart(id);
+    cluster.hosts.get_mut(&id).unwrap().node.set_rebuild_rate(RATE);
+}
+
+/// Completes the move, and checks that the target has all keys and has stored at most `merges_max` records.
+#[track_caller]
+fn finish(mut cluster: TestCluster, merges_max: usize) {
+    let [a, .., d] = cluster.roles();
+    cluster.run_until(|cluster| cluster.is_settled(a));
+    (0..KEYS).map(name).for_each(|k| assert_eq!(cluster.stored_record(d, &k), cluster.stored_record(a, &k), "{k}"));
+    let merges = cluster.hosts[&d].merges;
+    assert!((KEYS..=merges_max).contains(&merges), "{merges} records were stored");
+    assert!(cluster.delivered.iter().all(|kind| kind.name() != "Hint"), "a record was sent by itself");
+}
+
+#[test]
+fn transfer_keeps_its_rate_limit() {
+    for mode in [Mode::Lww, Mode::Chain] {
+        let (mut cluster, [a, ..]) = moving(mode);
+        let millis = cluster.run_until(|cluster| cluster.is_settled(a));
+        // A row has about 140 bytes with its key and version.
+        assert!((7_500..11_000).contains(&millis), "{mode:?}: {millis} ms");
+        finish(cluster, KEYS);
+    }
+}
+
+#[test]
+fn transfer_resumes_after_crashes_of_its_target() {
+    for mode in [Mode::Lww, Mode::Siblings, Mode::Chain] {
+        let (mut cluster, [.., d]) = moving(mode);
+        for number in [200, 400] {
+            run_until_copied(&mut cluster, d, number);
+            // The next batch is lost with the process, after any write that precedes it.
+            cluster.hosts.get_mut(&d).unwrap().is_storage_stalled = true;
+            cluster.run_for(Duration::from_millis(250));
+            cluster.complete_storage_before_merge(d);
+            cluster.crash(d);
+            restart(&mut cluster, d);
+        }
+        finish(cluster, KEYS + 2 * KEYS_PER_BATCH);
+    }
+}
+
+#[test]
+fn stream_continues_from_another_source() {
+    let (mut cluster, [a, b, _, d]) = moving(Mode::Lww);
+    for (source, number) in [(a, 100), (b, 350)] {
+        run_until_copied(&mut cluster, d, number);
+        cluster.crash(source);
+        run_until_copied(&mut cluster, d, number + 150);
+        restart(&mut cluster, source);
+    }
+    finish(cluster, KEYS);
+}
+
+#[test]
+fn cursor_of_a_dropped_copy_is_not_reused() {
+    for mode in [Mode::Lww, Mode::Chain] {
+        let (mut cluster, [a, b, _, d]) = moving(mode);
+        run_until_copied(&mut cluster, d, 200);
+        cluster.change_partition(a, Step::Abort);
+        cluster.run_until(|cluster| cluster.stored_record(d, &name(200)).is_none());
+        cluster.move_to([a, b, d]);
+        finish(cluster, 2 * KEYS);
+    }
+}
+
+#[test]
+fn aborted_chain_join_fetches_only_what_it_lacks() {
+    let (mut cluster, [a, b, _, d]) = moving(Mode::Chain);
+    cluster.hosts.get_mut(&d).unwrap().fails_cleanup = true;
+    for number in [200, 400] {
+        run_until_copied(&mut cluster, d, number);
+        cluster.change_partition(a, Step::Abort);
+        [number - 100, number + 100].into_iter().for_each(|number| drop(cluster.execute(a, put(&name(number), "new"))));
+        cluster.run_for(Duration::from_secs(2));
+        cluster.move_to([a, b, d]);
+    }
+    finish(cluster, KEYS + 2 * KEYS_PER_BATCH);
+}
+
+#[test]
+fn write_that_one_source_alone_holds_reaches_the_target() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, b, c, d] = cluster.roles();
+    cluster.blocked_replay_key = Some(key(&name(0)));
+    cluster.dropped_kind = Some("Store");
+    cluster.execute(c, ClientRequest { consistency: Consistency::One, ..put(&name(0), "v") });
+    cluster.run_for(Duration::from_secs(1));
+    cluster.move_to([a, b, d]);
+    cluster.run_for(Duration::from_secs(3));
+    assert!(!cluster.is_settled(a));
+    cluster.blocked_replay_key = None;
+    cluster.run_until(|cluster| cluster.is_settled(a));
+    assert!(cluster.stored_record(d, &name(0)).is_some());
+}

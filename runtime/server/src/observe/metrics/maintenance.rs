@@ -1,0 +1,72 @@
+//! The status of tombstone GC and of incoming rebuilds, for the metrics and for `/v1/status`.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use quorate_console::format::{format_elapsed, grouped, size};
+use serde_json::{Value, json};
+
+use super::Metrics;
+use super::labels::PeerLabel;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MaintenanceStatus {
+    pub(crate) tombstones: u64,
+    pub(crate) purged: u64,
+    /// The names of the members that GC waits for.
+    pub(crate) gc_blocked_by: Vec<String>,
+    pub(crate) rebuild: Option<RebuildStatus>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RebuildStatus {
+    pub(crate) replicas_left: usize,
+    pub(crate) bytes_per_second: u64,
+    /// `None` until the first replica is complete.
+    pub(crate) time_left: Option<Duration>,
+}
+
+impl Metrics {
+    pub(crate) fn set_maintenance(&self, status: MaintenanceStatus) {
+        self.gc_tombstones.set(status.tombstones as i64);
+        self.gc_purged.inc_by(status.purged.saturating_sub(self.gc_purged.get()));
+        self.gc_blocked.clear();
+        for peer in &status.gc_blocked_by {
+            self.gc_blocked.get_or_create(&PeerLabel { peer: peer.clone() }).set(1);
+        }
+        *self.maintenance.lock().unwrap_or_else(PoisonError::into_inner) = status;
+    }
+
+    pub(crate) fn maintenance(&self) -> MaintenanceStatus {
+        self.maintenance.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl MaintenanceStatus {
+    /// Returns the lines that `quorate cluster status` shows for this node.
+    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
+        let gc = (self.tombstones > 0 && !self.gc_blocked_by.is_empty()).then(|| {
+            format!(
+                "tombstone GC waits for {} (tombstones here: {})",
+                self.gc_blocked_by.join(", "),
+                grouped(self.tombstones)
+            )
+        });
+        let rebuild = self.rebuild.map(|RebuildStatus { replicas_left, bytes_per_second, time_left }| {
+            let estimate =
+                time_left.map_or("no estimate yet".to_owned(), |time| format!("about {} left", format_elapsed(time)));
+            format!("receiving replicas at {}/s: {replicas_left} to come, {estimate}", size(bytes_per_second))
+        });
+        gc.into_iter().chain(rebuild)
+    }
+
+    pub(crate) fn gc_json(&self) -> Value {
+        json!({ "tombstones": self.tombstones, "purged": self.purged, "blocked_by": self.gc_blocked_by })
+    }
+
+    pub(crate) fn rebuild_json(&self) -> Option<Value> {
+        let RebuildStatus { replicas_left, bytes_per_second, time_left } = self.rebuild?;
+        let left_us = time_left.map(|time| time.as_micros() as u64);
+        Some(json!({ "replicas_left": replicas_left, "bytes_per_second": bytes_per_second, "left_us": left_us }))
+    }
+}
