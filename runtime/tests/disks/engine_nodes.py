@@ -1,4 +1,4 @@
-"""Runs loopback nodes with a choice of storage engine, for `engines` and `compare-engines`."""
+"""Runs loopback nodes with a choice of storage engine, for `engines`, `compare-engines` and `scale`."""
 
 import contextlib, pathlib, signal, socket, subprocess, tempfile, time, urllib.request
 
@@ -76,7 +76,8 @@ def cluster(quorate, engines, settings):
             port = lambda: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
             nodes = [Node(quorate, pathlib.Path(folder, f"n{at + 1}"), [port(), port(), port()]) for at in range(len(engines))]
         members = [
-            f"[[member]]\nid = {at + 1}\npeer = '127.0.0.1:{node.peer}'\nclient = '127.0.0.1:{node.client}'"
+            f"[[member]]\nid = {at + 1}\npeer = '127.0.0.1:{node.peer}'\nclient = '127.0.0.1:{node.client}'\n"
+            f"admin = '127.0.0.1:{node.admin}'"
             for at, node in enumerate(nodes)
         ]
         for node, engine in zip(nodes, engines):
