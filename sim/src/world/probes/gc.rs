@@ -77,9 +77,10 @@ impl Hosts {
         }
     }
 
-    /// Reports the stored record of a key that `node` serves.
+    /// Reports the stored record of a key that `node` serves. It cannot read a damaged row, whatever that holds.
     pub(in crate::world) fn report_served_key(&self, cx: &mut Context, node: usize, key: usize) {
         if self.gc_delay.is_some()
+            && !self.all[node].tree().is_damaged(&cx.keys[key].row())
             && let Some(record) = self.all[node].tree().record(&cx.keys[key].row())
         {
             self.report_record(cx, node, key, record);
