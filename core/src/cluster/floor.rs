@@ -34,6 +34,18 @@ impl ClusterState {
         self.rows.newest(group, partition).map_or(Hlc::ZERO, |config| config.replicas().floor())
     }
 
+    /// Returns the sequence number after which the chains of a group start. It is above zero if the group was added
+    /// after a purge, so that no fencing token is issued twice.
+    pub fn initial_sequence(&self, group: GroupId) -> u64 {
+        self.layout().initial_floors.get(&group).map_or(0, |floor| floor.as_ticks())
+    }
+
+    /// Returns the highest applied floor of all chains, or of all other partitions.
+    pub(super) fn highest_floor(&self, of_chains: bool) -> Hlc {
+        let configs = self.rows.partitions.values().filter(|config| self.is_chain(config.group) == of_chains);
+        configs.map(|config| config.replicas().floor()).max().unwrap_or(Hlc::ZERO)
+    }
+
     /// Returns a partition's configuration with its floor, for a peer.
     pub(crate) fn config_for_peer(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
         let mut config = self.partition_config(group, partition);

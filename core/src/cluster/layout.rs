@@ -5,9 +5,11 @@
 //! version can append fields.
 
 use super::{ClusterState, StaticMetadata};
+use crate::types::codec;
 use crate::types::config::BootstrapConfig;
 use crate::types::id::{Epoch, GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Levels, Regional, Versions};
+use crate::types::version::Hlc;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -58,6 +60,9 @@ pub(super) struct Layout {
     pub(super) reservation: Option<Reservation>,
     /// The last reserved prefix that turned out to hold keys, and the epoch that cancelled its reservation.
     pub(super) occupied_prefix: Option<(Bytes, Epoch)>,
+    /// The GC floor with which each added chain group started.
+    #[serde(default, deserialize_with = "codec::if_present")]
+    pub(super) initial_floors: BTreeMap<GroupId, Hlc>,
 }
 
 /// The replicas that each partition of a group should have.
@@ -132,6 +137,7 @@ impl Layout {
             was_resized: false,
             reservation: None,
             occupied_prefix: None,
+            initial_floors: BTreeMap::new(),
         }
     }
 

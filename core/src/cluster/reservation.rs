@@ -112,15 +112,15 @@ impl ClusterState {
         layout.keyspaces.sort_by_key(|(keyspace, _)| (Reverse(keyspace.prefix.len()), keyspace.prefix.clone()));
         let holders: Vec<Member> = self.members().filter(|member| !self.is_draining(member.id)).cloned().collect();
         let placement = Placement::of(&holders, self.partitions(), keyspace.n, &keyspace.regions);
-        // Keys under the prefix may have been purged, and their new versions must be higher. Chains have no timestamps.
-        let enclosing = self.enclosing_group().filter(|old| !self.is_chain(*old) && !GroupShape::of(keyspace).is_chain);
+        // Keys under the prefix may have been purged, and their new versions must be higher.
+        let is_chain = GroupShape::of(keyspace).is_chain;
+        let floor = self.highest_floor(is_chain);
+        layout.initial_floors.extend(is_chain.then_some((group, floor)));
         let partitions = self.partitions_in(group).map(|(_, partition)| {
             let slot = |&node: &NodeId| ReplicaSlot { node, life: epoch, counted: true };
             let old = placement.replicas(partition).iter().map(slot).collect();
             let mut config = PartitionConfig { group, partition, epoch, old, new: Vec::new() };
-            if let Some(enclosing) = enclosing {
-                config.raise_floor(self.applied_replicas(enclosing, partition).floor());
-            }
+            config.raise_floor(floor);
             ClusterRow::Partition(config)
         });
         [layout.to_row(epoch)].into_iter().chain(partitions).collect()

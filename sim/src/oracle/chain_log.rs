@@ -7,6 +7,7 @@
 //! - A client's update must be what the model computes from the key's previous committed state.
 //! - Any other update is an expiry. It must delete a value whose deadline the head's clock has reached, by the drift
 //!   bound if another node set it. So no value expires early while the clocks are within that bound.
+//! - A key's sequence numbers, which are its fencing tokens, only rise.
 //! - A response must match a committed state that is at least as new as any that was reported before the request began.
 //! - With accurate clocks, no request sees a value later than twice the drift bound after its deadline. A head that
 //!   has just started and has not compared its clock with a majority is exempt, because it may expire nothing.
@@ -17,6 +18,7 @@ use super::chain_model::{ChainRequest, Head, KeyModel};
 use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
 use bytes::Bytes;
+use quorate_core::cluster::ClusterState;
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::types::chain_update::Update;
 use quorate_core::types::id::{GroupId, PartitionId, RequestId};
@@ -41,6 +43,8 @@ pub(crate) struct ChainLogOracle {
     sequenced: BTreeMap<(ChainId, Version), Sequenced>,
     /// The last committed position of each chain.
     committed: BTreeMap<ChainId, u64>,
+    /// The position after which the chains of a group start, unless it is zero.
+    initial_sequences: BTreeMap<GroupId, u64>,
     keys: Table<KeyLog>,
     /// The last time at which an expiry was written or committed.
     last_expiry_at: Option<u64>,
@@ -105,6 +109,7 @@ impl ChainLogOracle {
             ops_by_request_id: BTreeMap::new(),
             sequenced: BTreeMap::new(),
             committed: BTreeMap::new(),
+            initial_sequences: BTreeMap::new(),
             keys: Table::filled(
                 KeyLog { states: vec![(Version::ABSENT, KeyModel::default())], reported: 0, gc_floor: Hlc::ZERO },
                 keys,
@@ -115,7 +120,7 @@ impl ChainLogOracle {
 
     /// Returns the last committed position of a chain.
     pub(crate) fn committed(&self, chain: ChainId) -> u64 {
-        self.committed.get(&chain).copied().unwrap_or(0)
+        self.committed.get(&chain).or(self.initial_sequences.get(&chain.0)).copied().unwrap_or(0)
     }
 
     /// Returns whether `key` has a value whose deadline is at or before `time`.
@@ -140,6 +145,11 @@ impl ChainLogOracle {
     /// Returns the committed states of `key` from index `floor` on.
     pub(super) fn states_from(&self, key: usize, floor: usize) -> &[(Version, KeyModel)] {
         &self.keys[key].states[floor..]
+    }
+
+    pub(super) fn on_config_applied(&mut self, cluster: &ClusterState) {
+        let sequences = cluster.groups().map(|(group, _)| (group, cluster.initial_sequence(group)));
+        self.initial_sequences.extend(sequences.filter(|(_, sequence)| *sequence > 0));
     }
 
     pub(super) fn on_gc_floor(&mut self, key: usize, floor: Hlc) {
@@ -207,6 +217,11 @@ impl ChainLogOracle {
             return (fail_check(Property::DurableAck, message), None, None);
         };
         let op = self.ops_by_request_id.get(&sequenced.update.once).copied();
+        let previous = self.keys[sequenced.key].newest().0;
+        if previous.hlc >= sequenced.update.version.hlc {
+            let message = format!("chain update {position} follows {} of the same key", describe_versions(previous));
+            return (fail_check(Property::Linearizable, message), Some(sequenced.key), op);
+        }
         let result = match op {
             Some(op) => self.apply_request(op, &sequenced),
             None => {

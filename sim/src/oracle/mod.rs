@@ -312,6 +312,7 @@ impl Oracles {
 
     fn on_config_applied(&mut self, keys: &Keys, node: usize, cluster: &ClusterState, violations: &mut ViolationSink) {
         self.chains.on_config_applied(cluster);
+        self.chain_log.on_config_applied(cluster);
         for (key, info) in keys.iter().enumerate() {
             let floor = cluster.gc_floor(info.partition.0, info.partition.1);
             let epoch = cluster.partition_epoch(info.partition.0, info.partition.1);

@@ -137,6 +137,8 @@ impl Chain {
     pub(super) fn on_opened(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
         let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return self.mark_damaged(cx, partition) };
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        // This stays in place of a checkpoint if the replica has none.
+        link.checkpoint.settled = link.checkpoint.settled.max(cx.shared.cluster.initial_sequence(partition.0));
         let before = link.unapplied_bytes;
         let mut gap = None;
         for (row_key, value) in rows {
@@ -216,7 +218,7 @@ impl Chain {
                 super::expiry::schedule_sweep(cx, partition, expires_at);
             }
             // A partition that was never written has no updates in flight.
-            if link.last_sequence() > 0 {
+            if link.last_sequence() > cx.shared.cluster.initial_sequence(partition.0) {
                 self.send_ready(cx, partition);
             }
             return self.resume(cx, partition);
