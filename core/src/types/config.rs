@@ -58,7 +58,7 @@ pub struct Config {
     /// to a joining chain member. A single record is always allowed. 1 byte to 16 MiB; default 256 KiB.
     pub hint_window_bytes: u32,
     /// Maximum percentage of its time that this node spends receiving data that it missed or lost; the rest is left for
-    /// clients. 1 to 100; default 25.
+    /// clients. Cleanup and tombstone GC use the same share. 1 to 100; default 25.
     pub refill_share: u8,
     /// Interval between anti-entropy rounds, each with the next peer in turn, jittered by ±50%. 0 disables them. At
     /// most 1 hour; default 10 s.

@@ -26,6 +26,7 @@
 //! | census | the number of tombstones in each local partition |
 //! | selection | reading batches from the tombstone index |
 //! | round | the collector's side of a round |
+//! | pacing | the size of pages, and the pauses between them |
 //! | participant | the side of the other nodes |
 //! | screening | the deletion of old values by a new generation of a replica |
 //! | message | the peer messages |
@@ -34,6 +35,7 @@
 
 mod census;
 mod message;
+mod pacing;
 mod participant;
 mod round;
 mod screening;
@@ -108,7 +110,10 @@ impl Gc {
     /// Returns when [`Self::on_tick`] has work. `Timer` is a released enum, so the deadlines are kept here.
     pub(crate) fn deadline(&self, shared: &NodeState) -> Option<Instant> {
         let census = self.is_enabled(shared).then_some(self.next_census_at);
-        [census, self.rounds.deadline(), self.screening.deadline()].into_iter().flatten().min()
+        [census, self.selection.deadline(), self.rounds.deadline(), self.screening.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn pass_interval(&self, shared: &NodeState) -> Duration {

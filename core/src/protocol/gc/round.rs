@@ -4,6 +4,7 @@
 //! its epoch changes other than by a fence.
 
 use super::message::{Action, GcMessage, Request};
+use super::pacing;
 use super::selection::{Batch, is_sloppy};
 use crate::cluster::{Change, Extension, Fence, ReplicaSlot};
 use crate::state::context::{Context, NodeState};
@@ -58,6 +59,7 @@ enum Question {
 struct Attempt {
     id: RequestId,
     awaited: BTreeSet<NodeId>,
+    started_at: Instant,
     deadline: Instant,
 }
 
@@ -165,7 +167,12 @@ impl Rounds {
                 counter: self.request_counter,
                 slot: 0,
             };
-            Attempt { id, awaited: recipients(cx.shared, task), deadline: cx.instant() + timeout + timeout }
+            Attempt {
+                id,
+                awaited: recipients(cx.shared, task),
+                started_at: cx.instant(),
+                deadline: cx.instant() + timeout + timeout,
+            }
         });
         match task {
             Task::Ask(partition, _) => attempt.awaited.is_empty() || !self.partitions.contains_key(partition),
@@ -192,7 +199,8 @@ impl Rounds {
         // A reply to an earlier task needs no action.
         let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.id == id) else { return };
         if attempt.awaited.remove(&from) && attempt.awaited.is_empty() {
-            self.wake_at = Some(cx.instant());
+            let is_backlog = self.partitions.values().any(|progress| progress.batch.pages.len() > 1);
+            self.wake_at = Some(if is_backlog { pacing::end_of_pause(cx, attempt.started_at) } else { cx.instant() });
         }
     }
 

@@ -3,6 +3,7 @@
 //! The pass pauses whenever it has enough tombstones for a round, so memory does not grow with the backlog.
 
 use super::message::Page;
+use super::pacing;
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
 use crate::state::clock_skew::Trust;
@@ -17,9 +18,6 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-/// Bytes of index rows per page, which is one message. Client writes wait behind each page.
-const INDEX_BYTES: u32 = 2 << 10;
 
 /// The limits of one round: partitions, and approximate bytes of memory.
 const ROUND_PARTITIONS_MAX: usize = 64;
@@ -40,6 +38,8 @@ pub(super) struct Selection {
     scan: Option<(StoreToken, Cursor)>,
     reads: BTreeMap<StoreToken, (Cursor, Key)>,
     page: Page,
+    page_started_at: Instant,
+    paused_until: Option<Instant>,
     batches: BTreeMap<PartitionRef, Batch>,
     bytes: usize,
     chain_ages: BTreeMap<PartitionRef, ChainAge>,
@@ -64,7 +64,11 @@ struct ChainAge {
 
 impl Selection {
     pub(super) fn is_idle(&self) -> bool {
-        self.remaining.is_empty() && self.scan.is_none() && self.reads.is_empty()
+        self.remaining.is_empty() && self.scan.is_none() && self.reads.is_empty() && self.paused_until.is_none()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.paused_until
     }
 
     pub(super) fn begin_pass(
@@ -107,12 +111,14 @@ impl Selection {
 
     /// Continues the pass. Returns the batches of a round once there are enough, or the pass has ended.
     pub(super) fn advance(&mut self, cx: &mut Context<'_>) -> Option<BTreeMap<PartitionRef, Batch>> {
-        if self.scan.is_some() || !self.reads.is_empty() {
+        self.paused_until.take_if(|until| *until <= cx.instant());
+        if self.scan.is_some() || !self.reads.is_empty() || self.paused_until.is_some() {
             return None;
         }
         let has_room = self.batches.len() < ROUND_PARTITIONS_MAX && self.bytes < ROUND_BYTES_MAX;
         if let Some(cursor) = self.remaining.pop_if(|_| has_room) {
-            let bytes_max = INDEX_BYTES.min(cx.shared.config.hint_window_bytes);
+            let bytes_max = pacing::page_bytes(cx);
+            self.page_started_at = cx.instant();
             let token = cx.store(Owner::Vacate, tombstone_scan(cursor.partition, cursor.after.clone(), bytes_max));
             self.scan = Some((token, cursor));
             return None;
@@ -129,6 +135,9 @@ impl Selection {
     pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         if let Some((cursor, key)) = self.reads.remove(&token) {
             let value = if let StoreOutcome::Found { value } = outcome { value } else { None };
+            if self.reads.is_empty() && self.remaining.last().is_some_and(|next| next.after.is_some()) {
+                self.paused_until = Some(pacing::end_of_pause(cx, self.page_started_at));
+            }
             return self.on_read(&cursor, key, value.and_then(RowValue::into_record));
         }
         let (_, cursor) = self.scan.take().expect("the caller has checked the token");

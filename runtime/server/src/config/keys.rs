@@ -241,7 +241,7 @@ sections! {
         log_bytes_max: Size = Size(1 << 30), Size(192 << 20)..=Size(64 << 30);
         /// Size of the records buffered in memory before they are flushed to the LSM tree; 1 MiB to 4 GiB.
         memtable: Size = Size(64 << 20), Size(1 << 20)..=Size(4 << 30);
-        /// Size of the cache of recently read or written records.
+        /// Size of the cache of recently read or overwritten records.
         record_cache: Size = Size(64 << 20);
         /// Size of the LSM tree's block cache. Unless it is set, it grows at each start to 1/32 of the data on disk, up to a
         /// quarter of the memory.
@@ -284,8 +284,9 @@ sections! {
         /// How long hints are recorded for an unreachable member. A member that is away for longer is repaired by
         /// anti-entropy when it returns; 0 to 30 days.
         hints_age: Span = Span::millis(3 * 3_600_000), Span::millis(0)..=Span::millis(30 * 24 * 3_600_000);
-        /// Maximum share of its time that this node spends on data streamed to it, and on deleting partitions that have
-        /// moved away. With a larger share it is in sync sooner, but client latency is higher meanwhile; `1%` to `100%`.
+        /// Maximum share of its time that this node spends on data streamed to it, on deleting partitions that have
+        /// moved away, and on a backlog of tombstones. With a larger share each ends sooner, but client latency is higher
+        /// meanwhile; `1%` to `100%`.
         refill: Share = Share(25), Share(1)..=Share(100);
         /// Maximum bytes per second that this node pulls for rebuilds and partition moves; 0 means no limit.
         rebuild_rate: Size = Size(0);
