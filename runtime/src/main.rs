@@ -31,6 +31,11 @@ use cli::console::{Console, Globals};
 use cli::exit::{CommandResult, Exit, Failure};
 use cli::files::Files;
 
+/// A node frees most of its memory on another thread than the one that allocated it, which is slow with glibc.
+#[cfg(feature = "store")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A distributed key-value store with a deterministic simulator, trace replay and a history checker
 #[derive(Parser, Debug)]
 #[command(

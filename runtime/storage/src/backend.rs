@@ -46,6 +46,11 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// Returns the newest value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault>;
 
+    /// Like [`Self::get`], but never reads from the disk. Returns `None` if the result is unknown.
+    fn get_unflushed(&self, _key: &[u8]) -> Option<Option<Bytes>> {
+        None
+    }
+
     /// Begins a scan from `from` up to but excluding `to`, without reading from the disk. It sees no later write.
     ///
     /// `at` is the position of the last write. Only the built-in backend can also read an earlier position.

@@ -8,24 +8,36 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, AnyTree, Config, Guard, SeqNo, SequenceNumberCounter, Table, TableId};
+use lsm_tree::{AbstractTree, AnyTree, Config, SeqNo, SequenceNumberCounter, Table, TableId};
 use quorate_core::types::id::LogPosition;
 
 use crate::alarms::Alarms;
 use crate::backend::{Backend, CompactionJob, Progress, Rows};
 use crate::compactor::Compactor;
 use crate::fault::{Fault, catch_faults};
-use crate::interrupt::Interrupt;
+use crate::merge_control::MergeControl;
 use crate::metadata_backup::MetadataBackup;
 use crate::scrub::{Scrub, report_corruption};
+use crate::unflushed::Unflushed;
+
+/// Where writes are kept until a flush. Reads and flushes cover both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MemtableKind {
+    /// This crate's, which is faster.
+    Own,
+    /// The library's, for a caller that reads or flushes the library's tree directly.
+    Library,
+}
 
 /// See the module documentation.
 pub(crate) struct Builtin {
     tree: AnyTree,
+    unflushed: Arc<Unflushed>,
+    memtable: MemtableKind,
     folder: PathBuf,
     alarms: Alarms,
     compactor: Compactor,
-    interrupt: Interrupt,
+    control: MergeControl,
     scrub: Mutex<Scrub>,
 }
 
@@ -34,29 +46,48 @@ impl Builtin {
     pub(crate) fn open(
         folder: &Path,
         config: impl FnOnce(SequenceNumberCounter) -> Config,
+        memtable: MemtableKind,
         alarms: &Alarms,
     ) -> Result<Self, Fault> {
-        let (versions, interrupt) = (SequenceNumberCounter::default(), Interrupt::default());
-        let filter = Arc::new(interrupt.clone());
+        let (versions, control) = (SequenceNumberCounter::default(), MergeControl::default());
+        let filter = Arc::new(control.clone());
         let tree = catch_faults(|| config(versions.clone()).with_compaction_filter_factory(Some(filter)).open())?;
-        let compactor = Compactor::new(tree.clone(), folder, alarms, versions, interrupt.clone());
+        let unflushed = Arc::default();
+        let compactor = Compactor::new(tree.clone(), Arc::clone(&unflushed), folder, alarms, versions, control.clone());
         let scrub = Mutex::new(Scrub::new(tree.clone(), folder, alarms));
-        Ok(Self { tree, folder: folder.to_owned(), alarms: alarms.clone(), compactor, interrupt, scrub })
+        Ok(Self {
+            tree,
+            unflushed,
+            memtable,
+            folder: folder.to_owned(),
+            alarms: alarms.clone(),
+            compactor,
+            control,
+            scrub,
+        })
     }
 }
 
 impl Backend for Builtin {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        Ok(catch_faults(|| self.tree.get(key, SeqNo::MAX))?.map(Bytes::from))
+        catch_faults(|| self.unflushed.get_over(&self.tree, key, SeqNo::MAX))
+    }
+
+    fn get_unflushed(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.unflushed.get(key)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<Rows, Fault> {
-        let mut rows = catch_faults(|| Ok(self.tree.range(from..to, at.0.saturating_add(1), None)))?;
-        let next = move || catch_faults(|| rows.next().map(Guard::into_inner).transpose()).transpose();
-        Ok(Box::new(std::iter::from_fn(next).map(|row| row.map(|(key, value)| (key.into(), value.into())))))
+        let mut rows = catch_faults(|| Ok(self.unflushed.scan_over(&self.tree, [from, to], at)))?;
+        let next = move || catch_faults(|| rows.next().transpose()).transpose();
+        Ok(Box::new(std::iter::from_fn(next)))
     }
 
     fn write(&self, rows: &mut dyn Iterator<Item = (Bytes, Option<Bytes>)>, at: LogPosition) -> Result<(), Fault> {
+        if self.memtable == MemtableKind::Own {
+            self.unflushed.write(rows, at);
+            return Ok(());
+        }
         catch_faults(|| {
             for (key, value) in rows {
                 match value {
@@ -69,7 +100,7 @@ impl Backend for Builtin {
     }
 
     fn rotate_memtable(&self) -> bool {
-        catch_faults(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false)
+        self.unflushed.rotate() | catch_faults(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false)
     }
 
     fn flush(&self, backup: MetadataBackup) -> Result<(), Fault> {
@@ -82,7 +113,7 @@ impl Backend for Builtin {
     }
 
     fn set_interrupted(&self, is_interrupted: bool) {
-        if is_interrupted { self.interrupt.request() } else { self.interrupt.reset() }
+        if is_interrupted { self.control.interrupt() } else { self.control.reset() }
     }
 
     fn scrub(&self) {
@@ -101,7 +132,7 @@ impl Backend for Builtin {
     }
 
     fn memtable_bytes(&self) -> u64 {
-        catch_faults(|| Ok(self.tree.active_memtable().size())).unwrap_or(0)
+        self.unflushed.active_bytes() + catch_faults(|| Ok(self.tree.active_memtable().size())).unwrap_or(0)
     }
 
     fn overlapping_tables(&self) -> usize {

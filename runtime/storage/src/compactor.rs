@@ -18,12 +18,13 @@ use quorate_console::debug;
 use crate::alarms::{Alarm, AlarmKind, Alarms};
 use crate::backend::{CompactionJob, OVERLAPPING_TABLES_MAX, Progress};
 use crate::fault::{Fault, FaultKind, catch_faults};
-use crate::garbage;
+use crate::garbage::{self, Visible};
 use crate::incremental_sync::with_incremental_sync;
-use crate::interrupt::Interrupt;
+use crate::merge_control::MergeControl;
 use crate::metadata_backup::MetadataBackup;
 use crate::scrub::{report_corruption, table_path, tables};
 use crate::table_index::TableIndex;
+use crate::unflushed::Unflushed;
 
 /// The size of the tables that a merge writes, as in leveled compaction.
 const TABLE_BYTES: u64 = 64 << 20;
@@ -33,6 +34,7 @@ const DROPS_MAX: usize = 8;
 /// See the module documentation.
 pub(super) struct Compactor {
     tree: AnyTree,
+    unflushed: Arc<Unflushed>,
     folder: PathBuf,
     alarms: Alarms,
     /// The tree's flushed position and its tables. A flush holds the lock throughout, so that a compaction cannot record
@@ -41,26 +43,28 @@ pub(super) struct Compactor {
     /// Held shared while tables are written, and exclusively to wait until none are.
     writers: RwLock<()>,
     version_counter: SequenceNumberCounter,
-    interrupt: Interrupt,
+    control: MergeControl,
 }
 
 impl Compactor {
-    /// `version_counter` numbers the tree's versions, and `interrupt` is its compaction filter.
+    /// `version_counter` numbers the tree's versions, and `control` is its compaction filter.
     pub(super) fn new(
         tree: AnyTree,
+        unflushed: Arc<Unflushed>,
         folder: &Path,
         alarms: &Alarms,
         version_counter: SequenceNumberCounter,
-        interrupt: Interrupt,
+        control: MergeControl,
     ) -> Self {
         Self {
             tree,
+            unflushed,
             folder: folder.to_owned(),
             alarms: alarms.clone(),
             table_index: Mutex::new(TableIndex::read(folder)),
             writers: RwLock::default(),
             version_counter,
-            interrupt,
+            control,
         }
     }
 
@@ -75,14 +79,21 @@ impl Compactor {
     /// The metadata backup is written first: the tree may lag behind it, because the log has the rest.
     pub(super) fn flush(&self, backup: MetadataBackup, gc_watermark: SeqNo) -> Result<(), Fault> {
         if catch_faults(|| Ok(self.tree.l0_run_count()))? >= OVERLAPPING_TABLES_MAX {
-            self.interrupt.request();
+            self.control.interrupt();
             drop(self.writers.write());
         }
         backup.write(&self.folder)?;
         let mut table_index = self.table_index.lock().unwrap_or_else(PoisonError::into_inner);
-        self.with_cleanup_on_failure(|tree| tree.flush(&tree.get_flush_lock(), gc_watermark).map(drop))?;
+        self.with_cleanup_on_failure(|tree| {
+            tree.flush(&tree.get_flush_lock(), gc_watermark)?;
+            self.unflushed.flush_to(tree, gc_watermark)
+        })?;
         self.update_table_index(&mut table_index, backup.cut);
-        Ok(())
+        self.update_pace()
+    }
+
+    fn update_pace(&self) -> Result<(), Fault> {
+        catch_faults(|| Ok(self.tree.l0_run_count())).map(|runs| self.control.set_overlapping_tables(runs))
     }
 
     /// Updates the table index. If that fails, corruption of one table makes more keys unavailable than the table held.
@@ -127,9 +138,10 @@ impl Compactor {
     }
 
     fn survey(&self, spare_bytes: u64) -> lsm_tree::Result<Progress> {
-        Ok(match garbage::worthwhile_merge_bytes(&self.tree, SeqNo::MAX)? {
+        let visible = Visible { unflushed: &self.unflushed, below: SeqNo::MAX };
+        Ok(match garbage::worthwhile_merge_bytes(&self.tree, visible)? {
             Some(bytes) if fits(bytes, spare_bytes) => Progress::GarbageFound,
-            _ if !garbage::dead_tables(&self.tree, SeqNo::MAX, 1)?.is_empty() => Progress::GarbageFound,
+            _ if !garbage::dead_tables(&self.tree, visible, 1)?.is_empty() => Progress::GarbageFound,
             Some(_) => Progress::Postponed,
             None => Progress::Unchanged,
         })
@@ -141,16 +153,17 @@ impl Compactor {
         let Some(flushed) = catch_faults(|| Ok(self.tree.get_highest_persisted_seqno()))? else {
             return Ok(Progress::Unchanged);
         };
-        let dead = catch_faults(|| garbage::dead_tables(&self.tree, flushed + 1, DROPS_MAX))?;
+        let visible = Visible { unflushed: &Unflushed::default(), below: flushed + 1 };
+        let dead = catch_faults(|| garbage::dead_tables(&self.tree, visible, DROPS_MAX))?;
         if !dead.is_empty() {
             return dead.iter().try_for_each(|keys| self.drop_table(keys, gc_watermark)).map(|()| Progress::Changed);
         }
-        match catch_faults(|| garbage::worthwhile_merge_bytes(&self.tree, flushed + 1))? {
+        match catch_faults(|| garbage::worthwhile_merge_bytes(&self.tree, visible))? {
             Some(bytes) if fits(bytes, spare_bytes) => {
                 let merge = || self.rewrite(|tree| tree.major_compact(TABLE_BYTES, gc_watermark));
-                match self.interrupt.allow_during(merge) {
+                match self.control.interruptible(merge) {
                     // If the error had another cause, the next attempt reports it.
-                    Err(_) if self.interrupt.is_requested() => Ok(Progress::Postponed),
+                    Err(_) if self.control.is_interrupted() => Ok(Progress::Postponed),
                     merged => merged,
                 }
             }
@@ -177,6 +190,7 @@ impl Compactor {
     fn rewrite(&self, compact: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> Result<Progress, Fault> {
         let version = || catch_faults(|| Ok(self.tree.current_version().id()));
         let before = version()?;
+        self.update_pace()?;
         self.with_cleanup_on_failure(compact)?;
         if version()? == before {
             return Ok(Progress::Unchanged);
@@ -262,10 +276,11 @@ mod tests {
         tree.rotate_memtable().expect("the memtable is not empty");
         let compactor = Compactor::new(
             tree.clone(),
+            Arc::default(),
             folder.path(),
             &alarms,
             SequenceNumberCounter::default(),
-            Interrupt::default(),
+            MergeControl::default(),
         );
         let result = compactor.with_cleanup_on_failure(|tree| {
             fs::write(table_path(folder.path(), tree.get_next_table_id()), "partial").unwrap();

@@ -4,14 +4,17 @@
 //! forever. Nor can it compact a chosen key range, because its strategy trait names private types. It can only drop
 //! whole tables or merge all of them, and this module determines when either is worthwhile.
 //!
-//! Everything is derived from the tables, so a restart forgets nothing. Rows with a sequence number of `below` or more
-//! are ignored.
+//! Everything is derived from the tables, so a restart forgets nothing.
 
 use std::fs::File;
 
+use bytes::Bytes;
 use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
-use lsm_tree::{AbstractTree, AnyTree, Error, Guard, KeyRange, Result, SeqNo, Slice, Table};
+use lsm_tree::{AbstractTree, AnyTree, Error, KeyRange, Result, SeqNo, Slice, Table};
+use quorate_core::types::id::LogPosition;
+
+use crate::unflushed::Unflushed;
 
 /// The number of rows that an estimate reads, whatever the size of the tree.
 const SAMPLES: u64 = 128;
@@ -20,8 +23,26 @@ const MERGED_BYTES_PER_FREED_BYTE: u64 = 8;
 /// Less garbage than this is not worth a flush.
 pub(crate) const GARBAGE_BYTES_MIN: u64 = 32 << 10;
 
+/// The rows that count: those in `unflushed`, and the tree's with a sequence number below `below`.
+#[derive(Clone, Copy)]
+pub(crate) struct Visible<'a> {
+    pub(crate) unflushed: &'a Unflushed,
+    pub(crate) below: SeqNo,
+}
+
+impl Visible<'_> {
+    fn get(self, tree: &AnyTree, key: &[u8]) -> Result<Option<Bytes>> {
+        self.unflushed.get_over(tree, key, self.below)
+    }
+
+    /// Returns whether there is a row from the first key up to but excluding the second.
+    fn has_rows(self, tree: &AnyTree, keys: [&[u8]; 2]) -> Result<bool> {
+        Ok(self.unflushed.scan_over(tree, keys, LogPosition(self.below - 1)).next().transpose()?.is_some())
+    }
+}
+
 /// Returns the estimated output size of a merge of all tables, if that merge would free enough.
-pub(crate) fn worthwhile_merge_bytes(tree: &AnyTree, below: SeqNo) -> Result<Option<u64>> {
+pub(crate) fn worthwhile_merge_bytes(tree: &AnyTree, visible: Visible<'_>) -> Result<Option<u64>> {
     let version = tree.current_version();
     let total_bytes: u64 = version.iter_tables().map(|table| table.metadata.file_size).sum();
     if total_bytes < GARBAGE_BYTES_MIN {
@@ -35,7 +56,7 @@ pub(crate) fn worthwhile_merge_bytes(tree: &AnyTree, below: SeqNo) -> Result<Opt
         if offset < size {
             let index = BlockIndex::read(table)?;
             while offset < size {
-                garbage_bytes += stride * u64::from(is_garbage(tree, table, index.key_near(offset)?, below)?);
+                garbage_bytes += stride * u64::from(is_garbage(tree, table, index.key_near(offset)?, visible)?);
                 offset += stride;
             }
         }
@@ -47,22 +68,17 @@ pub(crate) fn worthwhile_merge_bytes(tree: &AnyTree, below: SeqNo) -> Result<Opt
 
 /// Returns the key ranges of at most `limit` dead tables. All rows of such a table are hidden by deletion markers in
 /// other tables, so dropping it changes no read.
-pub(crate) fn dead_tables(tree: &AnyTree, below: SeqNo, limit: usize) -> Result<Vec<KeyRange>> {
+pub(crate) fn dead_tables(tree: &AnyTree, visible: Visible<'_>, limit: usize) -> Result<Vec<KeyRange>> {
     let mut dead = Vec::new();
     // A table with deletion markers must stay, because they may hide rows in other tables.
     for table in tree.current_version().iter_tables().filter(|table| table.tombstone_count() == 0) {
         let keys = &table.metadata.key_range;
         if dead.len() < limit
-            && table.get_highest_seqno() < below
-            && !tree.contains_key(keys.min(), below)?
-            && !tree.contains_key(keys.max(), below)?
+            && table.get_highest_seqno() < visible.below
+            && visible.get(tree, keys.min())?.is_none()
+            && visible.get(tree, keys.max())?.is_none()
             && has_one_table(tree, keys)
-            && tree
-                .range(keys.min().clone()..=keys.max().clone(), below, None)
-                .next()
-                .map(Guard::key)
-                .transpose()?
-                .is_none()
+            && !visible.has_rows(tree, [keys.min(), keys.max()])?
         {
             dead.push(keys.clone());
         }
@@ -77,8 +93,8 @@ pub(crate) fn has_one_table(tree: &AnyTree, keys: &KeyRange) -> bool {
 
 /// Returns whether a row of `table` was deleted, or replaced by a much smaller one such as a tombstone record. Other
 /// overwrites fill the upper levels, so leveled compaction keeps up with them.
-fn is_garbage(tree: &AnyTree, table: &Table, key: Slice, below: SeqNo) -> Result<bool> {
-    let Some(newest) = tree.get(&key, below)? else { return Ok(true) };
+fn is_garbage(tree: &AnyTree, table: &Table, key: Slice, visible: Visible<'_>) -> Result<bool> {
+    let Some(newest) = visible.get(tree, &key)? else { return Ok(true) };
     let stored = table.range(key.clone()..=key).next().transpose()?;
     Ok(stored.is_some_and(|stored| newest.len() < stored.value.len() / 2))
 }

@@ -9,11 +9,13 @@
 //! | `lsm`              | rows, the record cache and snapshots, on top of a backend                  |
 //! | `backend`          | the interface to the library that keeps the tables                         |
 //! | `builtin`          | the default backend, on top of the `lsm-tree` crate                        |
+//! | `memtable`         | its in-memory table                                                        |
+//! | `unflushed`        | its active and sealed memtables, and reads across them and the tables      |
 //! | `rocks`            | the RocksDB backend, with the cargo feature `rocksdb`                      |
 //! | `disk_engine`      | the choice of backend, and its record in a data directory                  |
 //! | `compactor`        | flushes and compactions                                                    |
 //! | `garbage`          | estimates the space of deleted rows, and finds tables that hold no others  |
-//! | `interrupt`        | stops a merge of all tables                                                |
+//! | `merge_control`    | paces compactions, and stops a merge of all tables                         |
 //! | `scrub`            | verifies the checksums of tables                                           |
 //! | `read_pool`        | threads for reads that need the disk, and the prefetch for writes          |
 //! | `sizing`           | the default size of the block cache                                        |
@@ -58,12 +60,13 @@ mod format_1;
 mod garbage;
 mod incremental_sync;
 pub mod inspect;
-mod interrupt;
 mod last_segment;
 mod loss;
 mod lsm;
 pub mod marker;
 mod memory;
+mod memtable;
+mod merge_control;
 mod metadata_backup;
 pub mod migration;
 mod read_only;
@@ -78,6 +81,7 @@ mod segments;
 pub mod sizing;
 mod table_index;
 mod table_trailer;
+mod unflushed;
 mod worker;
 mod write_stall;
 

@@ -57,7 +57,10 @@ impl ReadPool {
 
     /// Submits a point read. Returns its outcome if the row is in memory.
     pub(crate) fn read(&mut self, tree: &mut LsmTree, token: StoreToken, row: Row) -> Option<StoreOutcome> {
-        let found = tree.get_from_memory(&row).or_else(|| (self.reads >= READS_MAX).then(|| tree.get(&row)));
+        let found = tree
+            .get_from_memory(&row)
+            .or_else(|| tree.get_unflushed(&row))
+            .or_else(|| (self.reads >= READS_MAX).then(|| tree.get(&row)));
         if found.is_none() {
             self.reads += 1;
             tree.begin_fill(&row, token);
@@ -135,6 +138,7 @@ fn run(reader: &TreeSnapshot, job: Job) -> Done {
         }
         Job::Prefetch(rows) => {
             let recorder = Recorder::of(reader);
+            recorder.read.borrow_mut().rows.reserve(rows.len());
             rows.iter().for_each(|row| drop(recorder.get(row)));
             Done::Prefetched(recorder.read.into_inner())
         }

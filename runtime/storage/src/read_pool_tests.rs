@@ -100,3 +100,14 @@ fn merge_does_not_use_a_prefetched_row_that_an_earlier_batch_replaced() {
         assert_eq!(done.first, StepOutcome::Merged { old: record(30).summary(), new: record(30).summary() });
     }
 }
+
+#[test]
+fn new_keys_are_read_from_memory_and_evict_no_cached_record() {
+    let (mut rig, _folder) = cold_store();
+    run(&mut rig, [merge(1, record(20))]);
+    run(&mut rig, (KEYS..3 * KEYS).map(|name| merge(name, record(20))));
+    rig.store.flush_all().unwrap();
+    run(&mut rig, [merge(3 * KEYS, record(20))]);
+    let reads = [1, 3 * KEYS, 3 * KEYS - 1].map(|name| rig.submit(StoreOp::Read { row: row(name) }));
+    assert_eq!(reads, [Some(found(Some(record(20)))), Some(found(Some(record(20)))), None]);
+}

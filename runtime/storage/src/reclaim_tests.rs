@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::DiskEngine;
 use crate::alarms::Alarms;
 use crate::backend::{CompactionJob, Progress};
+use crate::builtin::MemtableKind;
 use crate::lsm::{LsmOptions, LsmTree};
 use crate::tests::{TestStore, test_each_engine};
 
@@ -137,7 +138,7 @@ impl ManualTree {
         let (folder, alarms) = (tempfile::tempdir().unwrap(), Alarms::default());
         let options = LsmOptions { record_cache_bytes: 0, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
         let path = folder.path().join("tree");
-        let tree = LsmTree::open(&path, &options, &alarms).unwrap();
+        let tree = LsmTree::open_builtin(&path, &options, MemtableKind::Own, &alarms).unwrap();
         let mut filled = Self { tree, alarms, folder };
         filled.write(0..KEYS, Some(400));
         filled.flush();

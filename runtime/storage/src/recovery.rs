@@ -30,6 +30,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::alarms::Alarms;
 use crate::atomic_file::sync_parent_dir;
+use crate::builtin::MemtableKind;
 use crate::disk::DirectoryError;
 use crate::disk_engine::DiskEngine;
 use crate::fault::{Fault, FaultKind};
@@ -160,7 +161,7 @@ fn open_tree(
     alarms: &Alarms,
 ) -> Result<LsmTree, TreeOpenError> {
     match engine {
-        DiskEngine::Lsm => LsmTree::open(folder, &options.tree, alarms),
+        DiskEngine::Lsm => LsmTree::open_builtin(folder, &options.tree, MemtableKind::Own, alarms),
         #[cfg(feature = "rocksdb")]
         DiskEngine::RocksDb => {
             let backend = Rocks::open(folder, &options.tree, options.memtable_bytes, alarms)?;

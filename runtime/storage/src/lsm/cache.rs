@@ -3,12 +3,13 @@
 //! Both must equal the tree's newest rows. A write updates the record cache, and cancels the cache fill of any read of
 //! that row that is still in progress. Prefetched rows are valid only until the tree next changes.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
+use foldhash::HashMap;
+use foldhash::quality::RandomState;
 use quick_cache::Weighter;
-use quick_cache::unsync::Cache;
+use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quorate_core::storage::store::Piece;
 use quorate_core::types::id::StoreToken;
 use quorate_core::types::row::{RowRange, RowValue};
@@ -21,7 +22,7 @@ const AVERAGE_RECORD_BYTES: u64 = 512;
 
 /// Rows by their encoded key. See the module documentation.
 pub(super) struct RowCache {
-    records: Cache<Bytes, Record, RecordWeigher>,
+    records: Cache<Bytes, Record, RecordWeigher, RandomState>,
     /// For each row that other threads are reading, the one read whose result may enter `records`.
     filling: HashMap<Bytes, StoreToken>,
     prefetched: Prefetched,
@@ -50,8 +51,8 @@ impl Weighter<Bytes, Record> for RecordWeigher {
 impl RowCache {
     pub(super) fn new(bytes: u64) -> Self {
         let items = usize::try_from(bytes / AVERAGE_RECORD_BYTES).unwrap_or(usize::MAX).max(16);
-        let records = Cache::with_weighter(items, bytes, RecordWeigher);
-        Self { records, filling: HashMap::new(), prefetched: Prefetched::default() }
+        let records = Cache::with(items, bytes, RecordWeigher, RandomState::default(), DefaultLifecycle::default());
+        Self { records, filling: HashMap::default(), prefetched: Prefetched::default() }
     }
 
     /// Returns the row, or `None` if only the tree knows whether it exists.
@@ -64,6 +65,12 @@ impl RowCache {
 
     pub(super) fn page(&self, request: &PageRequest) -> Option<Piece> {
         self.prefetched.pages.iter().find(|(asked, _)| asked == request).map(|(_, page)| page.clone())
+    }
+
+    /// Returns whether a row that is being written is worth caching: it is cached already, or a value overwrites it.
+    /// New keys and deletions are not, so that a bulk load or a rebuild does not evict the records that clients use.
+    pub(super) fn is_in_use(&self, name: &[u8], is_deletion: bool) -> bool {
+        self.records.contains_key(name) || !is_deletion && self.prefetched.rows.get(name).is_some_and(Option::is_some)
     }
 
     /// Sets the newest record of a row, or forgets the row.

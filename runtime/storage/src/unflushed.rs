@@ -1,0 +1,218 @@
+//! The unflushed rows of the built-in backend: its active and sealed memtables, and reads that overlay them on the tables.
+//!
+//! A reader looks at the memtables before the tables, and a flush adds its tables before it releases its memtables. A
+//! row that is being flushed is therefore found at least once.
+
+use std::iter::from_fn;
+use std::ops::Bound;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use bytes::Bytes;
+use lsm_tree::{AbstractTree, AnyTree, Guard, InternalValue, Result, SeqNo, ValueType};
+use quorate_core::types::id::LogPosition;
+
+use crate::memtable::{Memtable, RowVersion, SortKey};
+
+/// A scan copies this many rows or bytes at a time, because the writer waits meanwhile.
+const COPY_ROWS_MAX: usize = 32;
+const COPY_BYTES_MAX: usize = 16 << 10;
+
+type SharedMemtable = Arc<RwLock<Memtable>>;
+/// One version per key, in key order.
+type Versions = Box<dyn Iterator<Item = Result<RowVersion>> + Send>;
+
+/// See the module documentation.
+pub(crate) struct Unflushed {
+    /// Oldest first. The last one is active.
+    memtables: RwLock<Vec<SharedMemtable>>,
+}
+
+impl Default for Unflushed {
+    fn default() -> Self {
+        Self { memtables: RwLock::new(vec![SharedMemtable::default()]) }
+    }
+}
+
+impl Unflushed {
+    fn active(&self) -> SharedMemtable {
+        Arc::clone(read(&self.memtables).last().expect("the active memtable is never released"))
+    }
+
+    pub(crate) fn active_bytes(&self) -> u64 {
+        read(&self.active()).bytes()
+    }
+
+    pub(crate) fn write(&self, rows: impl Iterator<Item = (Bytes, Option<Bytes>)>, at: LogPosition) {
+        let active = self.active();
+        let mut active = write(&active);
+        rows.for_each(|(key, value)| active.insert(&key, value.as_deref(), at));
+    }
+
+    /// Seals the active memtable. Returns false if it is empty.
+    pub(crate) fn rotate(&self) -> bool {
+        let has_rows = self.active_bytes() > 0;
+        write(&self.memtables).extend(has_rows.then(SharedMemtable::default));
+        has_rows
+    }
+
+    /// Returns the newest value of a key, or `None` if only the tables know it.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let key = SortKey::of(key);
+        read(&self.memtables).iter().rev().find_map(|memtable| read(memtable).get(&key))
+    }
+
+    /// Returns the newest value of a key, from memory or from the rows of `tree` with a sequence number below `below`.
+    pub(crate) fn get_over(&self, tree: &AnyTree, key: &[u8], below: SeqNo) -> Result<Option<Bytes>> {
+        self.get(key).map_or_else(|| Ok(tree.get(key, below)?.map(Bytes::from)), Ok)
+    }
+
+    /// Begins a scan of the rows as of `at`, from `from` up to but excluding `to`. It reads nothing yet.
+    pub(crate) fn scan_over(
+        &self,
+        tree: &AnyTree,
+        [from, to]: [&[u8]; 2],
+        at: LogPosition,
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes)>> + use<> {
+        let memtables = read(&self.memtables).clone();
+        let flushed = tree.range(from..to, at.0.saturating_add(1), None).map(move |row| {
+            row.into_inner().map(|(key, value)| RowVersion { key: key.into(), value: Some(value.into()), position: at })
+        });
+        let bounds = (Bound::Included(SortKey::of(from)), Bound::Excluded(SortKey::of(to)));
+        let newer = memtables.into_iter().map(|memtable| scan(memtable, bounds.clone(), at));
+        let versions = newer.fold(Box::new(flushed) as Versions, overlay);
+        versions.filter_map(|row| row.map(|row| Some((row.key, row.value?))).transpose())
+    }
+
+    /// Writes the newest rows of all sealed memtables to `tree` as one run, and releases the memtables. They are kept
+    /// after a failure.
+    pub(crate) fn flush_to(&self, tree: &AnyTree, gc_watermark: SeqNo) -> Result<()> {
+        let _only_flush = tree.get_flush_lock();
+        let mut sealed = read(&self.memtables).clone();
+        sealed.pop();
+        let all = |memtable| scan(Arc::clone(memtable), (Bound::Unbounded, Bound::Unbounded), LogPosition(u64::MAX));
+        let Some(versions) = sealed.iter().map(all).reduce(overlay) else { return Ok(()) };
+        let to_library = |RowVersion { key, value, position }| {
+            let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
+            InternalValue::from_components(key, value.unwrap_or_default(), position.0, kind)
+        };
+        if let Some((tables, _)) = tree.flush_to_tables(versions.map(|row| row.map(to_library)))? {
+            tree.register_tables(&tables, None, None, &[], gc_watermark)?;
+        }
+        // `sealed` outlives the lock, so that no reader waits while the memory is freed.
+        write(&self.memtables).drain(..sealed.len());
+        Ok(())
+    }
+}
+
+/// Scans a memtable that may be written meanwhile.
+fn scan(memtable: SharedMemtable, (mut from, to): (Bound<SortKey>, Bound<SortKey>), at: LogPosition) -> Versions {
+    let copy_more = move || {
+        let memtable = read(&memtable);
+        let (mut rows, mut bytes, mut last) = (Vec::new(), 0, None);
+        for (key, row) in memtable.range((from.as_ref(), to.as_ref()), at).take(COPY_ROWS_MAX) {
+            bytes += row.as_ref().and_then(|row| row.value.as_ref()).map_or(0, Bytes::len);
+            rows.extend(row);
+            last = Some(key);
+            if bytes >= COPY_BYTES_MAX {
+                break;
+            }
+        }
+        from = Bound::Excluded(last?.clone());
+        Some(rows)
+    };
+    Box::new(from_fn(copy_more).flatten().map(Ok))
+}
+
+/// Merges two sources. An error comes before any further row, because the key that it concerns is unknown.
+fn overlay(older: Versions, newer: Versions) -> Versions {
+    let (mut older, mut newer) = (older.peekable(), newer.peekable());
+    Box::new(from_fn(move || match (older.peek(), newer.peek()) {
+        (Some(Ok(old)), Some(Ok(new))) => {
+            let order = old.key.cmp(&new.key);
+            let old = older.next_if(|_| order.is_le());
+            newer.next_if(|_| order.is_ge()).or(old)
+        }
+        (Some(Err(_)), _) | (_, None) => older.next(),
+        (_, Some(_)) => newer.next(),
+    }))
+}
+
+fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
+    lock.read().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
+    lock.write().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lsm_tree::{Config, SequenceNumberCounter};
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use std::collections::BTreeMap;
+
+    fn open(folder: &std::path::Path) -> AnyTree {
+        Config::new(folder, SequenceNumberCounter::default(), SequenceNumberCounter::default()).open().unwrap()
+    }
+
+    fn key(number: u8) -> Bytes {
+        vec![number; usize::from(number % 40) + 1].into()
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn scans_keep_their_snapshot_through_writes_and_flushes(
+            batches in vec((vec(any::<(u8, Option<u8>)>(), 0..120), any::<[bool; 2]>()), 1..10),
+        ) {
+            let folder = tempfile::tempdir().unwrap();
+            let (tree, unflushed) = (open(folder.path()), Unflushed::default());
+            let (mut model, mut scans) = (BTreeMap::new(), Vec::new());
+            for (position, (rows, [rotates, flushes])) in (100..).map(LogPosition).zip(batches) {
+                let value = |length: u8| Bytes::from(vec![length; usize::from(length) * 8]);
+                let rows = rows.into_iter().map(|(number, length)| (key(number), length.map(value)));
+                model.extend(rows.clone());
+                unflushed.write(rows, position);
+                if rotates {
+                    unflushed.rotate();
+                }
+                let live = model.range(key(10)..key(240)).filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+                let mut scan = unflushed.scan_over(&tree, [&key(10), &key(240)], position).peekable();
+                scan.peek();
+                scans.push((scan, live.collect::<Vec<_>>()));
+                if flushes {
+                    unflushed.flush_to(&tree, position.0).unwrap();
+                }
+                for (key, value) in &model {
+                    prop_assert_eq!(&unflushed.get_over(&tree, key, SeqNo::MAX).unwrap(), value);
+                }
+            }
+            for (scan, expected) in scans {
+                prop_assert_eq!(scan.collect::<Result<Vec<_>>>().unwrap(), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn failed_flush_keeps_its_rows_and_the_retry_writes_only_sealed_ones() {
+        let folder = tempfile::tempdir().unwrap();
+        let (tree, unflushed) = (open(folder.path()), Unflushed::default());
+        let put = |number| unflushed.write([(key(number), Some(key(0)))].into_iter(), LogPosition(number.into()));
+        std::fs::remove_dir(folder.path().join("tables")).unwrap();
+        for number in [1, 2] {
+            put(number);
+            assert!(unflushed.rotate() && !unflushed.rotate());
+            assert!(unflushed.flush_to(&tree, 0).is_err());
+        }
+        put(3);
+        std::fs::create_dir(folder.path().join("tables")).unwrap();
+        unflushed.flush_to(&tree, 0).unwrap();
+        assert_eq!([1, 2, 3].map(|number| unflushed.get(&key(number)).is_some()), [false, false, true]);
+        drop(tree);
+        let tree = open(folder.path());
+        assert_eq!([1, 2, 3].map(|number| tree.contains_key(key(number), SeqNo::MAX).unwrap()), [true, true, false]);
+    }
+}
