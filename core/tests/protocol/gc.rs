@@ -2,7 +2,7 @@
 
 use crate::harness::{TestCluster, delete, expire, get, key, put, value, with_context, with_ttl, with_version};
 use crate::one_partition::BATCH_BYTES;
-use crate::online_changes::finalized;
+use crate::online_changes::{addition, amend, finalized, restart_all};
 use quorate_core::cluster::Step as Move;
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::io::input::{ClientRequest, Lifetime};
@@ -401,4 +401,90 @@ fn coordinator_that_learns_an_epoch_from_a_replica_learns_its_floor() {
     assert_eq!(floor(&cluster, d, "{p64}k"), Hlc::ZERO);
     let retry = call(&mut cluster, d, with_version(put("{p64}k", "v"), version));
     assert_eq!((retry.outcome, holders(&cluster, "{p64}k")), (Outcome::Unknown, vec![]));
+}
+
+#[test]
+fn tombstone_that_replaces_a_confirmed_one_is_not_purged_with_it() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, ..] = cluster.roles();
+    ["{p64}k", "{p64}other"].into_iter().for_each(|k| drop(call(&mut cluster, a, delete(k))));
+    enable_gc(&mut cluster);
+    cluster.run_until(|cluster| floor(cluster, a, "{p64}k") > Hlc::ZERO);
+    call(&mut cluster, a, delete("{p64}k"));
+    cluster.run_for(SECOND);
+    assert_eq!(["{p64}k", "{p64}other"].map(|k| holders(&cluster, k).len()), [3, 0]);
+}
+
+#[test]
+fn change_of_the_replicas_is_not_taken_for_the_second_fence() {
+    let (mut cluster, _) = sloppy_with_tombstone("{p64}k");
+    let [a, _, c, _] = cluster.roles();
+    cluster.handle(a, quorate_core::Input::HandOver);
+    cluster.run_for(SECOND);
+    enable_gc(&mut cluster);
+    cluster.run_until(|cluster| floor(cluster, a, "{p64}k") > Hlc::ZERO);
+    cluster.hold(|_, body| matches!(body, Body::ConfigLog(ConfigLogMessage::Propose { .. })));
+    cluster.run_until(TestCluster::is_holding);
+    let leader = cluster.hosts.values().find_map(|host| host.node.leader().1).unwrap();
+    cluster.change_partition(leader.0, Move::Out { node: NodeId(c) });
+    cluster.run_for(DELAY);
+    assert_eq!(holders(&cluster, "{p64}k").len(), 3);
+}
+
+#[test]
+fn read_forgets_the_replies_from_before_a_fence() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, .., d] = cluster.roles();
+    call(&mut cluster, a, put("{p64}k", "v"));
+    let read = cluster.submit(d, get("{p64}k"));
+    cluster.deliver_between(d, a);
+    cluster.deliver_between(a, d);
+    cluster.drop_in_flight();
+    cluster.dropped_kind = Some("Query");
+    call(&mut cluster, a, delete("{p64}k"));
+    cluster.hosts.get_mut(&a).unwrap().node.set_gc_delay(Duration::from_micros(1));
+    cluster.run_until(|cluster| holders(cluster, "{p64}k").is_empty());
+    cluster.dropped_kind = None;
+    cluster.run_for(SECOND);
+    assert_eq!((&cluster.responses[&read].outcome, holders(&cluster, "{p64}k")), (&Outcome::Missing, vec![]));
+}
+
+#[test]
+fn versions_of_a_purged_key_keep_rising_in_new_keyspaces() {
+    for (prefix, mode) in [("cas/", Mode::Chain), ("reg/", Mode::Register), ("", Mode::Lww)] {
+        let (mut cluster, k) = (finalized(4), format!("{prefix}a/b/k"));
+        call(&mut cluster, 1, put(&k, "v"));
+        for nested in ["a/", "a/b/"] {
+            let deleted = call(&mut cluster, 1, delete(&k)).version;
+            collect(&mut cluster);
+            amend(&mut cluster, addition(&format!("{prefix}{nested}"), mode));
+            assert!(floor(&cluster, 2, &k) >= deleted.hlc, "{mode:?}");
+            assert!(call(&mut cluster, 2, put(&k, nested)).version.hlc > deleted.hlc, "{mode:?}");
+            // A chain has no checkpoint yet.
+            restart_all(&mut cluster);
+            assert_eq!(value(&call(&mut cluster, 3, get(&k))), nested);
+        }
+        assert_eq!(
+            cluster.hosts[&1].node.cluster().unwrap().locate(&key(&k)).unwrap().keyspace.prefix,
+            k[..k.len() - 1]
+        );
+    }
+}
+
+#[test]
+fn backlog_is_purged_with_pauses_that_follow_the_slowest_replica() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, b, ..] = cluster.roles();
+    (0..300).for_each(|number| drop(call(&mut cluster, a, delete(&format!("{{p64}}{number}")))));
+    cluster.run_for(DELAY + SECOND);
+    enable_gc(&mut cluster);
+    cluster.run_until(|cluster| floor(cluster, a, "{p64}0") > Hlc::ZERO);
+    cluster.pause(b);
+    cluster.run_for(Duration::from_millis(100));
+    cluster.resume(b);
+    cluster.run_for(Duration::from_millis(100));
+    let purged = |cluster: &TestCluster| [a, b].map(|id| cluster.hosts[&id].node.gc_status().purged);
+    assert!(matches!(purged(&cluster), [0, 1..300]), "{:?}", purged(&cluster));
+    collect(&mut cluster);
+    assert_eq!(purged(&cluster), [300; 2]);
 }

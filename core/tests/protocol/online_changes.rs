@@ -13,7 +13,7 @@ fn state(cluster: &TestCluster) -> &ClusterState {
     cluster.hosts[&1].node.cluster().unwrap()
 }
 
-fn amend(cluster: &mut TestCluster, amendment: Amendment) {
+pub(crate) fn amend(cluster: &mut TestCluster, amendment: Amendment) {
     cluster.propose(1, &amendment.into_change(state(cluster).epoch()));
     cluster.run_for(Duration::from_secs(8));
 }
@@ -37,13 +37,13 @@ fn read(cluster: &mut TestCluster, on: u32, key: &str) -> String {
     value(&cluster.responses[&call])
 }
 
-fn restart_all(cluster: &mut TestCluster) {
+pub(crate) fn restart_all(cluster: &mut TestCluster) {
     cluster.ids().into_iter().for_each(|id| cluster.crash(id));
     cluster.ids().into_iter().for_each(|id| cluster.restart(id));
     cluster.run_for(Duration::from_secs(3));
 }
 
-fn addition(prefix: &str, mode: Mode) -> Amendment {
+pub(crate) fn addition(prefix: &str, mode: Mode) -> Amendment {
     Amendment::AddKeyspace(Keyspace::new(Bytes::from(prefix.to_owned()), mode, [3, 2, 2]))
 }
 
