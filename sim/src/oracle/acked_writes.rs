@@ -20,6 +20,8 @@ pub(crate) struct AckedWriteOracle {
     damaged: Vec<usize>,
     /// For each key whose replica set has changed since bootstrap, the bit mask of the replicas that are relied on.
     relied: BTreeMap<usize, u16>,
+    /// For each key, the replicas that its current move removes. The move need not copy what reaches them late.
+    departing: BTreeMap<usize, u16>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,7 +38,12 @@ const FALLBACK_BIT: u16 = 1 << 15;
 
 impl AckedWriteOracle {
     pub(crate) fn new(keys: usize) -> Self {
-        Self { entries: Table::filled(Vec::new(), keys), damaged: Vec::new(), relied: BTreeMap::new() }
+        Self {
+            entries: Table::filled(Vec::new(), keys),
+            damaged: Vec::new(),
+            relied: BTreeMap::new(),
+            departing: BTreeMap::new(),
+        }
     }
 
     fn holders(&self, durable: &DurabilityOracle, key: usize, replicas: &[u32], write: &Summary) -> u16 {
@@ -78,7 +85,8 @@ impl AckedWriteOracle {
                 let on_fallback =
                     if durable.hint_holders(key, &entry.write).any(|holder| holder == node) { FALLBACK_BIT } else { 0 };
                 if position | on_fallback != 0 {
-                    let holders = self.holders(durable, key, replicas, &entry.write);
+                    let late = self.departing.get(&key).map_or(0, |departing| departing & !entry.holders);
+                    let holders = self.holders(durable, key, replicas, &entry.write) & !late;
                     // If other reliable nodes hold the write by now, they replace the damaged one.
                     entry.holders = if holders == 0 { entry.holders & !(position | on_fallback) } else { holders };
                 }
@@ -94,15 +102,17 @@ impl AckedWriteOracle {
         &mut self,
         key: usize,
         ever: &[u32],
-        replicas: &[u32],
+        [replicas, targets]: [&[u32]; 2],
         durable: &DurabilityOracle,
     ) {
-        let is_current = |(_, replica): &(usize, &u32)| replicas.contains(replica);
-        let relied = ever.iter().enumerate().filter(is_current).fold(0, |mask, (position, _)| mask | 1 << position);
-        self.relied.insert(key, relied);
+        let mask_of =
+            |set: &[u32]| (0..ever.len()).filter(|at| set.contains(&ever[*at])).fold(0, |mask, at| mask | 1 << at);
+        self.relied.insert(key, mask_of(replicas));
+        let departing = if targets.is_empty() { 0 } else { mask_of(replicas) & !mask_of(targets) };
+        let still_departing = self.departing.insert(key, departing).unwrap_or(0) & departing;
         let mut entries = std::mem::take(&mut self.entries[key]);
         for entry in &mut entries {
-            let holders = self.holders(durable, key, ever, &entry.write);
+            let holders = self.holders(durable, key, ever, &entry.write) & (entry.holders | !still_departing);
             entry.holders = if holders == 0 { entry.holders } else { holders };
         }
         self.entries[key] = entries;
@@ -327,12 +337,25 @@ mod tests {
             let mut oracle = AckedWriteOracle::new(1);
             let durable = stored_on(holders, 5);
             oracle.on_acknowledged(0, &ever[..2], &durable, version(5).into(), (1, 0));
-            oracle.on_replicas_changed(0, &ever, &[1, 2], &durable);
+            oracle.on_replicas_changed(0, &ever, [&[1, 2], &[]], &durable);
             assert!(oracle.check_final_state(0, &[(1, None), (2, None)]).0.is_err(), "no disk was damaged");
             oracle.damaged(2, [&ever[..]].into_iter(), &durable);
             // If a current replica took the write over, damaging its disk excuses the loss. If only the replaced
             // replica had it, nothing does.
             assert_eq!(oracle.check_final_state(0, &[(1, None)]).0.is_ok(), is_taken_over);
+        }
+    }
+
+    #[test]
+    fn departing_replica_is_relied_on_only_for_what_it_had_when_its_move_began() {
+        let ever = [0, 1, 2];
+        for (holders_at_start, is_required) in [(&[0][..], false), (&[0, 1], true)] {
+            let mut oracle = AckedWriteOracle::new(1);
+            oracle.on_acknowledged(0, &ever[..2], &stored_on(&[0], 5), version(5).into(), (1, 0));
+            oracle.on_replicas_changed(0, &ever, [&[0, 1], &[0, 2]], &stored_on(holders_at_start, 5));
+            oracle.damaged(0, [&ever[..]].into_iter(), &stored_on(&[0, 1], 5));
+            oracle.on_replicas_changed(0, &ever, [&[0, 1], &[0, 2]], &stored_on(&[1], 5));
+            assert_eq!(oracle.check_final_state(0, &[(2, None)]).0.is_err(), is_required);
         }
     }
 

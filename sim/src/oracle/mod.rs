@@ -345,7 +345,7 @@ impl Oracles {
                 moved.replicas.push(*replica);
             }
         }
-        self.acked_writes.on_replicas_changed(key, &moved.replicas, &old, &self.durable);
+        self.acked_writes.on_replicas_changed(key, &moved.replicas, [&old, &new], &self.durable);
         moved.sets.push((old, new));
         self.quorums.moved(key);
     }
