@@ -86,6 +86,10 @@ impl Expiry {
             }
             // Writes issued from now on record their expiry times again; the outcome reports the earliest remaining one.
             cx.shared.next_expiry.forget(partition);
+            if !cx.is_screened(partition) {
+                cx.shared.next_expiry.record(partition, cutoff.later_by(cx.shared.config.resend_interval));
+                continue;
+            }
             if !is_chain {
                 let range = RowRange::data(partition.0, partition.1);
                 let step = Step::Expire { range, by: cutoff, bytes_max: CHUNK_BYTES };

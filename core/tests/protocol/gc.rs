@@ -3,7 +3,7 @@
 use crate::harness::{TestCluster, delete, expire, get, key, put, value, with_context, with_ttl, with_version};
 use crate::one_partition::BATCH_BYTES;
 use crate::online_changes::{addition, amend, finalized, restart_all};
-use quorate_core::cluster::Step as Move;
+use quorate_core::cluster::{Change, PartitionChange, Step as Move};
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::io::input::{ClientRequest, Lifetime};
 use quorate_core::io::message::{Body, ConfigLogMessage, HintMessage, ReplicaRequest, Round, Route, TimestampRule};
@@ -487,4 +487,34 @@ fn backlog_is_purged_with_pauses_that_follow_the_slowest_replica() {
     assert!(matches!(purged(&cluster), [0, 1..300]), "{:?}", purged(&cluster));
     collect(&mut cluster);
     assert_eq!(purged(&cluster), [300; 2]);
+}
+
+#[test]
+fn expiry_of_a_sibling_does_not_keep_a_salvaged_value() {
+    // The expiry must fall between two storage operations of the screening.
+    for wait_millis in (1_300..1_500).step_by(10) {
+        let mut cluster = TestCluster::one_partition(Mode::Siblings, false);
+        let [a, b, c, _] = cluster.roles();
+        call(&mut cluster, a, put("{p64}k", "deleted"));
+        let record = cluster.stored_record(c, "{p64}k").unwrap().clone();
+        call(&mut cluster, a, delete("{p64}k"));
+        collect(&mut cluster);
+        call(&mut cluster, b, with_ttl(put("{p64}k", "expiring"), Lifetime::For(SECOND)));
+        cluster.run_for(Duration::from_millis(wait_millis));
+        let (row, host) =
+            (Row::data(Default::default(), Default::default(), key("{p64}k")), cluster.hosts.get_mut(&c).unwrap());
+        host.disk.execute(StoreOp::step(Step::Merge { row, record }));
+        host.is_storage_stalled = true;
+        let change = PartitionChange {
+            group: Default::default(),
+            partition: Default::default(),
+            step: Move::Out { node: NodeId(c) },
+        };
+        cluster.propose(a, &Change::Partitions(vec![change]));
+        for _ in 0..100 {
+            cluster.run_for(Duration::from_millis(10));
+            (0..cluster.hosts[&c].pending_storage.len()).for_each(|_| cluster.complete_next_storage_op(c));
+        }
+        assert!(cluster.stored_record(c, "{p64}k").is_none_or(Record::is_deleted), "{wait_millis} ms");
+    }
 }

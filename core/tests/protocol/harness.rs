@@ -23,7 +23,7 @@ pub(crate) struct Host {
     pub(crate) node: Node,
     /// The node's durable state.
     pub(crate) disk: MapTree,
-    pending_storage: VecDeque<(StoreToken, StoreOp)>,
+    pub(crate) pending_storage: VecDeque<(StoreToken, StoreOp)>,
     pub(crate) notices: Vec<Notice>,
     /// The number of rows that scans have returned.
     pub(crate) rows_scanned: BTreeMap<RowKind, usize>,

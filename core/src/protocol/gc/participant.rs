@@ -51,7 +51,8 @@ impl Participant {
         let is_current = cluster.has_partition(partition.0, partition.1)
             && cluster.partition_epoch(partition.0, partition.1) == epoch
             && cluster.epoch() >= epoch;
-        if !is_current || self.jobs.contains_key(&from) || cx.shared.damaged_partitions.contains_key(&partition) {
+        let is_usable = || cx.is_screened(partition) && !cx.shared.damaged_partitions.contains_key(&partition);
+        if !is_current || self.jobs.contains_key(&from) || !is_usable() {
             return;
         }
         let operations = match action {

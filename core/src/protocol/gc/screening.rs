@@ -2,7 +2,7 @@
 //!
 //! The leftovers of an earlier move, and rows salvaged from a damaged disk, can hold values whose tombstones are gone.
 //! The rebuild restores those that are still alive. Until the screening ends the replica takes part in nothing
-//! ([`Context::is_screened`]).
+//! ([`Context::is_screened`]), not even expiry or GC: a row that changed after the scan would escape its purge.
 //!
 //! State: one row per partition with the generation that was screened, so that a restart does not delete rebuilt data.
 
