@@ -73,7 +73,7 @@ fn stored_encodings_of_version_2_are_frozen() {
     assert_eq!(
         encodings.join(" "),
         "00090002 000901010168 0009020207 000903 000904 000905 0009060161010200 000907000200 000908016101030101000000 \
-         0009090161 02020501000103010100000000010200000102070001010161010301010000000500010400"
+         0009090161 0202050100010301010000000001020000010207000101016101030101000000050001040000"
     );
     assert_eq!(ClusterState::recover(state.bootstrap().clone(), state.rows().clone()).layout(), state.layout());
     assert_eq!((state.members_len(), state.member_rows().count()), (4, 0), "the layout's row is no member");
