@@ -31,7 +31,7 @@ use cli::console::{Console, Globals};
 use cli::exit::{CommandResult, Exit, Failure};
 use cli::files::Files;
 
-/// A node frees most of its memory on another thread than the one that allocated it, which is slow with glibc.
+/// A node makes many small allocations. With glibc's allocator, they take a fifth of its CPU time during tombstone GC.
 #[cfg(feature = "store")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

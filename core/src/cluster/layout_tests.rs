@@ -77,6 +77,14 @@ fn stored_encodings_of_version_2_are_frozen() {
     );
     assert_eq!(ClusterState::recover(state.bootstrap().clone(), state.rows().clone()).layout(), state.layout());
     assert_eq!((state.members_len(), state.member_rows().count()), (4, 0), "the layout's row is no member");
+    // The last field, `initial_floors`, is optional.
+    let mut rows = ClusterRows::clone(state.rows());
+    let encoded = &mut rows.members.get_mut(&ClusterState::RESERVED_NODE).unwrap().address;
+    *encoded = "02020501000103010100000000010200000102070001010161010301010000000500010400".into();
+    assert_eq!(
+        ClusterState::recover(state.bootstrap().clone(), crate::types::shared::Shared::new(rows)).layout(),
+        state.layout()
+    );
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The memtable of the built-in backend: a B-tree of keys over an append-only arena of versions.
 //!
-//! It replaces the library's skip list, in which every comparison follows two pointers and every overwrite adds a node.
+//! In the library's skip list, every comparison follows two pointers and every overwrite adds a node.
 //! Here the start of a key is stored in the B-tree itself, and a write of a short key allocates nothing of its own.
 //! Each version links to the one that it replaced, so a reader can see the rows as of an earlier log position.
 

@@ -13,7 +13,7 @@ use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAcces
 
 use crate::backend::OVERLAPPING_TABLES_MAX;
 
-/// The work between two pauses, which takes less than a millisecond. A row counts as its value and a fixed cost.
+/// The work between two pauses. A row counts as its value and a fixed cost.
 const BURST_BYTES: usize = 128 << 10;
 const ROW_COST_BYTES: usize = 256;
 const PAUSE_PER_BUSY_TIME: u32 = 3;
@@ -47,7 +47,7 @@ impl MergeControl {
         self.is_lagging.store(runs >= OVERLAPPING_TABLES_MAX / 2, Relaxed);
     }
 
-    /// A low thread priority alone does not protect clients: compaction also takes disk and memory bandwidth.
+    /// A low thread priority alone does not protect client latency.
     fn pause_after(&self, busy: Duration) -> Duration {
         match self.is_lagging.load(Relaxed) || self.is_interrupted() {
             true => Duration::ZERO,

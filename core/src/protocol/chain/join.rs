@@ -137,7 +137,7 @@ impl Chain {
     pub(super) fn on_opened(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
         let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return self.mark_damaged(cx, partition) };
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        // This stays in place of a checkpoint if the replica has none.
+        // A replica without a stored checkpoint starts at its group's initial sequence number.
         link.checkpoint.settled = link.checkpoint.settled.max(cx.shared.cluster.initial_sequence(partition.0));
         let before = link.unapplied_bytes;
         let mut gap = None;
