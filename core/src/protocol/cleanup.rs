@@ -165,10 +165,8 @@ impl Cleanup {
                 done: NonEmpty { first: StepOutcome::Cleared { resume: Some(after) }, .. },
                 ..
             } => {
-                let share = u64::from(cx.shared.config.refill_share);
                 // Cap the pause: a stalled disk has already been idle.
-                let pause = Duration::from_micros(busy.as_micros() * (100 - share) / share)
-                    .min(cx.shared.config.request_timeout);
+                let pause = cx.shared.config.background_pause(busy).min(cx.shared.config.request_timeout);
                 if pause == Duration::ZERO {
                     return self.clear(cx, partition, Some(after));
                 }

@@ -145,6 +145,12 @@ impl Config {
         }
     }
 
+    /// Returns the pause after `busy` of background work that limits it to [`Self::refill_share`] of the time.
+    pub(crate) fn background_pause(&self, busy: Duration) -> Duration {
+        let share = u64::from(self.refill_share);
+        Duration::from_micros(busy.as_micros() * (100 - share) / share)
+    }
+
     /// Validates the configuration and returns it.
     ///
     /// # Errors

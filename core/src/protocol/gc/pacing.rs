@@ -3,7 +3,7 @@
 //! A pause is proportional to the time that the last page took, so GC slows down as its participants get busier.
 
 use crate::state::context::Context;
-use crate::types::time::{Duration, Instant};
+use crate::types::time::Instant;
 
 /// Bytes of index rows per page, which is one message. Client writes wait behind each page.
 const SHARED_PAGE_BYTES: u32 = 2 << 10;
@@ -17,8 +17,7 @@ pub(super) fn page_bytes(cx: &Context<'_>) -> u32 {
 
 /// Returns when to continue after a page that has taken from `started_at` until now.
 pub(super) fn end_of_pause(cx: &Context<'_>, started_at: Instant) -> Instant {
-    let share = u64::from(cx.shared.config.refill_share);
-    let pause = Duration::from_micros(cx.instant().since(started_at).as_micros() * (100 - share) / share);
+    let pause = cx.shared.config.background_pause(cx.instant().since(started_at));
     // Cap the pause: a stalled disk has already been idle.
     cx.instant() + pause.min(cx.shared.config.resend_interval)
 }

@@ -80,10 +80,9 @@ impl HintReceiver {
         if self.pending_writes > 0 {
             return;
         }
-        let share = u64::from(cx.shared.config.refill_share);
-        let pause = cx.instant().since(self.busy_since).as_micros() * (100 - share) / share;
+        let pause = cx.shared.config.background_pause(cx.instant().since(self.busy_since));
         // Cap the pause: a stalled disk has already been idle, and the sender must not time out.
-        let pause = Duration::from_micros(pause).min(cx.shared.config.resend_interval);
+        let pause = pause.min(cx.shared.config.resend_interval);
         if pause == Duration::ZERO {
             return self.send_acks(cx);
         }
