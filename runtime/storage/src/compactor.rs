@@ -89,11 +89,7 @@ impl Compactor {
             self.unflushed.flush_to(tree, gc_watermark)
         })?;
         self.update_table_index(&mut table_index, backup.cut);
-        self.update_pace()
-    }
-
-    fn update_pace(&self) -> Result<(), Fault> {
-        catch_faults(|| Ok(self.tree.l0_run_count())).map(|runs| self.control.set_overlapping_tables(runs))
+        Ok(())
     }
 
     /// Updates the table index. If that fails, corruption of one table makes more keys unavailable than the table held.
@@ -190,7 +186,6 @@ impl Compactor {
     fn rewrite(&self, compact: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> Result<Progress, Fault> {
         let version = || catch_faults(|| Ok(self.tree.current_version().id()));
         let before = version()?;
-        self.update_pace()?;
         self.with_cleanup_on_failure(compact)?;
         if version()? == before {
             return Ok(Progress::Unchanged);

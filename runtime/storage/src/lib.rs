@@ -15,7 +15,7 @@
 //! | `disk_engine`      | the choice of backend, and its record in a data directory                  |
 //! | `compactor`        | flushes and compactions                                                    |
 //! | `garbage`          | estimates the space of deleted rows, and finds tables that hold no others  |
-//! | `merge_control`    | paces compactions, and stops a merge of all tables                         |
+//! | `merge_control`    | stops a merge of all tables                                                |
 //! | `scrub`            | verifies the checksums of tables                                           |
 //! | `read_pool`        | threads for reads that need the disk, and the prefetch for writes          |
 //! | `sizing`           | the default size of the block cache                                        |
