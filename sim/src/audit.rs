@@ -10,7 +10,7 @@
 //! with more seeds.
 
 use crate::generate::{GenerateOptions, Scenario};
-use crate::oracle::UNDETECTED_DISK_LOSS;
+use crate::oracle::{Property, UNDETECTED_DISK_LOSS};
 use quorate_core::coverage_points::COVERAGE_POINTS;
 use quorate_traces::{Fault, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The simulator's own coverage points: machine lifecycle events, rare notices, and the scans that were checked.
-pub(crate) const SIM_COVERAGE_POINTS: [&str; 25] = [
+pub(crate) const SIM_COVERAGE_POINTS: [&str; 26] = [
     UNDETECTED_DISK_LOSS,
     "host: bit rot truncated a WAL without detection",
     "notice: ready",
@@ -39,6 +39,7 @@ pub(crate) const SIM_COVERAGE_POINTS: [&str; 25] = [
     "service: a replacement is complete",
     "service: a move was aborted",
     "service: a fenced node is given an empty disk",
+    "trigger: a transition starts a burst or a fault",
     "scan client: a page ends inside a partition",
     "scan client: a scan gives up",
     "scan client: a scan completes",
@@ -111,11 +112,18 @@ pub struct Audit {
     counts: Vec<FaultCounts>,
     #[serde(rename = "marks")]
     points: BTreeMap<Cow<'static, str>, PointCoverage>,
+    /// The number of runs that tested each property.
+    #[serde(default)]
+    checked: BTreeMap<Property, u64>,
 }
 
 impl Default for Audit {
     fn default() -> Self {
-        Self { counts: vec![FaultCounts::default(); FaultKind::ALL.len()], points: BTreeMap::new() }
+        Self {
+            counts: vec![FaultCounts::default(); FaultKind::ALL.len()],
+            points: BTreeMap::new(),
+            checked: BTreeMap::new(),
+        }
     }
 }
 
@@ -153,6 +161,15 @@ impl Audit {
         coverage.faults_by_role[role as usize] |= faults;
     }
 
+    pub(crate) fn record_checked(&mut self, properties: impl Iterator<Item = Property>) {
+        self.checked.extend(properties.map(|property| (property, 1)));
+    }
+
+    /// Returns the number of runs in which a property was checked in a situation where it could have failed.
+    pub fn runs_that_checked(&self, property: Property) -> u64 {
+        self.checked.get(&property).copied().unwrap_or(0)
+    }
+
     /// Adds another run's counts.
     pub fn add(&mut self, other: &Self) {
         for (own, added) in self.counts.iter_mut().zip(&other.counts) {
@@ -160,6 +177,7 @@ impl Audit {
             own.fired += added.fired;
             own.mattered += added.mattered;
         }
+        other.checked.iter().for_each(|(property, runs)| *self.checked.entry(*property).or_default() += runs);
         for (point, added) in &other.points {
             let own = self.points.entry(point.clone()).or_default();
             own.hits += added.hits;

@@ -67,6 +67,10 @@ pub(crate) enum Purpose {
     Version2 = 25,
     /// Plan generation: slow reads.
     SlowReads = 26,
+    /// Plan generation: triggers.
+    Triggers = 27,
+    /// Plan generation: runs with a single repair mechanism.
+    SingleMechanism = 28,
 }
 
 /// An independent stream of random numbers.

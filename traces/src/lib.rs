@@ -8,7 +8,7 @@
 //! | layer | files | contents |
 //! |---|---|---|
 //! | text | `names`, `lines` | text forms of nodes, clients, seeds, keys and values; size-limited JSON Lines input |
-//! | plans | `plan`, `op`, `directive`, `operator`, `workload` | the cluster and its environment, client operations, directives for messages, operator steps, scans and transactions |
+//! | plans | `plan`, `op`, `directive`, `operator`, `workload`, `trigger` | the cluster and its environment, client operations, directives for messages, operator steps, scans, transactions and triggers |
 //! | faults | `fault`, `kind`, `words` | faults, the kinds that sweeps count, and one-line descriptions |
 //! | plan traces | `trace`, `corpus` | the file format; loading and indexing a directory of regression traces |
 //! | node traces | `node`, `node_log` | recording and replay; the steps of a trace from any build, as untyped JSON |
@@ -32,6 +32,7 @@ mod op;
 mod operator;
 mod plan;
 mod trace;
+mod trigger;
 pub mod words;
 mod workload;
 
@@ -50,6 +51,7 @@ pub use plan::{
     Shape, Timeouts,
 };
 pub use trace::{Checkpoint, End, Expect, Origin, PlanTrace, VerdictWord};
+pub use trigger::{Transition, TriggerPlan, TriggeredFault};
 pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan, WorkloadStep};
 
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.

@@ -1,4 +1,4 @@
-//! Workload steps: the client requests of cluster version 2, the finalization that they need, slow reads and GC.
+//! Workload steps: the client requests of cluster version 2, their finalization, slow reads, GC and triggers.
 //!
 //! [`Plan`] and [`crate::Op`] are released types and cannot grow. Like an operator step, a workload step is therefore
 //! held as a [`Directive`] for a message from node 0. In a trace file it has a line of its own.
@@ -7,6 +7,7 @@ use crate::directive::Directive;
 use crate::names::{self, Blob};
 use crate::op::{Level, Ttl};
 use crate::plan::{Latency, Plan};
+use crate::trigger::TriggerPlan;
 use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,8 @@ pub enum WorkloadStep {
         /// The age in microseconds from which a tombstone is collected.
         delay: u64,
     },
+    /// Operations and a fault that start at a transition of the cluster.
+    Trigger(TriggerPlan),
 }
 
 /// A scan, with a client of its own.
@@ -142,14 +145,14 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 5] = ["finalize", "scan", "transaction", "slow-reads", "gc"];
+    pub(crate) const FIELDS: [&str; 6] = ["finalize", "scan", "transaction", "slow-reads", "gc", "trigger"];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
     pub fn time(&self, plan: &Plan) -> Option<u64> {
         match self {
             Self::Finalize { at } | Self::Scan(ScanPlan { at, .. }) => Some(*at),
             Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
-            Self::SlowReads(_) | Self::Gc { .. } => Some(0),
+            Self::SlowReads(_) | Self::Gc { .. } | Self::Trigger(_) => Some(0),
         }
     }
 }
@@ -167,6 +170,7 @@ impl std::fmt::Display for WorkloadStep {
                 let steps = serde_json::to_string(steps).expect("steps always serialize");
                 write!(f, "op {of} is the transaction {steps}{}", if *watch { " on a watched version" } else { "" })
             }
+            Self::Trigger(trigger) => trigger.fmt(f),
             Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),
             Self::SlowReads(latency) => {
                 let latency = serde_json::to_string(latency).expect("a latency always serializes");

@@ -145,6 +145,13 @@ impl EventInfo {
             Event::ServiceStep => {
                 set("serve", None, "the configuration service checks whether it can proceed".to_owned())
             }
+            Event::Triggered { node, ops, fault, .. } => {
+                let fault = fault.map(|(fault, micros)| format!(" and a {fault:?} of {micros} µs")).unwrap_or_default();
+                set("begin", node_of(*node), format!("a transition of n{} triggers {ops} operations{fault}", node + 1))
+            }
+            Event::TriggerEnds { node, fault, .. } => {
+                set("finish", node_of(*node), format!("the triggered {fault:?} of n{} ends", node + 1))
+            }
             Event::Finalize => set("serve", None, "the cluster tries to finalize its version".to_owned()),
             Event::Notify { node } => {
                 set("tell", node_of(*node), format!("the configuration service notifies n{} of a change", node + 1));

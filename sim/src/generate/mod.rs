@@ -31,9 +31,11 @@ mod scans;
 mod service;
 mod sessions;
 mod siblings;
+mod single_mechanism;
 mod slow_reads;
 mod split;
 mod topology;
+mod triggers;
 mod ttl;
 mod version2;
 mod workload;
@@ -253,7 +255,7 @@ const MIXED_SCENARIO_PERCENT: [(Scenario, u64); 5] = [
     (Scenario::Hints, 4),
     (Scenario::CutOff, 5),
     (Scenario::Elections, 2),
-    (Scenario::Chains, 3),
+    (Scenario::Chains, 6),
     (Scenario::ReplaceHome, 2),
 ];
 
@@ -283,6 +285,7 @@ pub fn generate_with_operator(seed: u64, options: &GenerateOptions) -> Plan {
     operations::add_steps(&mut plan, rng);
     features.add_steps(options, &mut plan);
     slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
+    triggers::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Triggers, 0));
     plan
 }
 
@@ -306,6 +309,7 @@ fn generate_scenario(seed: u64, options: &GenerateOptions) -> Plan {
     let mut plan = fill_shape(seed, options, features, generated);
     features.add_steps(options, &mut plan);
     slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
+    triggers::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Triggers, 0));
     plan
 }
 
@@ -350,6 +354,7 @@ fn fill_shape(
     chains::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Chains, 0));
     large_counters::generate(options, &mut plan, &mut Stream::new(seed, Purpose::LargeCounters, 0));
     clock_ahead::generate(options, &mut plan, &mut Stream::new(seed, Purpose::LargeCounters, 1));
+    single_mechanism::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SingleMechanism, 0));
     service::add_operator(options, &generated, &mut plan, &mut Stream::new(seed, Purpose::Service, 1));
     plan
 }
@@ -439,6 +444,7 @@ mod tests {
                 ("scans", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Scan(_)))),
                 ("transactions", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Transaction(_)))),
                 ("slow reads", plan.workload_steps().any(|step| matches!(step, WorkloadStep::SlowReads(_)))),
+                ("triggers", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Trigger(_)))),
                 ("tombstone GC", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Gc { .. }))),
                 ("TTL changes", plan.ops.iter().any(|op| op.what == OpKind::Expire)),
             ] {

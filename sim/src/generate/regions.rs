@@ -10,7 +10,7 @@ use quorate_traces::{Cluster, Level, Plan};
 pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
     let has_regions = plan.shape.cluster.regions.min(plan.shape.cluster.nodes) > 1;
     let has_fixed_levels = matches!(options.scenario, Scenario::UnsafeQuorum | Scenario::OneClock);
-    if !rng.one_in(2) || !has_regions || has_fixed_levels {
+    if rng.one_in(5) || !has_regions || has_fixed_levels {
         return;
     }
     let percent = rng.pick(&[30, 100]);

@@ -9,7 +9,7 @@ const SECOND: u64 = 1_000_000;
 
 /// Uses its own random stream, so seeds without TTLs are unaffected.
 pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
-    if !allows_ttl(options) || !rng.one_in(4) {
+    if !allows_ttl(options) || !rng.one_in(3) {
         return;
     }
     let percent = rng.pick(&[20, 50, 100]);

@@ -7,7 +7,6 @@
 use super::durable::DurabilityOracle;
 use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
-use quorate_core::types::id::NodeId;
 use quorate_core::types::version::{Hlc, Record, Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -29,8 +28,6 @@ struct AckedWrite {
     write: Summary,
     holders: u16,
     op: u32,
-    /// Whether fallback replicas counted toward the acknowledgement.
-    is_hinted: bool,
 }
 
 /// The bit in a holder mask that stands for any fallback replica.
@@ -62,10 +59,10 @@ impl AckedWriteOracle {
         replicas: &[u32],
         durable: &DurabilityOracle,
         write: Summary,
-        (op, hints): (u32, u8),
+        op: u32,
     ) {
         let replicas = self.holders(durable, key, replicas, &write);
-        self.entries[key].push(AckedWrite { write, holders: replicas, op, is_hinted: hints > 0 });
+        self.entries[key].push(AckedWrite { write, holders: replicas, op });
     }
 
     /// Records that the disk of `node` is about to be damaged. `replicas` yields, for each key, every node that has
@@ -125,12 +122,16 @@ impl AckedWriteOracle {
         key: usize,
         finals: &[(usize, Option<&Record>)],
     ) -> (CheckResult, Option<u32>) {
-        self.check_on_all_replicas(key, finals, true, |write, name, held| {
-            fail_check(
-                Property::NoLostAck,
-                format!("{write} was acknowledged, but at the end of the run {name} holds {held}"),
-            )
-        })
+        for (node, record) in finals {
+            let held = summary_of(*record);
+            let missing = self.entries[key].iter().filter(|entry| entry.holders != 0 && !held.covers(&entry.write));
+            if let Some(AckedWrite { write, op, .. }) = missing.max_by_key(|entry| entry.write.newest()) {
+                let (write, name, held) = (describe_versions(write), node_id_at(*node), describe_versions(&held));
+                let message = format!("{write} was acknowledged, but at the end of the run {name} holds {held}");
+                return (fail_check(Property::NoLostAck, message), Some(*op));
+            }
+        }
+        (Ok(()), None)
     }
 
     /// Checks, at the end of a run in which no read repair could hide a loss, that every replica that held an
@@ -155,38 +156,6 @@ impl AckedWriteOracle {
                     );
                     return (fail_check(Property::NoLostAck, message), Some(*op));
                 }
-            }
-        }
-        (Ok(()), None)
-    }
-
-    /// Checks, once all hints are replayed and before any read, that every replica holds the acknowledged writes.
-    /// Unless `all` is set, only writes acknowledged by fallback replicas are checked.
-    pub(crate) fn check_hints_replayed(
-        &self,
-        key: usize,
-        held: &[(usize, Option<&Record>)],
-        all: bool,
-    ) -> (CheckResult, Option<u32>) {
-        self.check_on_all_replicas(key, held, all, |write, name, held| {
-            let message = format!("{write} was acknowledged but never replayed to {name}, which holds {held}");
-            fail_check(Property::HintsArrive, message)
-        })
-    }
-
-    fn check_on_all_replicas(
-        &self,
-        key: usize,
-        replicas: &[(usize, Option<&Record>)],
-        all: bool,
-        report_loss: impl Fn(String, NodeId, String) -> CheckResult,
-    ) -> (CheckResult, Option<u32>) {
-        for (node, record) in replicas {
-            let held = summary_of(*record);
-            let required = self.entries[key].iter().filter(|entry| entry.holders != 0 && (all || entry.is_hinted));
-            let missing = required.filter(|entry| !held.covers(&entry.write)).max_by_key(|entry| entry.write.newest());
-            if let Some(AckedWrite { write, op, .. }) = missing {
-                return (report_loss(describe_versions(write), node_id_at(*node), describe_versions(&held)), Some(*op));
             }
         }
         (Ok(()), None)
@@ -303,7 +272,7 @@ mod tests {
     fn lost_ack_is_detected_unless_all_holders_were_damaged() {
         let mut oracle = AckedWriteOracle::new(1);
         let durable = stored_on(&[0, 2], 5);
-        oracle.on_acknowledged(0, &REPLICAS, &durable, version(5).into(), (1, 0));
+        oracle.on_acknowledged(0, &REPLICAS, &durable, version(5).into(), 1);
         let (old, new) = (record(4), record(5));
         assert!(oracle.check_final_state(0, &[(0, Some(&new)), (1, Some(&new))]).0.is_ok());
         assert!(oracle.check_final_state(0, &[(0, Some(&new)), (1, Some(&old))]).0.is_err());
@@ -318,7 +287,7 @@ mod tests {
     fn replica_that_lost_a_write_is_detected_without_reads() {
         let mut oracle = AckedWriteOracle::new(1);
         let durable = stored_on(&[0, 2], 5);
-        oracle.on_acknowledged(0, &REPLICAS, &durable, version(5).into(), (1, 0));
+        oracle.on_acknowledged(0, &REPLICAS, &durable, version(5).into(), 1);
         let (old, new) = (record(4), record(5));
         assert!(
             oracle.check_still_held(0, &REPLICAS, &[(0, Some(&new)), (1, None), (2, Some(&new))]).0.is_ok(),
@@ -336,7 +305,7 @@ mod tests {
         for (holders, is_taken_over) in [(&[0][..], false), (&[0, 2], true)] {
             let mut oracle = AckedWriteOracle::new(1);
             let durable = stored_on(holders, 5);
-            oracle.on_acknowledged(0, &ever[..2], &durable, version(5).into(), (1, 0));
+            oracle.on_acknowledged(0, &ever[..2], &durable, version(5).into(), 1);
             oracle.on_replicas_changed(0, &ever, [&[1, 2], &[]], &durable);
             assert!(oracle.check_final_state(0, &[(1, None), (2, None)]).0.is_err(), "no disk was damaged");
             oracle.damaged(2, [&ever[..]].into_iter(), &durable);
@@ -351,7 +320,7 @@ mod tests {
         let ever = [0, 1, 2];
         for (holders_at_start, is_required) in [(&[0][..], false), (&[0, 1], true)] {
             let mut oracle = AckedWriteOracle::new(1);
-            oracle.on_acknowledged(0, &ever[..2], &stored_on(&[0], 5), version(5).into(), (1, 0));
+            oracle.on_acknowledged(0, &ever[..2], &stored_on(&[0], 5), version(5).into(), 1);
             oracle.on_replicas_changed(0, &ever, [&[0, 1], &[0, 2]], &stored_on(holders_at_start, 5));
             oracle.damaged(0, [&ever[..]].into_iter(), &stored_on(&[0, 1], 5));
             oracle.on_replicas_changed(0, &ever, [&[0, 1], &[0, 2]], &stored_on(&[1], 5));

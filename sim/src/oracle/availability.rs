@@ -68,6 +68,10 @@ impl AvailabilityOracle {
         Self { split, regions: cluster.regions.max(1), dedup_may_evict, ..Self::default() }
     }
 
+    pub(super) fn has_deadline(&self) -> bool {
+        self.split.is_some()
+    }
+
     /// Returns whether a request that starts at `now` must be served by its coordinator `via`.
     pub(crate) fn must_serve(&self, now: u64, via: u32, info: &KeyInfo, need: Need, is_sloppy: bool) -> bool {
         let Some(NetworkSplit { from, to, side }) = &self.split else { return false };

@@ -53,6 +53,10 @@ impl DetectionOracle {
         Self { members: plan.shape.cluster.nodes as usize, spans, ..Self::default() }
     }
 
+    pub(super) fn has_deadline(&self) -> bool {
+        self.spans.iter().any(|span| span.from < span.until)
+    }
+
     /// Disables the timing checks, because the run has deviated from its plan.
     pub(crate) fn on_plan_abandoned(&mut self) {
         self.spans.clear();

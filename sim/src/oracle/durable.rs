@@ -164,6 +164,15 @@ impl DurabilityOracle {
         )
     }
 
+    /// Checks that no stored causal context covers a new sibling, which it would then remove.
+    pub(crate) fn check_unseen(&self, key: usize, version: Version) -> CheckResult {
+        let event = Summary::of_event(version);
+        let Some(node) = (0..self.nodes).find(|node| self.held(*node, key).covers(&event)) else { return Ok(()) };
+        let message =
+            format!("{} has stored a context that covers {version} before that was written", node_id_at(node));
+        fail_check(Property::UniqueDots, message)
+    }
+
     /// Returns the nodes that hold `write` as fallback replicas.
     pub(crate) fn hint_holders(&self, key: usize, write: &Summary) -> impl Iterator<Item = usize> + '_ {
         let write = write.clone();

@@ -24,6 +24,10 @@ impl ElectionOracle {
         Self { window: election_window(plan).filter(|_| has_low_latency(plan)) }
     }
 
+    pub(super) fn has_deadline(&self) -> bool {
+        self.window.is_some()
+    }
+
     /// Records a Raft message that a voter sends at real time `at`, and checks the deadline.
     pub(super) fn on_raft_message(&mut self, at: u64, message: &ConfigLogMessage) -> CheckResult {
         self.check_deadline(at)?;

@@ -32,8 +32,12 @@ impl HintBytes {
         self.records += key.len() + value.record().map_or(0, |record| record.value_bytes());
     }
 
+    pub(super) fn total(&self) -> usize {
+        self.records + self.key_hints.values().sum::<usize>()
+    }
+
     pub(super) fn check_limit(&self, node: usize, bytes_max: usize) -> CheckResult {
-        let (name, total) = (node_id_at(node), self.records + self.key_hints.values().sum::<usize>());
+        let (name, total) = (node_id_at(node), self.total());
         let message = match self.key_hints.iter().find(|(_, bytes)| **bytes > bytes_max / 2) {
             _ if total > bytes_max => format!("{name} stores {total} bytes of hints, above its limit of {bytes_max}"),
             Some((target, bytes)) => {

@@ -5,10 +5,12 @@
 //! that it touched; the others run at the end. The first violation ends the run.
 //!
 //! All input arrives as an [`Observation`] (observation.rs). routing.rs dispatches it to the oracles, and operations.rs
-//! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties.
+//! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties, and checked.rs
+//! records which of them a run has tested.
 //!
 //! | file | property |
 //! |---|---|
+//! | steps/ | the rules of hints, repair, expiry, Raft, moves and SWIM, at the step where each applies |
 //! | dots.rs | no two writes share a dot, and no dot has two contents |
 //! | clocks.rs | an HLC never goes back, even across restarts, and stays near the wall clock; only trusted wall clocks issue timestamps |
 //! | quorums.rs | a query phase reports every version whose store phase ended before it began |
@@ -45,6 +47,7 @@ mod chain_log;
 mod chain_model;
 mod chain_routing;
 mod chains;
+mod checked;
 mod clocks;
 pub(crate) mod detection;
 mod dots;
@@ -69,6 +72,7 @@ mod replies;
 mod routing;
 mod scans;
 mod siblings;
+mod steps;
 mod traffic;
 mod ttl;
 mod values;
@@ -82,7 +86,7 @@ pub(crate) use epochs::is_epoch_mismatch;
 pub(crate) use garbage::Leftover;
 pub(crate) use hints::HintBytes;
 pub(crate) use linearizable::check_keys as check_linearizable;
-pub(crate) use observation::{KeyWrite, Observation};
+pub(crate) use observation::{KeyWrite, NodeEvent, NodeView, Observation, RecordChange};
 pub(crate) use property::{PendingViolation, node_id_at};
 pub use property::{Property, UNDETECTED_DISK_LOSS, Violation};
 pub(crate) use scans::AnsweredPage;
@@ -103,12 +107,12 @@ use election::ElectionOracle;
 use linearizable::LinearizabilityOracle;
 use load::LoadOracle;
 use monotonic::MonotonicReadOracle;
-use property::{CheckResult, fail_check};
+use property::{CheckResult, PropertySet, fail_check};
 use purges::PurgeOracle;
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::keyspace::Need;
 use quorate_core::types::version::{Hlc, Record, Summary, Version};
-use quorate_traces::{OpKind, Plan, Shape, Ttl, WorkloadStep};
+use quorate_traces::{OpKind, Plan, Shape, Ttl};
 use quorums::QuorumIntersectionOracle;
 use raft_safety::RaftSafetyOracle;
 use rebuild::NewReplicaOracle;
@@ -119,6 +123,7 @@ use scans::ScanOracle;
 use serde::{Deserialize, Serialize};
 use siblings::SiblingOracle;
 use std::collections::{BTreeMap, BTreeSet};
+use steps::StepOracles;
 use traffic::TrafficOracle;
 use ttl::TtlOracle;
 use values::ValueOracle;
@@ -133,6 +138,8 @@ pub(crate) struct Oracles {
     rolled_back_nodes: BTreeSet<usize>,
     /// Whether a property has been violated. The run is then over, and the rest of its last event is not checked.
     is_over: bool,
+    checked: PropertySet,
+    steps: StepOracles,
     ops: Table<OpState>,
     /// The replica history of each key whose replica set has changed.
     moved: BTreeMap<usize, ReplicaHistory>,
@@ -159,7 +166,7 @@ pub(crate) struct Oracles {
     linear: LinearizabilityOracle,
     order: RaftSafetyOracle,
     pub(crate) chains: ChainOracle,
-    /// Whether the plan has chain keys that need `chain_log`, for their own checks or for those of scans.
+    /// Whether the plan has chain keys.
     has_chain_logs: bool,
     pub(crate) chain_log: ChainLogOracle,
     pub(crate) scans: ScanOracle,
@@ -176,6 +183,8 @@ struct OpState {
     invoke: u64,
     /// For a write, the size of its key and value.
     bytes: u64,
+    /// The hash of the value that a put writes.
+    value: Option<u64>,
     what: Option<OpKind>,
     /// Whether the request must succeed: its first coordinator can reach all required replicas, and there is no other
     /// fault.
@@ -212,12 +221,15 @@ struct ReplicaHistory {
 }
 
 /// Collects violations, each with the key and operation it concerns.
-struct ViolationSink(Vec<PendingViolation>);
+struct ViolationSink {
+    found: Vec<PendingViolation>,
+    checked: PropertySet,
+}
 
 impl ViolationSink {
     fn record(&mut self, key: impl Into<Option<usize>>, op: impl Into<Option<u32>>, result: CheckResult) {
         if let Err(violation) = result {
-            self.0.push(PendingViolation { key: key.into(), op: op.into(), ..violation });
+            self.found.push(PendingViolation { key: key.into(), op: op.into(), ..violation });
         }
     }
 }
@@ -225,14 +237,15 @@ impl ViolationSink {
 impl Oracles {
     /// Creates the oracles for a run of `plan` that uses these keys.
     pub(crate) fn new(plan: &Plan, keys: &Keys) -> Self {
-        let has_steps = plan.workload_steps().any(|step| !matches!(step, WorkloadStep::SlowReads(_)));
-        let has_chain_logs = keys.iter().any(|info| info.is_chained() && (has_steps || !info.linearizable));
+        let has_chain_logs = keys.iter().any(|info| info.is_chained());
         let keys = keys.len();
         let Shape { cluster, patience: timeout, .. } = &plan.shape;
         let (bootstrap_nodes, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
             rolled_back_nodes: BTreeSet::new(),
             is_over: false,
+            checked: PropertySet::default(),
+            steps: StepOracles::new(nodes),
             ops: Table::filled(OpState::default(), ops),
             moved: BTreeMap::new(),
             dots: DotOracle::new(keys),
@@ -267,24 +280,30 @@ impl Oracles {
 
     /// Passes an observation to the oracles that need it, and returns the violations it causes.
     pub(crate) fn observe(&mut self, keys: &Keys, observation: Observation<'_>) -> Vec<PendingViolation> {
-        let mut violations = ViolationSink(Vec::new());
+        let mut violations = ViolationSink { found: Vec::new(), checked: self.tested_by(keys, &observation) };
         if !self.is_over {
             let disk_owner = observation.local_node();
             let restored = observation.final_records().map(|(key, held)| self.restore_records(key, held));
             let restored = restored.as_deref().map(borrow_records);
             self.dispatch(keys, observation.with_final_records(restored.as_deref()), &mut violations);
-            if !violations.0.is_empty() {
+            self.checked.extend(violations.checked);
+            if !violations.found.is_empty() {
                 let is_disk_trusted = disk_owner.is_some_and(|node| !self.rolled_back_nodes.contains(&node));
-                violations.0.retain(|violation| is_disk_trusted || self.is_required(violation.relies_on_disks));
-                self.is_over = !violations.0.is_empty();
+                violations.found.retain(|violation| is_disk_trusted || self.is_required(violation.relies_on_disks));
+                self.is_over = !violations.found.is_empty();
             }
         }
-        violations.0
+        violations.found
     }
 
     /// Returns whether a disk has lost durable data without being detected.
     pub(crate) fn has_undetected_rollback(&self) -> bool {
         !self.rolled_back_nodes.is_empty()
+    }
+
+    /// Returns the properties that the run has tested, and that no lying disk has waived.
+    pub(crate) fn checked_properties(&self) -> impl Iterator<Item = Property> + '_ {
+        Property::ALL.iter().copied().filter(|it| self.checked.contains(*it) && self.is_required(it.leans_on_disks()))
     }
 
     /// Returns whether a property is still checked. One that relies on disks is waived once a disk has lied.
@@ -438,6 +457,13 @@ impl Oracles {
             self.linear.replay(event, &record_of(event.op()), chosen);
         }
     }
+}
+
+/// Returns whether a plan's faults are so simple that detection, election or availability has a deadline.
+pub(crate) fn has_timing_bounds(plan: &Plan) -> bool {
+    DetectionOracle::new(plan).has_deadline()
+        || ElectionOracle::new(plan).has_deadline()
+        || AvailabilityOracle::new(plan).has_deadline()
 }
 
 fn borrow_records(held: &[(usize, Option<Record>)]) -> Vec<(usize, Option<&Record>)> {

@@ -8,15 +8,21 @@ use super::scans::AnsweredPage;
 use super::traffic::MessageCounts;
 use crate::history::OpRecord;
 use bytes::Bytes;
-use quorate_core::cluster::ClusterState;
+use quorate_core::cluster::{ClusterState, PartitionConfig};
 use quorate_core::io::effect::{ClientResponse, FenceReason, Outcome, PhaseKind};
 use quorate_core::io::message::ConfigLogMessage;
+use quorate_core::storage::store::MapTree;
 use quorate_core::storage::wal;
-use quorate_core::types::id::{Boot, EntryId, Epoch, GroupId, Incarnation, LogPosition, PartitionId, RequestId, Term};
+use quorate_core::types::config::Config;
+use quorate_core::types::id::{
+    Boot, EntryId, Epoch, GroupId, Incarnation, LogPosition, NodeId, PartitionId, RequestId, Term,
+};
 use quorate_core::types::keyspace::Need;
 use quorate_core::types::member_state::Rumour;
+use quorate_core::types::row::Row;
 use quorate_core::types::time::{Instant, Now};
 use quorate_core::types::version::{Actor, Hlc, Record, Summary, Version};
+use quorate_core::{Effect, Input, Node};
 use quorate_traces::{Level, Ttl};
 use serde::{Deserialize, Serialize};
 
@@ -35,8 +41,56 @@ pub(crate) enum KeyWrite {
     ReplicaDropped,
 }
 
+/// A running node, as the step oracles see it.
+pub(crate) struct NodeView<'a> {
+    pub(crate) index: usize,
+    pub(crate) node: &'a Node,
+    pub(crate) config: &'a Config,
+    /// The node's durable rows.
+    pub(crate) tree: &'a MapTree,
+    /// The node's clocks at the real time `at`.
+    pub(crate) now: Now,
+    pub(crate) at: u64,
+    /// Whether any disk of this machine was ever damaged, and whether rows of the current one became unreadable.
+    pub(crate) is_disk_damaged: bool,
+    pub(crate) has_lost_rows: bool,
+}
+
+/// A step of a running node.
+#[derive(Clone, Copy)]
+pub(crate) enum NodeEvent<'a> {
+    Started,
+    /// The node has handled an input, which is `None` for a storage result.
+    Handled {
+        input: Option<&'a Input>,
+        effects: &'a [Effect],
+    },
+    /// A batch has become durable.
+    Wrote {
+        records: &'a [RecordChange],
+        has_raft_rows: bool,
+    },
+    /// The cluster has healed, and the node has no more hints for these members.
+    HintsDrained {
+        targets: &'a [NodeId],
+    },
+}
+
+/// The record of a replica or a fallback replica, before and after a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RecordChange {
+    pub(crate) row: Row,
+    pub(crate) before: Option<Record>,
+    pub(crate) after: Option<Record>,
+}
+
 /// One observation. Nodes are zero-based indexes; keys, operations and calls are identified by number.
 pub(crate) enum Observation<'a> {
+    /// A step of a node, for the step oracles.
+    Node { view: &'a NodeView<'a>, event: NodeEvent<'a> },
+    /// A probe that reports only violations has checked a property.
+    Checked(Property),
+
     /// A client starts an operation. It has the required replicas (`need`), whether fallback replicas may count, the
     /// client's causal context and the TTL of the written value.
     OpStarted { op: u32, record: &'a OpRecord, need: Need, is_sloppy: bool, context: Option<Summary>, ttl: Option<Ttl> },
@@ -71,6 +125,8 @@ pub(crate) enum Observation<'a> {
     VersionWithdrawn { node: usize, counter: u64, version: Version },
     /// A phase of a register request is complete. `by` is the coordinator and its request counter.
     PhaseDone { by: (usize, u64), key: usize, phase: PhaseKind, summary: Summary, repliers: &'a [Actor] },
+    /// A phase of any request has ended under this configuration of its partition.
+    QuorumReached { by: (usize, u64), phase: PhaseKind, config: &'a PartitionConfig, repliers: &'a [NodeId] },
     /// A forwarded write arrives at its new coordinator.
     ForwardedWriteArrived { from: usize, to: usize, counter: u64 },
     /// A replica grants `node` a window for sending it missed writes.
@@ -180,10 +236,6 @@ pub(crate) enum Observation<'a> {
     ReportedEqual { node: usize, asker: usize, is_same: bool },
     /// Writes have stopped, but anti-entropy between two replicas still finds differing keys.
     DiffWhileIdle { node: usize, with: usize, keys: u64 },
-    /// The record of a key on each in-sync replica, once all faults have healed and all hints are replayed, and before
-    /// any read. If `all` is set, every acknowledged write must be present; otherwise only those that fallback replicas
-    /// acknowledged.
-    HintsDrained { key: usize, held: &'a [(usize, Option<&'a Record>)], all: bool },
     /// The cluster became quiescent `span` microseconds after healing. Has the number of operations, and the traffic
     /// since healing.
     Quiesced { span: u64, ops: u64, sent: MessageCounts },
@@ -210,21 +262,16 @@ impl<'a> Observation<'a> {
     /// Returns the key and its records, if this is a check of the replicas after healing.
     pub(super) fn final_records(&self) -> Option<(usize, Records<'a>)> {
         match *self {
-            Self::HintsDrained { key, held, .. }
-            | Self::ReadTwice { key, held, .. }
-            | Self::FinalUnread { key, held }
-            | Self::Final { key, held, .. } => Some((key, held)),
+            Self::ReadTwice { key, held, .. } | Self::FinalUnread { key, held } | Self::Final { key, held, .. } => {
+                Some((key, held))
+            }
             _ => None,
         }
     }
 
     /// Replaces the records of [`Self::final_records`].
     pub(super) fn with_final_records(mut self, records: Option<Records<'a>>) -> Self {
-        if let Self::HintsDrained { held, .. }
-        | Self::ReadTwice { held, .. }
-        | Self::FinalUnread { held, .. }
-        | Self::Final { held, .. } = &mut self
-        {
+        if let Self::ReadTwice { held, .. } | Self::FinalUnread { held, .. } | Self::Final { held, .. } = &mut self {
             *held = records.unwrap_or(held);
         }
         self

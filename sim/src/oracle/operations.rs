@@ -10,8 +10,9 @@ use super::{OpState, Oracles, ViolationSink};
 use crate::digest::value_hash;
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
-use quorate_core::cluster::ClusterState;
-use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::cluster::{ClusterState, PartitionConfig, ReplicaSlot};
+use quorate_core::io::effect::{ClientResponse, Outcome, PhaseKind};
+use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::{Need, Regional, Versions};
 use quorate_core::types::version::{Summary, Version};
 use quorate_traces::OpKind;
@@ -19,8 +20,12 @@ use quorate_traces::OpKind;
 impl Oracles {
     pub(super) fn on_op_started(&mut self, keys: &Keys, op: u32, record: &OpRecord, op_state: OpState) {
         let (key, info) = (record.key as usize, &keys[record.key as usize]);
-        if let (OpKind::Put, Some(value)) = (record.what, &record.value) {
-            self.values.attempted(key, value_hash(value));
+        let value = (record.what == OpKind::Put).then(|| value_hash(record.value.as_deref().unwrap_or_default()));
+        if let Some(value) = value {
+            self.values.attempted(key, value);
+        }
+        if record.what == OpKind::Expire {
+            self.steps.records.on_ttl_change_started(key);
         }
         if info.versions == Versions::Home {
             self.siblings.on_op_started(op, record, op_state.context.is_some());
@@ -49,6 +54,7 @@ impl Oracles {
             key: record.key,
             invoke: record.invoke,
             bytes,
+            value,
             what,
             needed,
             via,
@@ -127,7 +133,7 @@ impl Oracles {
             }
             (Ending::Ok | Ending::Unknown, _) => {}
         }
-        if violations.0.is_empty() && self.must_be_linearizable(keys, record.key) {
+        if violations.found.is_empty() && self.must_be_linearizable(keys, record.key) {
             self.linear.on_completed(op, record);
         }
     }
@@ -170,6 +176,7 @@ impl Oracles {
             );
         }
         if let Outcome::Values(_) | Outcome::Missing = response.outcome {
+            self.steps.records.on_read(key as usize, self.clocks.wall_clock_range(node).max);
             self.check_read_is_durable(keys, op, response, violations);
         } else if response.outcome == Outcome::Stored {
             self.on_write_acknowledged(
@@ -180,6 +187,38 @@ impl Oracles {
                 violations,
             );
         }
+    }
+
+    /// Checks that the last phase of a request had its quorum among the in-sync replicas of each set of the
+    /// coordinator's configuration.
+    pub(super) fn check_quorums(
+        &self,
+        keys: &Keys,
+        op: u32,
+        phase: PhaseKind,
+        config: &PartitionConfig,
+        repliers: &[NodeId],
+    ) -> CheckResult {
+        let OpState { key, what, needed, .. } = self.ops[op as usize];
+        let info = &keys[key as usize];
+        let is_last = phase == if what == Some(OpKind::Get) { PhaseKind::Query } else { PhaseKind::Store };
+        let has_quorum = |set: &[ReplicaSlot]| {
+            let replies = set.iter().filter(|slot| slot.counted && repliers.contains(&slot.node)).count();
+            match info.is_register {
+                true => set.is_empty() || 2 * replies > set.len(),
+                // `needed` refers to the initial replica count, and does not tell fallback replicas from others.
+                false => {
+                    !is_last || info.keyspace.sloppy || set.len() != info.replicas.len() || replies >= needed.into()
+                }
+            }
+        };
+        if has_quorum(&config.old) && has_quorum(&config.new) {
+            return Ok(());
+        }
+        fail_check(
+            Property::QuorumsMeet,
+            format!("a phase ended with the answers of {repliers:?}, which are no quorum in {config:?}"),
+        )
     }
 
     /// Checks a write that `node` acknowledges under the configuration `cluster`.
@@ -249,7 +288,7 @@ impl Oracles {
             }
         }
         let replicas = moved.map_or(initial_replicas, |moved| &moved.replicas);
-        self.acked_writes.on_acknowledged(key, replicas, &self.durable, write, (op, hints));
+        self.acked_writes.on_acknowledged(key, replicas, &self.durable, write, op);
     }
 
     /// Checks that the versions a read returns are durable.
@@ -343,12 +382,16 @@ impl Oracles {
             return violations.record(key, None, fail_check(Property::OneEffect, message));
         };
         self.available.on_version_assigned(key, version.hlc);
+        self.steps.records.on_version_assigned(key, version, op);
+        if keys[key].versions == Versions::Home {
+            violations.record(key, op, self.durable.check_unseen(key, version));
+        }
         let op_state = &mut self.ops[op as usize];
         assert_eq!(op_state.key as usize, key, "the oracle's request numbering must match the coordinator's");
         op_state.future_bound = by_wall_clock.then(|| self.clocks.future_bound(node));
         let responsible = self.answers.forwarder_of(node, counter).unwrap_or((node as u32, generation));
         violations.record(key, op, self.answers.on_version_assigned(responsible, op, version));
-        if self.must_be_linearizable(keys, key as u32) && violations.0.is_empty() {
+        if self.must_be_linearizable(keys, key as u32) && violations.found.is_empty() {
             self.linear.on_version_assigned(op, key as u32, self.answers.versions_of(op).next());
         }
         let op_state = &self.ops[op as usize];

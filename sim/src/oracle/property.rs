@@ -125,6 +125,24 @@ properties! {
     NoPanic "no-panic" always,
 }
 
+/// A set of properties, as a bit mask.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PropertySet(u64);
+
+impl PropertySet {
+    pub(crate) fn insert(&mut self, property: Property) {
+        self.0 |= 1 << property as u32;
+    }
+
+    pub(crate) fn extend(&mut self, other: Self) {
+        self.0 |= other.0;
+    }
+
+    pub(crate) fn contains(self, property: Property) -> bool {
+        self.0 >> property as u32 & 1 == 1
+    }
+}
+
 /// The coverage point for a disk that lost durable data without being detected. From then on, the run is not checked
 /// for properties that rely on disks.
 pub const UNDETECTED_DISK_LOSS: &str = "disk: data reported as durable may be lost without detection";

@@ -57,9 +57,7 @@ impl Oracles {
                     violations.record(*key, None, self.check_converged(*key, held));
                 }
             }
-            Observation::Recovered { key, .. }
-            | Observation::HintsDrained { key, .. }
-            | Observation::FinalUnread { key, .. } => {
+            Observation::Recovered { key, .. } | Observation::FinalUnread { key, .. } => {
                 return is_chained(*key);
             }
             _ => return false,
@@ -73,6 +71,8 @@ impl Oracles {
             return;
         }
         match seen {
+            Observation::Node { view, event } => self.on_node_event(keys, view, event, violations),
+            Observation::Checked(_) => {}
             Observation::OpStarted { op, record, need, is_sloppy, context, ttl } => {
                 let info = &keys[record.key as usize];
                 let must_serve = self.available.must_serve(record.invoke, record.via.0 - 1, info, need, is_sloppy);
@@ -134,6 +134,12 @@ impl Oracles {
                     violations.record(key, None, self.quorums.check_query(by, key, &found, repliers))
                 }
             },
+            Observation::QuorumReached { by: (node, counter), phase, config, repliers } => {
+                if let Some(op) = self.answers.op_of(node, counter) {
+                    let key = self.ops[op as usize].key as usize;
+                    violations.record(key, op, self.check_quorums(keys, op, phase, config, repliers));
+                }
+            }
             Observation::HintUsage { node, bytes, bytes_max } => {
                 violations.record(None, None, bytes.check_limit(node, bytes_max))
             }
@@ -318,10 +324,6 @@ impl Oracles {
             Observation::LeftoverRemains(leftover) => {
                 let (key, result) = garbage::report_leftover(leftover);
                 violations.record(key, None, result);
-            }
-            Observation::HintsDrained { key, held, all } => {
-                let (result, op) = self.acked_writes.check_hints_replayed(key, held, all);
-                violations.record(key, op, result);
             }
             Observation::ReadTwice { key, op, read, held } => {
                 if !keys[key].is_chained() {

@@ -54,23 +54,21 @@ impl TtlOracle {
     /// Checks that an acknowledged write, which had a single attempt, was stored with the requested expiry.
     pub(crate) fn check_stored(&self, op: u32, version: Version, expiry: Option<&Expiry>) -> CheckResult {
         let actual = expiry.and_then(|expiry| expiry.ends);
-        match self.0.get(&op) {
-            Some(None) => Ok(()),
-            requested if requested.copied().flatten() == actual => Ok(()),
-            requested => {
-                let until = |expires_at: Option<Hlc>| {
-                    expires_at.map_or("forever".to_owned(), |expires_at| format!("until {expires_at:?}"))
-                };
-                let (requested, actual) = (until(requested.copied().flatten()), until(actual));
-                fail_check(
-                    Property::EndsOnTime,
-                    format!(
-                        "{} should be kept {requested} but was stored to be kept {actual}",
-                        describe_versions(version)
-                    ),
-                )
-            }
+        if self.is_requested(op, actual) {
+            return Ok(());
         }
+        let [requested, actual] = [self.0.get(&op).copied().flatten(), actual]
+            .map(|expires_at| expires_at.map_or("forever".to_owned(), |expires_at| format!("until {expires_at:?}")));
+        let version = describe_versions(version);
+        fail_check(
+            Property::EndsOnTime,
+            format!("{version} should be kept {requested} but was stored to be kept {actual}"),
+        )
+    }
+
+    /// Returns whether the first attempt of `op` may have asked for this expiry time.
+    pub(super) fn is_requested(&self, op: u32, expires_at: Option<Hlc>) -> bool {
+        self.0.get(&op).map_or(expires_at.is_none(), |requested| requested.is_none() || *requested == expires_at)
     }
 
     /// Checks the expiry that was stored for a request to set or remove a TTL. `took` is the request's duration in

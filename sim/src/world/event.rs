@@ -4,8 +4,8 @@ use super::network::MessageId;
 use crate::digest::value_hash;
 use bytes::Bytes;
 use quorate_core::io::effect::{ClientResponse, Outcome};
-use quorate_core::types::id::{LogPosition, StoreToken};
-use quorate_traces::FaultRecord;
+use quorate_core::types::id::{GroupId, LogPosition, PartitionId, StoreToken};
+use quorate_traces::{FaultRecord, TriggeredFault};
 use serde::{Deserialize, Serialize};
 
 /// An event in the simulator's queue.
@@ -59,6 +59,10 @@ pub(crate) enum Event {
     Notify { node: u32 },
     /// The transports check which peers are reachable. `count` numbers these checks.
     CheckReachability { count: u32 },
+    /// A transition of `node` starts a burst of operations and a fault.
+    Triggered { node: u32, partition: Option<(GroupId, PartitionId)>, ops: u8, fault: Option<(TriggeredFault, u32)> },
+    /// A triggered fault ends after `micros`.
+    TriggerEnds { node: u32, fault: TriggeredFault, micros: u32 },
     /// All faults are healed.
     Heal,
     /// The simulator checks whether the run is complete.
@@ -159,6 +163,8 @@ impl Event {
             Self::Notify { node } => encode(24, u64::from(*node), 0),
             Self::CheckReachability { count } => encode(25, 0, u64::from(*count)),
             Self::Finalize => encode(26, 0, 0),
+            Self::Triggered { node, ops, .. } => encode(31, u64::from(*node), u64::from(*ops)),
+            Self::TriggerEnds { node, micros, .. } => encode(32, u64::from(*node), u64::from(*micros)),
             Self::Read { node, token, .. } => encode(30, u64::from(*node), token.number),
             Self::Scan { planned_at, request, step, .. } => {
                 let kind = match step {
@@ -199,6 +205,8 @@ impl Event {
             | Self::Heal
             | Self::Finalize
             | Self::Scan { .. }
+            | Self::Triggered { .. }
+            | Self::TriggerEnds { .. }
             | Self::CheckDone => 0,
         }
     }
@@ -231,6 +239,8 @@ impl Event {
             | Self::Heal
             | Self::Finalize
             | Self::Scan { .. }
+            | Self::Triggered { .. }
+            | Self::TriggerEnds { .. }
             | Self::CheckDone => None,
         }
     }

@@ -75,7 +75,7 @@ impl Faults {
             Fault::LeaderCut { one_way, .. } => {
                 let Some(leader) = hosts.leader() else { return };
                 self.partitioned_leaders.insert(number, leader);
-                links::set_isolated(hosts, leader, one_way, true);
+                links::set_isolated(hosts, leader, kind, one_way, true);
                 cx.fault_had_effect(kind);
             }
             Fault::LeaderCrash { is_planned, disk, down } => {
@@ -214,7 +214,7 @@ impl Faults {
             | Fault::HomesCut { .. } => links::set_partition(hosts, &cx.plan, &fault, false),
             Fault::LeaderCut { one_way, .. } => {
                 if let Some(leader) = self.partitioned_leaders.remove(&number) {
-                    links::set_isolated(hosts, leader, *one_way, false);
+                    links::set_isolated(hosts, leader, fault.kind(), *one_way, false);
                 }
             }
             Fault::Filter { .. }

@@ -20,11 +20,17 @@ pub(super) fn set_partition(hosts: &mut Hosts, plan: &Plan, fault: &Fault, is_bl
 }
 
 /// Isolates one node from all others, or reconnects it.
-pub(super) fn set_isolated(hosts: &mut Hosts, node: u32, one_way: bool, is_blocked: bool) {
+pub(super) fn set_isolated(
+    hosts: &mut Hosts,
+    node: u32,
+    kind: quorate_traces::FaultKind,
+    one_way: bool,
+    is_blocked: bool,
+) {
     for (from, to) in links_where(hosts, |from, to| from == node || to == node && !one_way) {
         let link = hosts.network.link(from, to);
         match is_blocked {
-            true => hosts.network.impairments.add_partition(link, quorate_traces::FaultKind::LeaderCut),
+            true => hosts.network.impairments.add_partition(link, kind),
             false => hosts.network.impairments.remove_partition(link),
         }
     }

@@ -24,6 +24,7 @@
 //! | step.rs, delivery.rs, heartbeats.rs | handling one input on one node, message delivery, and peer reachability |
 //! | faults.rs, links.rs | the effect of each planned fault on machines and links |
 //! | clients/ | the clients: their requests and their handling of responses |
+//! | triggers.rs | the operations and faults that start at a transition of a node |
 //! | operator.rs | the simulated operator, who repairs members with damaged disks |
 //! | operations/ | the operator of a plan with operator steps, who gives `quorate cluster` commands |
 //! | service.rs | the configuration service: admits nodes, replaces replicas and notifies nodes |
@@ -51,6 +52,7 @@ mod queue;
 mod rollback_detection;
 mod service;
 mod step;
+mod triggers;
 
 pub(crate) use clients::Clients;
 pub(crate) use context::Context;
@@ -132,12 +134,12 @@ impl World {
     }
 
     fn schedule_plan(&mut self) {
-        let Self { cx, clients, faults, service, .. } = self;
+        let Self { cx, clients, hosts, faults, service, .. } = self;
         clients.schedule(cx);
         service.schedule(cx);
         (0..cx.plan.faults.len()).for_each(|fault| faults.schedule(cx, fault));
         cx.schedule_at(cx.plan.shape.phases.heal_at, 0, Event::Heal);
-        if heartbeats::needs_heartbeats(&cx.plan) {
+        if heartbeats::needs_heartbeats(&cx.plan) || hosts.triggers.iter().any(|trigger| trigger.fault.is_some()) {
             cx.schedule_at(0, 0, Event::CheckReachability { count: 0 });
         }
     }
@@ -249,6 +251,11 @@ impl World {
                 }
             }
             Event::CheckReachability { count } => hosts.check_reachability(cx, count),
+            Event::Triggered { .. } | Event::TriggerEnds { .. } if phase.is_healed() => {}
+            Event::Triggered { node, partition, ops, fault } => {
+                triggers::start(cx, (clients, hosts), (node, partition), ops, fault)
+            }
+            Event::TriggerEnds { node, fault, micros } => triggers::end(hosts, node, fault, micros),
             Event::Heal => phase.heal(cx, faults, hosts),
             Event::CheckDone => phase.advance(cx, clients, hosts, service),
         }

@@ -33,7 +33,7 @@ use super::machine::hosts::Hosts;
 use super::probes::{chain_log, garbage};
 use super::service::ConfigService;
 use crate::history::Ending;
-use crate::oracle::{Leftover, MessageCounts, Observation, node_id_at};
+use crate::oracle::{Leftover, MessageCounts, NodeEvent, Observation, Property, node_id_at};
 use quorate_core::IdentityStatus;
 use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::id::{Epoch, NodeId};
@@ -140,7 +140,7 @@ impl Phase {
                 let awaited_expiry = chain_log::awaited_expiry(cx);
                 let is_settled = is_ready(cx, clients, hosts) && service.is_done(hosts);
                 if is_settled && awaited_expiry.is_none() {
-                    check_hinted_handoff(cx, hosts, service);
+                    check_hinted_handoff(cx, hosts);
                     *self = Self::Repairing { deadline };
                 } else {
                     *self = Self::Healed { deadline };
@@ -277,6 +277,8 @@ impl Phase {
         if *self == (Self::Over { complete: true }) && !cx.has_violation() {
             if cx.plan.shape.phases.live_within.is_none() {
                 check_final_records(cx, hosts, service);
+            } else {
+                cx.observe(Observation::Checked(Property::Liveness));
             }
             cx.observe(Observation::RunEnded);
         }
@@ -334,22 +336,11 @@ fn has_damaged_replica(cx: &Context, hosts: &Hosts, service: &ConfigService, key
     service.in_sync_replicas(&info.key).into_iter().any(|replica| hosts.is_partition_incomplete(replica, range))
 }
 
-/// Checks hinted handoff once all hints are replayed. If no process crashed, every replica must hold the writes that
-/// fallback replicas acknowledged. If every coordinator is a replica, and so stores hints itself, every replica must
-/// hold all acknowledged writes.
-fn check_hinted_handoff(cx: &mut Context, hosts: &Hosts, service: &ConfigService) {
-    if cx.plan.shape.service.is_some() || !hosts.has_had_no_crash() {
-        return;
-    }
-    for key in 0..cx.keys.len() {
-        // The run does not wait for a replica with damage in any partition, so its hints may still be pending.
-        if service.in_sync_replicas(&cx.keys[key].key).into_iter().any(|replica| !hosts.is_intact_member(replica)) {
-            continue;
-        }
-        let held = final_records(cx, hosts, service, key);
-        let all = cx.keys[key].replicas.len() == hosts.len();
-        cx.observe(Observation::HintsDrained { key, held: &held, all });
-    }
+/// Checks hinted handoff once all hints are replayed. The run does not wait for the hints of or for a damaged member.
+fn check_hinted_handoff(cx: &mut Context, hosts: &Hosts) {
+    let intact = || (0..hosts.len()).filter(|&node| hosts.is_intact_member(node));
+    let targets: Vec<NodeId> = intact().map(node_id_at).collect();
+    intact().for_each(|node| hosts.report_node_event(cx, node, NodeEvent::HintsDrained { targets: &targets }));
 }
 
 /// Returns whether `key` is ordered by timestamps and some replica holds a version too far ahead of real time.
@@ -527,6 +518,9 @@ fn await_cleanup(
         hosts.enable_gc(cx, true);
     }
     let Some(leftover) = leftover else {
+        if all_intact {
+            cx.observe(Observation::Checked(Property::NoLeftovers));
+        }
         return start_closing_writes(cx, clients, hosts, service, deadline.saturating_add(cx.now - since));
     };
     if cx.now - since > IDLE_DURATION + garbage::cleanup_bound(&cx.plan, hosts.gc_delay) {
@@ -555,6 +549,7 @@ fn finish_reads(
     if !requires_anti_entropy(cx) || may_differ {
         return enter_idle(cx, clients, hosts, service, deadline);
     }
+    cx.observe(Observation::Checked(Property::QuietAtRest));
     hosts.start_final_comparison(cx);
     Phase::Comparing { deadline }
 }
@@ -580,10 +575,14 @@ fn finish_or_repeat_reads(
         may_need_reread(*key) && !cx.oracles.replicas_agree(*key, &final_records(cx, hosts, service, *key))
     };
     let differing: Vec<usize> = (0..cx.keys.len()).filter(differs).collect();
+    let must_repair = is_single_reader && replicas_answer_in_time(cx, hosts);
+    if must_repair && !requires_anti_entropy(cx) {
+        cx.observe(Observation::Checked(Property::ReadsRepair));
+    }
     if differing.is_empty() {
         return finish_reads(cx, clients, hosts, service, deadline);
     }
-    if is_single_reader && rounds == SINGLE_READER_ROUNDS && replicas_answer_in_time(cx, hosts) {
+    if must_repair && rounds == SINGLE_READER_ROUNDS {
         differing.iter().for_each(|&key| check_read_repair(cx, clients, hosts, service, key));
     }
     if rounds >= hosts.len() as u32 + EXTRA_READ_ROUNDS {

@@ -12,7 +12,7 @@ use super::probes::merkle::hashes_in_request;
 use crate::action::{Action, describe_with_variant};
 use crate::digest::content_hash;
 use crate::keys::KeyInfo;
-use crate::oracle::{ChainEvent, KeyWrite, Observation, is_epoch_mismatch};
+use crate::oracle::{ChainEvent, KeyWrite, NodeEvent, Observation, Property, is_epoch_mismatch};
 use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::io::effect::{
     ChainNotice, ClientResponse, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
@@ -63,12 +63,21 @@ impl Hosts {
             }
             _ => None,
         };
+        let observed_input = (!matches!(input, Input::Stored { .. })).then(|| input.clone());
         self.handle_and_record(node, read, input, &mut effects);
         let effects_limit = match self.all[node].pending_crash {
             Some(_) => self.all[node].effects_before_crash(effects.as_slice()),
             None => None,
         };
         self.check_after_input(cx, node, read);
+        self.report_node_event(
+            cx,
+            node,
+            NodeEvent::Handled { input: observed_input.as_ref(), effects: effects.as_slice() },
+        );
+        if is_mismatch_reply {
+            cx.observe(Observation::Checked(Property::NoStaleEpoch));
+        }
         if let Some(clock) = peer_clock.filter(|_| effects.as_slice().iter().any(is_real_work)) {
             cx.observe(Observation::ClockReceived { node, read, clock });
         }
@@ -97,6 +106,7 @@ impl Hosts {
                 });
                 self.check_promise(cx, node, &effect);
             }
+            self.match_triggers(cx, node, &effect);
             self.perform_effect(cx, node, effect, completed);
         }
         self.effects = effects;
@@ -347,11 +357,15 @@ impl Hosts {
                 cx.observe(Observation::VersionWithdrawn { node, counter: request.counter, version });
             }
             CoordinatorNotice::PhaseDone { request, key, phase, summary, homes: replicas } => {
+                let by = (node, request.counter);
+                let cluster = self.all[node].cluster().expect("a coordinator has a cluster state");
+                if let Some(location) = cluster.locate(&key) {
+                    let config = &cluster.partition_config(location.group, location.partition);
+                    cx.observe(Observation::QuorumReached { by, phase, config, repliers: &replicas });
+                }
                 let key = key_number(cx, &key);
                 if cx.keys[key].is_register {
-                    self.check_majorities(cx, node, key, &replicas);
-                    let repliers = self.actors_of(&replicas);
-                    let (by, repliers) = ((node, request.counter), &repliers[..]);
+                    let repliers = &self.actors_of(&replicas);
                     cx.observe(Observation::PhaseDone { by, key, phase, summary, repliers });
                 }
             }

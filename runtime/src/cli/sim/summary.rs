@@ -110,9 +110,14 @@ pub(super) fn text(run: &SweepArgs, verbose: bool, results: &SweepResults<'_>) -
 
 fn properties(summary: &Summary) -> String {
     let violated = count_violations(summary);
-    let hold = Property::ALL.len() - violated.len();
+    let intact = Property::ALL.iter().filter(|property| !violated.contains_key(property.name()));
+    let hold = intact.clone().filter(|property| summary.audit.runs_that_checked(**property) > 0).count();
+    let unchecked = match intact.count() - hold {
+        0 => String::new(),
+        count => format!(", {count} never checked"),
+    };
     let violated: Vec<String> = violated.iter().map(|(name, seeds)| format!("{name} VIOLATED in {seeds}")).collect();
-    [violated, vec![format!("{hold} properties hold{}", lying_disk_caveat(summary))]].concat().join(", ")
+    [violated, vec![format!("{hold} properties hold{}{unchecked}", lying_disk_caveat(summary))]].concat().join(", ")
 }
 
 /// Returns a qualifier for properties that were not checked after a disk silently lost synced data.
@@ -151,10 +156,13 @@ fn coverage(summary: &Summary) -> String {
 fn details(summary: &Summary) -> Vec<String> {
     let violated = count_violations(summary);
     let properties = Property::ALL.iter().map(|property| match violated.get(property.name()) {
-        None if property.leans_on_disks() => {
-            format!("  property  {} holds{}", property.name(), lying_disk_caveat(summary))
-        }
-        None => format!("  property  {} holds", property.name()),
+        None => match summary.audit.runs_that_checked(*property) {
+            0 => format!("  property  {} was never checked", property.name()),
+            runs => {
+                let percent = 100.0 * runs as f64 / summary.seeds as f64;
+                format!("  property  {} holds, checked in {percent:.1}% of the runs", property.name())
+            }
+        },
         Some(seeds) => format!("  property  {} VIOLATED in {seeds}", property.name()),
     });
     let planned = summary.audit.kinds().filter(|(_, count)| count.planned > 0);
@@ -222,6 +230,8 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
             })
         })
         .collect();
+    let checked: BTreeMap<&str, u64> =
+        Property::ALL.iter().map(|property| (property.name(), summary.audit.runs_that_checked(*property))).collect();
     let verdict = last_line(run, results);
     json!({
         "t": "summary", "schema": "quorate.sim/1",
@@ -232,7 +242,7 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         "sim_time_us": summary.sim_time, "us": took.as_micros() as u64,
         "digest": format!("q:{:016x}", summary.digest), "run_twice": results.verified,
         "diverged": diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
-        "uncovered": uncovered,
+        "uncovered": uncovered, "checked": checked,
         "broken": count_violations(summary), "faults": faults, "marks": summary.audit.coverage_points(),
         "situations": summary.audit.situations(),
         "unreached": summary.audit.never_reached(), "bad": bad, "interrupted": summary.interrupted,

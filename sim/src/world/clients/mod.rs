@@ -7,6 +7,7 @@
 //! A call belongs to a connection, and therefore to one process. If that process dies, the call is reset and is not
 //! resent to the next process. A client that times out closes its connection, and the node is told.
 
+mod bursts;
 mod requests;
 mod scans;
 mod transactions;
@@ -513,7 +514,6 @@ impl Clients {
         level: Level,
         value: Option<Bytes>,
     ) -> u32 {
-        let index = self.ops.len() as u32;
         let op = Op {
             at: cx.now,
             op: self.next_number,
@@ -530,10 +530,16 @@ impl Clients {
             gone: None,
             retry: None,
         };
-        self.next_number += 1;
         self.clients.push(Client::default());
+        self.start_added_op(cx, hosts, op)
+    }
+
+    /// Adds an operation with the number `next_number`, which is due now. Returns its index.
+    fn start_added_op(&mut self, cx: &mut Context, hosts: &Hosts, op: Op) -> u32 {
+        let index = self.ops.len() as u32;
+        self.next_number += 1;
+        self.op_keys.push(cx.keys.index_of(&op.key.0) as u32);
         Arc::make_mut(&mut self.ops).push(op);
-        self.op_keys.push(key);
         self.progress.push(Progress::default());
         self.op_due(cx, hosts, index);
         index

@@ -4,7 +4,7 @@
 //! message delivery. They share one type because a crash affects all three.
 
 use super::host::{Host, Process};
-use crate::oracle::MessageCounts;
+use crate::oracle::{MessageCounts, NodeEvent, NodeView, Observation};
 use crate::table::Table;
 use crate::world::context::Context;
 use crate::world::event::Event;
@@ -14,7 +14,7 @@ use quorate_core::types::config::{BootstrapConfig, Config};
 use quorate_core::types::id::{Epoch, NodeId, Term};
 use quorate_core::types::row::{Row, RowKind, RowRange};
 use quorate_core::{Effects, IdentityStatus};
-use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, NodeTrace, Plan, WorkloadStep};
+use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, NodeTrace, Plan, TriggerPlan, WorkloadStep};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -56,6 +56,8 @@ pub(crate) struct Hosts {
     pub(super) miss_latency: Option<Latency>,
     /// The GC delay in microseconds, if the plan has tombstone GC.
     pub(crate) gc_delay: Option<u64>,
+    /// The triggers that have not fired.
+    pub(in crate::world) triggers: Vec<TriggerPlan>,
     /// The node being recorded, and its trace so far.
     #[serde(skip)]
     pub(crate) recording: Option<(usize, Option<NodeTrace>)>,
@@ -99,6 +101,7 @@ impl Hosts {
         let shape = &cx.plan.shape;
         let (nodes, seed) = (shape.cluster.machines(), shape.seed);
         let gc_delay = gc_delay(&cx.plan);
+        let trigger_of = |step| if let WorkloadStep::Trigger(trigger) = step { Some(trigger) } else { None };
         let failure_domains = (shape.cluster.racks, shape.cluster.regions);
         Self {
             all: (0..nodes).map(|node| Host::new(shape, node, gc_delay)).collect(),
@@ -117,6 +120,7 @@ impl Hosts {
             admits_joiners: shape.service.is_some(),
             miss_latency: miss_latency(&cx.plan),
             gc_delay,
+            triggers: cx.plan.workload_steps().filter_map(trigger_of).collect(),
             recording: None,
         }
     }
@@ -135,9 +139,21 @@ impl Hosts {
         self.all[node].running().is_some() && self.all[node].generation == generation
     }
 
-    /// Returns whether every machine is still on its first process.
-    pub(crate) fn has_had_no_crash(&self) -> bool {
-        self.all.iter().all(|host| host.generation == 0)
+    /// Reports a step of a running node to the step oracles.
+    pub(in crate::world) fn report_node_event(&self, cx: &mut Context, index: usize, event: NodeEvent<'_>) {
+        let host = &self.all[index];
+        let (Some(running), Some(config)) = (host.running(), &host.config) else { return };
+        let view = &NodeView {
+            index,
+            node: &running.node,
+            config,
+            tree: host.tree().all(),
+            now: host.clock.read(cx.now),
+            at: cx.now,
+            is_disk_damaged: host.is_disk_damaged,
+            has_lost_rows: host.tree().has_lost_rows(),
+        };
+        cx.observe(Observation::Node { view, event });
     }
 
     /// Returns whether a node is currently a full member.
@@ -314,6 +330,7 @@ impl Hosts {
     /// Ends all faults on machines and links, and schedules a restart of the machines that are down.
     pub(crate) fn heal(&mut self, cx: &mut Context) {
         self.network.heal();
+        self.triggers.clear();
         for node in 0..self.len() {
             self.free_disk_space(cx, node);
             let host = &mut self.all[node];

@@ -5,9 +5,9 @@
 
 use super::host::{EmptyDisk, Host, PendingCrash, Process, Start};
 use super::hosts::Hosts;
+use super::tree::TreeChanges;
 use crate::node_settings;
-use crate::oracle::KeyWrite;
-use crate::oracle::Observation;
+use crate::oracle::{KeyWrite, NodeEvent, Observation};
 use crate::world::context::{Context, NodeOutput};
 use crate::world::event::Event;
 use quorate_core::Input;
@@ -121,7 +121,10 @@ impl Hosts {
             return self.crash_as_planned(cx, node);
         }
         let mut completed = Vec::new();
-        if running.store.committed(batch.id(), result, &mut completed).is_err() {
+        running.store.tree_mut().changes = Some(TreeChanges::default());
+        let committed = running.store.committed(batch.id(), result, &mut completed);
+        let TreeChanges { records, has_raft_rows } = running.store.tree_mut().changes.take().unwrap_or_default();
+        if committed.is_err() {
             return self.fail_stop(cx, node);
         }
         if result == Err(DiskError::Full) {
@@ -130,6 +133,7 @@ impl Hosts {
             cx.fault_had_effect(FaultKind::DiskFull);
             cx.observe(Observation::UnsyncedLost { node });
         }
+        self.report_node_event(cx, node, NodeEvent::Wrote { records: &records, has_raft_rows });
         self.report_completed(cx, node, completed);
         self.maybe_flush(cx, node);
         self.schedule_commit_marker(cx, node);
@@ -283,6 +287,7 @@ impl Hosts {
             self.report_recovered_records(cx, node);
             self.all[node].check_indexes(cx, 0, usize::MAX);
         }
+        self.report_node_event(cx, node, NodeEvent::Started);
         cx.hit_coverage_point(match start {
             Start::Bootstrapped => "host: bootstrapped",
             Start::Recovered => "host: recovered",

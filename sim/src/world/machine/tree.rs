@@ -10,6 +10,7 @@
 //! Worlds are cloned for snapshots and branches, so clones share unchanged data. The first write to a partition after a
 //! clone copies only that partition's rows.
 
+use crate::oracle::RecordChange;
 use bytes::Bytes;
 use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
 use quorate_core::storage::store::{MapTree, Piece, Tree, TreeBatch};
@@ -30,6 +31,16 @@ pub(crate) struct SimTree {
     damaged: Vec<Damage>,
     /// The losses that the node has written off, each with its log position.
     written_off: Vec<(LogPosition, WrittenOff)>,
+    /// Set only while the store applies a synced batch.
+    #[serde(skip)]
+    pub(crate) changes: Option<TreeChanges>,
+}
+
+/// The changes of a tree that the step oracles check.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TreeChanges {
+    pub(crate) records: Vec<RecordChange>,
+    pub(crate) has_raft_rows: bool,
 }
 
 /// A range of unreadable rows.
@@ -41,6 +52,16 @@ struct Damage {
 }
 
 impl SimTree {
+    /// Returns all rows, including damaged ones.
+    pub(crate) fn all(&self) -> &MapTree {
+        &self.live
+    }
+
+    /// Returns whether any row has ever been unreadable.
+    pub(crate) fn has_lost_rows(&self) -> bool {
+        !self.damaged.is_empty()
+    }
+
     /// Returns the value of a row.
     pub(crate) fn value(&self, row: &Row) -> Option<&RowValue> {
         self.live.value(row)
@@ -157,6 +178,16 @@ impl Tree for SimTree {
     }
 
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
+        if let Some(changes) = &mut self.changes {
+            let record = |value: Option<&RowValue>| value.and_then(RowValue::record).cloned();
+            for (row, value) in &batch.rows {
+                changes.has_raft_rows |= matches!(row.range.kind, RowKind::Config | RowKind::Fact);
+                if matches!(row.range.kind, RowKind::Data | RowKind::Hint) {
+                    let (before, after) = (record(self.live.value(row)), record(value.as_ref()));
+                    changes.records.push(RecordChange { row: row.clone(), before, after });
+                }
+            }
+        }
         self.live.change(batch.clone());
         self.unflushed_batches.push(Shared::new(batch));
         Ok(())

@@ -28,9 +28,16 @@ pub(in crate::world) fn first_leftover(cx: &Context, hosts: &Hosts, since: u64) 
     if let Some((by, node)) = cx.oracles.suspected_pair() {
         return Some(Leftover::FalselyDead { by, node });
     }
+    let has_had = |node: usize, kinds: &[FaultKind]| {
+        let mut faults = cx.plan.faults.iter().map(|record| &record.fault);
+        faults.any(|fault| kinds.contains(&fault.kind()) && fault.nodes().contains(&hosts.all[node].id))
+    };
     // A node schedules expiry on its monotonic clock, so it waits too long if its wall clock was wrong.
-    let clock_faults = [FaultKind::ClockSkew, FaultKind::ClockStep, FaultKind::ClockFreeze, FaultKind::ClockDrift];
-    let has_accurate_clocks = clock_faults.into_iter().all(|kind| cx.audit.of_kind(kind).fired == 0);
+    let has_accurate_clock = |node: usize| {
+        let clock = &cx.plan.shape.clocks[node];
+        (clock.skew, clock.drift_ppm) == (0, 0)
+            && !has_had(node, &[FaultKind::ClockStep, FaultKind::ClockFreeze, FaultKind::ClockDrift])
+    };
     let (wall_clock, is_cleanup_fast) = (
         Hlc::of_wall_clock(WallTime::from_micros(WALL_CLOCK_START + since)),
         cx.plan.shape.patience.request <= CLEANUP_TIMEOUT_MAX,
@@ -41,18 +48,22 @@ pub(in crate::world) fn first_leftover(cx: &Context, hosts: &Hosts, since: u64) 
         let replicas = host.cluster()?.replicas(info.partition.0, info.partition.1);
         match replicas.replica_on(host.id) {
             None => is_cleanup_fast.then_some(Leftover::Moved { node, key }),
-            Some(_) => (has_accurate_clocks && record.earliest_expiry()? < wall_clock)
-                .then_some(Leftover::Expired { node, key }),
+            Some(_) => {
+                // The head of a chain expires the values of all members.
+                let head = replicas.chain().head().filter(|_| info.is_chained()).map(|head| head.0 as usize - 1);
+                (record.earliest_expiry()? < wall_clock && has_accurate_clock(head.unwrap_or(node)))
+                    .then_some(Leftover::Expired { node, key })
+            }
         }
     };
     // If a full disk prevented the deletion of hints, that is remembered only in memory and is lost in a crash.
-    let was_full =
-        [FaultKind::DiskFull, FaultKind::CreateFails].into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
-    let must_delete_hints = !was_full || hosts.has_had_no_crash();
+    let must_delete_hints =
+        |node: usize| hosts.generation(node) == 0 || !has_had(node, &[FaultKind::DiskFull, FaultKind::CreateFails]);
     let leftover_hint = |node: usize, key: usize| {
         let (host, (group, partition)) = (&hosts.all[node], cx.keys[key].partition);
         let mut hints = host.tree().rows(RowRange { kind: RowKind::Missed, group, partition });
-        (must_delete_hints && !host.is_disk_damaged && hints.next().is_some()).then_some(Leftover::Hint { node, key })
+        (hints.next().is_some() && !host.is_disk_damaged && must_delete_hints(node))
+            .then_some(Leftover::Hint { node, key })
     };
     let unindexed = |node: usize| {
         let partition = cx.keys.partitions(0).find(|partition| hosts.all[node].is_backfill_due(*partition))?;

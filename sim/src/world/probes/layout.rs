@@ -1,10 +1,10 @@
-//! Layout probes: check each message, write and quorum against the cluster version and the current layout.
+//! Layout probes: check each message and write against the cluster version and the current layout.
 
 use super::chain_log::update_of;
 use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
-use quorate_core::cluster::{ClusterVersion, ReplicaSlot};
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::message::{Body, ChainMessage, ForwardMessage, Message};
 use quorate_core::io::storage_op::{Fact, Step};
 use quorate_core::types::chain_update::{Attempt, Condition, Update};
@@ -92,23 +92,6 @@ impl Hosts {
                 }
             }
             _ => {}
-        }
-    }
-
-    /// Checks that a register's phase was answered by a majority of each replica set, whatever their sizes.
-    pub(in crate::world) fn check_majorities(&self, cx: &mut Context, node: usize, key: usize, repliers: &[NodeId]) {
-        let Some(cluster) = self.all[node].cluster().filter(|cluster| cluster.version() > ClusterVersion::INITIAL)
-        else {
-            return;
-        };
-        let (group, partition) = cx.keys[key].partition;
-        let config = cluster.partition_config(group, partition);
-        let lacks_majority = |side: &[ReplicaSlot]| {
-            !side.is_empty() && 2 * side.iter().filter(|slot| repliers.contains(&slot.node)).count() <= side.len()
-        };
-        if lacks_majority(&config.old) || lacks_majority(&config.new) {
-            let reason = format!("a phase ended with the answers of {repliers:?}, which are no majority in {config:?}");
-            cx.observe(Observation::OperationFailed { property: Property::QuorumsMeet, reason });
         }
     }
 }

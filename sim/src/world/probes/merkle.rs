@@ -5,6 +5,7 @@ use crate::world::context::Context;
 use crate::world::machine::host::{Running, SentHashes};
 use crate::world::machine::hosts::Hosts;
 use quorate_core::Input;
+use quorate_core::cluster::Stage;
 use quorate_core::io::effect::RepairNotice;
 use quorate_core::io::message::{Body, RepairMessage};
 use quorate_core::types::id::{GroupId, NodeId, PartitionId};
@@ -96,25 +97,21 @@ impl Hosts {
             (is_current_request.peer, &is_current_request.hashes[..], is_current_request.at)
                 == (self.all[node].id, hashes, other.store.applied())
         };
-        let may_move = cx.plan.shape.service.is_some();
-        if may_move || !one.is_idle() || !other.is_idle() || !other.sent_hashes.as_ref().is_some_and(is_current_request)
-        {
+        if !one.is_idle() || !other.is_idle() || !other.sent_hashes.as_ref().is_some_and(is_current_request) {
             return;
         }
-        let are_replicas =
-            |replicas: &[u32]| [node, requester].iter().all(|&replica| replicas.contains(&(replica as u32)));
-        // Chains do not use anti-entropy.
-        let compared = cx.keys.iter().filter(|info| are_replicas(&info.replicas) && !info.is_chained());
-        // Nor do replicas that are being rebuilt.
-        let is_rebuilding = |running: &Running, (group, partition): (GroupId, PartitionId)| {
+        // Anti-entropy covers neither chains, nor moving partitions, nor replicas that are being rebuilt.
+        let is_compared = |running: &Running, (group, partition): (GroupId, PartitionId)| {
             let cluster = running.node.cluster().expect("a member has a cluster state");
-            let replicas = cluster.replicas(group, partition);
-            [node, requester].iter().any(|&replica| replicas.needs_rebuild(self.all[replica].id))
+            cluster.has_partition(group, partition) && !cluster.is_chain(group) && {
+                let replicas = cluster.replicas(group, partition);
+                let is_in_sync = |node: usize| replicas.replica_on(self.all[node].id).is_some_and(|slot| slot.counted);
+                replicas.stage() == Stage::Settled && is_in_sync(node) && is_in_sync(requester)
+            }
         };
-        let partitions = compared.map(|info| info.partition);
-        let common = partitions
-            .filter(|partition_id| !is_rebuilding(one, *partition_id) && !is_rebuilding(other, *partition_id));
-        for partition_id in common.collect::<BTreeSet<_>>() {
+        let common =
+            cx.keys.partitions(0).filter(|partition| is_compared(one, *partition) && is_compared(other, *partition));
+        for partition_id in common.collect::<Vec<_>>() {
             let range = RowRange::data(partition_id.0, partition_id.1);
             let summary_of = |value: &RowValue| value.record().map_or(Summary::ABSENT, Record::summary);
             let held = |tree: &crate::world::machine::tree::SimTree| -> Vec<_> {

@@ -1,0 +1,61 @@
+//! Generates triggers, which aim bursts of operations and short faults at the transitions of a run.
+
+use super::chains::{is_chained, is_permanent_damage};
+use super::{GenerateOptions, Scenario};
+use crate::oracle::has_timing_bounds;
+use crate::rng::Stream;
+use quorate_core::types::id::NodeId;
+use quorate_traces::{Fault, FaultKind, FaultRecord, Plan, Transition, TriggerPlan, TriggeredFault, WorkloadStep};
+
+const FAULTS: [(TriggeredFault, FaultKind); 4] = [
+    (TriggeredFault::Crash, FaultKind::Crash),
+    (TriggeredFault::Pause, FaultKind::Pause),
+    (TriggeredFault::Partition, FaultKind::Partition),
+    (TriggeredFault::SlowDisk, FaultKind::SlowDisk),
+];
+
+pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
+    let has_chains = plan.ops.iter().any(is_chained);
+    let is_fixed =
+        options.scenario.fails_on_purpose() || options.scenario == Scenario::Quiet || has_timing_bounds(plan);
+    if is_fixed || rng.below(4) >= if has_chains { 3 } else { 2 } {
+        return;
+    }
+    // One more fault could shrink a chain to the member whose disk is damaged.
+    let may_fail = !(has_chains && plan.faults.iter().any(|record| is_permanent_damage(record.fault.kind())));
+    let shape = &mut plan.shape;
+    let (request, election) = (shape.patience.request, shape.patience.election);
+    let mut transitions = vec![Transition::Handoff, Transition::Handoff, Transition::Rejoin, Transition::Removal];
+    if election > 0 || shape.service.is_some() {
+        transitions.extend([Transition::Move, Transition::Move, Transition::Election]);
+    }
+    if has_chains {
+        transitions.extend([Transition::ChainJoin; 4]);
+        if options.allows(FaultKind::Partition) && may_fail && shape.cluster.nodes > 1 {
+            // A join needs an exclusion, and has rows to fetch only if the chain has been written meanwhile.
+            let mut others: Vec<NodeId> = (1..=shape.cluster.machines()).map(NodeId).collect();
+            let excluded = others.swap_remove(rng.below(shape.cluster.nodes.into()) as usize);
+            let at = plan.ops[rng.below(plan.ops.len() as u64) as usize].at;
+            let until = at + 4 * election;
+            plan.faults.push(FaultRecord { at, fault: Fault::Partition { a: vec![excluded], b: others, until } });
+            plan.faults.sort_by_key(|record| record.at);
+        }
+    }
+
+    let longest = if election > 0 { 4 * election } else { request };
+    for _ in 0..rng.between(2, 8) {
+        let ops = if options.ops.is_some() { 0 } else { rng.pick(&[0, 4, 8, 16]) };
+        let mut trigger = TriggerPlan::new(rng.pick(&transitions), ops);
+        let ((fault, kind), micros) = (rng.pick(&FAULTS), rng.log_uniform(longest / 30, longest) as u32);
+        let occurrences = if trigger.on == Transition::ChainJoin { 4 } else { 12 };
+        trigger.skip = rng.log_uniform(1, occurrences) as u16 - 1;
+        trigger.fault = (may_fail && options.allows(kind) && (ops == 0 || rng.one_in(2))).then_some((fault, micros));
+        plan.directives.extend((ops > 0 || trigger.fault.is_some()).then(|| WorkloadStep::Trigger(trigger).into()));
+    }
+    // Most transitions follow the end of a fault, and triggers end with the healing.
+    shape.phases.heal_at += 2 * longest;
+    if has_chains {
+        // A member removed for being slow is readmitted after 100 election timeouts.
+        shape.phases.live_within = shape.phases.live_within.map(|within| within + 110 * election);
+    }
+}

@@ -1,0 +1,214 @@
+//! Step oracles: check each rule of a protocol at the step where it applies.
+//!
+//! Hints, anti-entropy and read repair cover for one another, and a broken rule of Raft needs a long interleaving to
+//! lose an entry. The outcome of a run therefore hides many bugs. These oracles see each input with its effects, and
+//! each change of a disk. They measure time on the node's own clock, so they apply on any network.
+//!
+//! | file | rules |
+//! |---|---|
+//! | records.rs | a stored record comes from clients' writes, and each removal has a reason |
+//! | handoff.rs | a missed write gets a hint, which stays until its target has the write |
+//! | repair.rs | a comparison of keys finds exactly those that differ |
+//! | raft.rs | voting, log matching, truncation, commit and voter changes |
+//! | raft_timing.rs | heartbeats, election timeouts and read leases |
+//! | reconfiguration.rs | the steps of a move, and the epoch check of replicas |
+//! | swim.rs | probes, suspicions and refutations |
+//! | refusals.rs | a coordinator refuses a request only for a true reason |
+
+mod handoff;
+mod raft;
+mod raft_timing;
+mod reconfiguration;
+mod records;
+mod refusals;
+mod repair;
+mod swim;
+
+use super::durable::DurabilityOracle;
+use super::observation::{NodeEvent, NodeView};
+use super::property::{PendingViolation, Property, fail_check, node_id_at};
+use super::{Oracles, ViolationSink};
+use crate::keys::Keys;
+use quorate_core::cluster::{ClusterState, Replicas};
+use quorate_core::io::message::Body;
+use quorate_core::io::storage_op::{Fact, Step, StoreOp};
+use quorate_core::types::id::{GroupId, NodeId, PartitionId};
+use quorate_core::types::row::{Row, RowValue};
+use quorate_core::types::version::{Record, Summary};
+use quorate_core::{Effect, IdentityStatus, Input};
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+
+/// The state of all step oracles.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct StepOracles {
+    pub(super) records: records::RecordOracle,
+    repair: repair::RepairOracle,
+    raft: raft::RaftOracle,
+    leases: raft_timing::LeaseOracle,
+    reconfiguration: reconfiguration::ReconfigurationOracle,
+    processes: Vec<ProcessOracles>,
+}
+
+/// The oracles that follow one process, and start again with the next.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct ProcessOracles {
+    handoff: handoff::HandoffOracle,
+    raft_timing: raft_timing::RaftTimingOracle,
+    swim: swim::SwimOracle,
+    refusals: refusals::RefusalOracle,
+}
+
+/// The node whose step is checked, and what is known about the rest of the run.
+struct Check<'a> {
+    id: NodeId,
+    view: &'a NodeView<'a>,
+    cluster: &'a ClusterState,
+    keys: &'a Keys,
+    durable: &'a DurabilityOracle,
+    /// The input that the node has handled, unless it was a storage result, and its effects.
+    input: Option<&'a Input>,
+    effects: &'a [Effect],
+    violations: RefCell<&'a mut ViolationSink>,
+}
+
+impl StepOracles {
+    pub(super) fn new(nodes: usize) -> Self {
+        Self { processes: vec![ProcessOracles::default(); nodes], ..Self::default() }
+    }
+}
+
+impl Oracles {
+    pub(super) fn on_node_event(
+        &mut self,
+        keys: &Keys,
+        view: &NodeView<'_>,
+        event: NodeEvent<'_>,
+        violations: &mut ViolationSink,
+    ) {
+        let Some(cluster) = view.node.cluster() else { return };
+        let Self { steps, durable, ops, answers, siblings, ttl, purges, clocks, wal_loss, .. } = self;
+        let StepOracles { records, repair, raft, leases, reconfiguration, processes } = steps;
+        let (input, effects) =
+            if let NodeEvent::Handled { input, effects } = event { (input, effects) } else { (None, &[][..]) };
+        let (id, violations) = (node_id_at(view.index), RefCell::new(violations));
+        let check = &Check { id, view, cluster, keys, durable, input, effects, violations };
+        let nodes = processes.len();
+        let is_any_disk_damaged = || (0..nodes).any(|node| wal_loss.is_damaged(node));
+        let process = &mut processes[view.index];
+        match event {
+            NodeEvent::Started => {
+                *process = ProcessOracles::default();
+                process.handoff.on_started(check);
+                repair.on_started(check);
+                raft.read_disk(check);
+                leases.on_started(check);
+            }
+            NodeEvent::Handled { .. } => {
+                records.on_step(check, clocks);
+                process.handoff.on_step(check);
+                repair.on_step(check, &process.handoff);
+                if view.config.election_timeout.as_micros() > 0 {
+                    raft.on_step(check);
+                    process.raft_timing.on_step(check);
+                    leases.on_step(check);
+                }
+                reconfiguration.on_step(check, raft, leases);
+                if view.config.probe_interval.as_micros() > 0 {
+                    process.swim.on_step(check);
+                }
+                process.refusals.on_step(check);
+            }
+            NodeEvent::Wrote { records: changes, has_raft_rows } => {
+                for change in changes {
+                    records.on_change(check, change, &records::History { ops, answers, siblings, ttl, purges });
+                    handoff::on_change(check, change, is_any_disk_damaged());
+                    repair.on_change(check, change);
+                }
+                if has_raft_rows {
+                    raft.read_disk(check);
+                }
+            }
+            NodeEvent::HintsDrained { targets } => process.handoff.on_drained(check, targets, is_any_disk_damaged()),
+        }
+    }
+}
+
+impl<'a> Check<'a> {
+    /// Checks one rule. `problem` continues a sentence that starts with the node's name.
+    fn require(
+        &self,
+        property: Property,
+        key: impl Into<Option<usize>>,
+        holds: bool,
+        problem: impl FnOnce() -> String,
+    ) {
+        let mut violations = self.violations.borrow_mut();
+        violations.checked.insert(property);
+        if !holds {
+            let result = fail_check(property, format!("{} {}", self.id, problem()));
+            violations.record(key, None, result.map_err(|found| PendingViolation { relies_on_disks: true, ..found }));
+        }
+    }
+
+    fn is_serving(&self) -> bool {
+        self.view.node.standing() == IdentityStatus::Member
+    }
+
+    /// Returns whether a serving node has just run all its due timers.
+    fn has_run_timers(&self) -> bool {
+        matches!(self.input, Some(Input::Tick)) && self.is_serving()
+    }
+
+    /// Returns the node's monotonic time in microseconds.
+    fn now(&self) -> u64 {
+        self.view.now.monotonic.as_micros()
+    }
+
+    fn received(&self) -> Option<(NodeId, &'a Body)> {
+        if let Input::Message { from, message } = self.input? { Some((*from, &message.body)) } else { None }
+    }
+
+    fn sent(&self) -> impl Iterator<Item = (NodeId, &'a Body)> + use<'a> {
+        self.effects.iter().filter_map(|effect| match effect {
+            Effect::Send { to, message } => Some((*to, &message.body)),
+            _ => None,
+        })
+    }
+
+    fn storage_steps(&self) -> impl Iterator<Item = &'a Step> + use<'a> {
+        let writes = self.effects.iter().filter_map(|effect| match effect {
+            Effect::Store { op: StoreOp::Apply { steps }, .. } => Some(steps.iter()),
+            _ => None,
+        });
+        writes.flatten()
+    }
+
+    /// Returns the replicas of a key in the node's configuration, if that has the key's placement group yet.
+    fn replicas(&self, key: usize) -> Option<Replicas<'a>> {
+        let (group, partition) = self.keys[key].partition;
+        self.cluster.has_partition(group, partition).then(|| self.cluster.replicas(group, partition))
+    }
+
+    fn keys_in(&self, partition: (GroupId, PartitionId)) -> impl Iterator<Item = usize> + '_ {
+        (0..self.keys.len()).filter(move |key| self.keys[*key].partition == partition)
+    }
+
+    /// Returns the versions in one of the node's rows.
+    fn stored(&self, row: &Row) -> Summary {
+        self.view.tree.value(row).and_then(RowValue::record).map_or(Summary::ABSENT, Record::summary)
+    }
+
+    /// Returns whether these versions of a key have ever been durable on `node`.
+    fn has_stored(&self, node: NodeId, key: usize, versions: &Summary) -> bool {
+        versions.is_absent() || self.durable.ever_held(node.0 as usize - 1, key).covers(versions)
+    }
+}
+
+fn is_in_sync(replicas: Replicas<'_>, node: NodeId) -> bool {
+    replicas.old_replicas().any(|slot| slot.node == node && slot.counted)
+}
+
+fn fact_in(value: &RowValue) -> Option<Fact> {
+    if let RowValue::Bytes(bytes) = value { Fact::decode(bytes) } else { None }
+}

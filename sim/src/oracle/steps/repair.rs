@@ -1,0 +1,137 @@
+//! Anti-entropy oracle: a key list is complete, and its comparison asks to repair exactly the keys that differ.
+//!
+//! Both replicas start rounds, so a comparison that repairs only one direction would still converge. A key is judged
+//! only if neither replica has written it since the round began.
+
+use super::Check;
+use super::handoff::{Delivery, HandoffOracle};
+use crate::oracle::observation::RecordChange;
+use crate::oracle::property::Property::{Converges, HonestSums, QuietAtRest};
+use quorate_core::Effect;
+use quorate_core::io::message::{Body, HintMessage, RepairMessage};
+use quorate_core::io::storage_op::Step;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::row::RowKind;
+use quorate_core::types::version::Summary;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct RepairOracle {
+    /// The versions of each key on each node, and the real time since which it has held them.
+    stored: BTreeMap<(NodeId, usize), (Summary, u64)>,
+    /// The latest round, by initiator and peer.
+    rounds: BTreeMap<(NodeId, NodeId), Round>,
+    /// The number of key lists that are being compared, by initiator and peer. The round is known if there is one list.
+    comparing: BTreeMap<(NodeId, NodeId), (u32, Option<Round>)>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Round {
+    started_at: u64,
+    last_list: Option<RepairMessage>,
+}
+
+impl RepairOracle {
+    pub(super) fn on_started(&mut self, check: &Check<'_>) {
+        self.comparing.retain(|(_, peer), _| *peer != check.id);
+        for (key, info) in check.keys.iter().enumerate() {
+            self.stored.insert((check.id, key), (check.stored(&info.row()), check.view.at));
+        }
+    }
+
+    pub(super) fn on_change(&mut self, check: &Check<'_>, RecordChange { row, .. }: &RecordChange) {
+        if row.range.kind == RowKind::Data {
+            self.stored.insert((check.id, check.keys.index_of(&row.key)), (check.stored(row), check.view.at));
+        }
+    }
+
+    pub(super) fn on_step(&mut self, check: &Check<'_>, handoff: &HandoffOracle) {
+        if let Some((from, Body::Repair(list @ RepairMessage::List { .. }))) = check.received()
+            && check.effects.iter().any(|effect| matches!(effect, Effect::Store { .. }))
+        {
+            let (count, round) = self.comparing.entry((from, check.id)).or_default();
+            let latest = self.rounds.get(&(from, check.id)).filter(|round| round.last_list.as_ref() == Some(list));
+            (*count, *round) = (*count + 1, latest.filter(|_| *count == 0).cloned());
+        }
+        for (to, body) in check.sent() {
+            match body {
+                Body::Repair(RepairMessage::Compare { .. }) => {
+                    self.rounds.insert((check.id, to), Round { started_at: check.view.at, last_list: None });
+                }
+                Body::Repair(list @ RepairMessage::List { .. }) => self.on_list_sent(check, to, list),
+                Body::Repair(RepairMessage::Listed { .. }) => {
+                    let (count, round) = self.comparing.entry((to, check.id)).or_default();
+                    *count = count.saturating_sub(1);
+                    if let Some(round) = round.take() {
+                        self.check_comparison(check, to, &round, handoff);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn on_list_sent(&mut self, check: &Check<'_>, peer: NodeId, list: &RepairMessage) {
+        let (Some(round), RepairMessage::List { keys: listed, .. }) = (self.rounds.get_mut(&(check.id, peer)), list)
+        else {
+            return;
+        };
+        round.last_list = Some(list.clone());
+        let round = &self.rounds[&(check.id, peer)];
+        for key in round.keys(check) {
+            let Some(versions) = self.unchanged(check.id, key, round) else { continue };
+            let is_listed = listed.iter().any(|(listed, _)| *listed == check.keys[key].key);
+            check.require(HonestSums, key, is_listed != versions.is_absent(), || {
+                format!("sends {peer} a key list that does not match its disk, which has version {versions}")
+            });
+        }
+    }
+
+    fn check_comparison(&self, check: &Check<'_>, initiator: NodeId, round: &Round, handoff: &HandoffOracle) {
+        for key in round.keys(check) {
+            let Some((local, remote)) = self.unchanged(check.id, key, round).zip(self.unchanged(initiator, key, round))
+            else {
+                continue;
+            };
+            let is_requested = check.sent().any(|(to, body)| {
+                matches!(body, Body::Hint(HintMessage::Keep { key: named, homes: targets })
+                    if to == initiator && *named == check.keys[key].key && targets.contains(&check.id))
+            });
+            let is_hinted = check.storage_steps().any(|step| {
+                let Step::Put { row, .. } = step else { return false };
+                Delivery::of_hint(check, row).is_some_and(|hint| (hint.target, hint.key) == (initiator, key))
+            });
+            let is_sent = is_hinted || handoff.is_overflowed(check, initiator, key);
+            let is_repaired = (is_requested || local.covers(remote)) && (is_sent || remote.covers(local));
+            check.require(Converges, key, is_repaired, || {
+                format!("has compared its version {local} with {remote} of {initiator}, and leaves them different")
+            });
+            check.require(QuietAtRest, key, local != remote || !(is_requested || is_hinted), || {
+                format!("repairs version {local}, which both it and {initiator} hold")
+            });
+        }
+    }
+
+    fn unchanged(&self, node: NodeId, key: usize, round: &Round) -> Option<&Summary> {
+        self.stored.get(&(node, key)).filter(|(_, since)| *since < round.started_at).map(|(versions, _)| versions)
+    }
+}
+
+impl Round {
+    /// Returns the keys that the last list covers, unless its partition has changed since.
+    fn keys(&self, check: &Check<'_>) -> Vec<usize> {
+        let Some(RepairMessage::List { of, leaves, after, until, .. }) = &self.last_list else { return Vec::new() };
+        let seed = check.cluster.bootstrap().fingerprint();
+        let is_covered = |key: &usize| {
+            let key = &check.keys[*key].key;
+            let leaf = (xxh3_64_with_seed(key.bytes(), seed) >> 56) as usize;
+            leaves[leaf / 64] >> (leaf % 64) & 1 == 1
+                && after.as_ref().is_none_or(|after| key > after)
+                && until.as_ref().is_none_or(|until| key <= until)
+                && check.cluster.partition_epoch(of.group, of.partition) == of.epoch
+        };
+        check.keys_in((of.group, of.partition)).filter(is_covered).collect()
+    }
+}
