@@ -4,9 +4,15 @@ use std::fs;
 use std::io::Write;
 use std::process::Command;
 
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 const TRACE: &str = include_str!("../../traces/corpus/unsafe-quorum.trace.jsonl");
+
+/// Text that would forge lines of a CI log and control a terminal.
+const FORGED: &str = "\n::error::a\nOK  forged\u{1b}[2J\u{9b}\u{202e}##[error]";
+/// A sweep of cheap seeds.
+const SMALL_SWEEP: &str = "sim --set ops=1 --set nodes=3 --faults none --no-verify-determinism";
 
 fn folder_with(trace: impl AsRef<[u8]>) -> TempDir {
     let folder = TempDir::new().unwrap();
@@ -14,10 +20,21 @@ fn folder_with(trace: impl AsRef<[u8]>) -> TempDir {
     folder
 }
 
-/// Returns the exit code and both output streams.
+fn read(folder: &TempDir, name: &str) -> String {
+    fs::read_to_string(folder.path().join(name)).unwrap()
+}
+
+fn write(folder: &TempDir, name: &str, content: impl AsRef<[u8]>) {
+    fs::write(folder.path().join(name), content).unwrap();
+}
+
+/// Returns the exit code and both output streams. The file `stdin`, if there is one, is the standard input.
 fn run(folder: &TempDir, line: &str) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.args(line.split(' ')).current_dir(folder.path()).env_remove("GITHUB_ACTIONS");
+    if let Ok(input) = fs::File::open(folder.path().join("stdin")) {
+        command.stdin(input);
+    }
     let output = command.output().unwrap();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
@@ -76,7 +93,7 @@ fn all_reports_of_a_sweep_show_the_same_failure() {
     let line = "sim --scenario unsafe-quorum --seeds 2..3 --report json,junit,html,github --out .";
     let output = expect(&folder, line, 1, "shrunk from");
     let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
-    let report: serde_json::Value = serde_json::from_str(&read("report.json")).unwrap();
+    let report: Value = serde_json::from_str(&read("report.json")).unwrap();
     let failure = report["bad"][0]["words"].as_str().unwrap();
     let mut lines = output.lines().skip_while(|line| !line.starts_with("FAIL  seed"));
     assert_eq!(lines.nth(1).map(str::trim), Some(failure), "{output}");
@@ -108,21 +125,76 @@ fn flags_without_effect_are_reported() {
     expect(&folder, "replay 2 --until 1", 0, "scenario default");
 }
 
+fn assert_inert(source: &str, text: &str) {
+    let is_forged = |line: &str| line.starts_with("::") || line.starts_with("OK  forged") || line.contains("##[");
+    assert!(!text.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{source}: {text:?}");
+    assert!(!text.lines().map(str::trim).any(is_forged), "{source}: {text:?}");
+}
+
 #[test]
-fn text_from_a_trace_cannot_forge_lines() {
-    let (header, rest) = TRACE.split_once('\n').unwrap();
-    let mut header: serde_json::Value = serde_json::from_str(header).unwrap();
-    let forged = serde_json::json!("::error::a\n::error::b\u{1b}[2J");
-    for field in ["name", "scenario", "core"] {
-        header[field] = forged.clone();
+fn text_from_a_trace_or_snapshot_cannot_forge_lines() {
+    let mut lines: Vec<Value> = TRACE.lines().map(|line| line.parse().unwrap()).collect();
+    for field in ["/name", "/scenario", "/core", "/origin/story"] {
+        *lines[0].pointer_mut(field).unwrap() = json!(FORGED);
     }
-    header["origin"]["story"] = forged;
-    let rest = rest.replace("\"val\":\"", "\"val\":\"\\n::error::c\\u001b");
-    let folder = folder_with(format!("{header}\n{rest}"));
-    for (line, code) in [("trace show t", 0), ("replay t", 1)] {
-        let text = expect(&folder, line, code, "::error::b");
-        assert!(!text.contains('\u{1b}') && !text.lines().any(|line| line.trim().starts_with("::")), "{text}");
+    for op in lines.iter_mut().filter(|line| line["op"].is_number()) {
+        op["key"] = json!(format!("lww/{FORGED}"));
     }
+    lines[2]["val"] = json!(FORGED);
+    lines.insert(2, json!({"at": 0, "fault": "filter", "kind": FORGED, "until": 100_000}));
+    lines.insert(2, json!({"m": format!("n1>n2/{}#1", FORGED.replace('#', "")), "act": "drop"}));
+    let folder = folder_with(lines.iter().map(|line| format!("{line}\n")).collect::<String>());
+    write(&folder, "plain", TRACE);
+    write(&folder, "stdin", "step 1000\nchanges\nshow n3\nshow report\n");
+    expect(&folder, "replay t --until 0 --save-snapshot s", 0, "after event 0");
+    for (line, code) in [
+        ("trace show FILE", 0),
+        ("trace show FILE --events", 0),
+        ("replay FILE -v", 1),
+        ("replay FILE --break fault=filter", 0),
+        ("replay FILE --interactive", 1),
+        ("trace why FILE --time 0s", 1),
+        ("trace diff FILE plain", 1),
+        ("sim branch FILE@0 --seeds 0..1", 1),
+        ("sim shrink FILE --time 0s", 1),
+        ("trace record FILE --node n3 -o r.node.jsonl", 0),
+        ("trace show r.node.jsonl", 0),
+    ] {
+        for (file, format) in [("t", "text"), ("s", "text"), ("t", "json")] {
+            let line = format!("{} --format {format}", line.replace("FILE", file));
+            assert_inert(&line, &expect(&folder, &line, code, ""));
+        }
+    }
+    let shown = expect(&folder, "trace show t --format jsonl", 0, "");
+    assert_eq!(shown.lines().next().unwrap().parse::<Value>().unwrap()["name"], FORGED);
+}
+
+#[test]
+fn text_from_a_merged_report_stays_text() {
+    let folder = TempDir::new().unwrap();
+    expect(&folder, &format!("{SMALL_SWEEP} --seed 0 --report json --out ."), 0, "1 seed");
+    let mut report: Value = read(&folder, "report.json").parse().unwrap();
+    let text = format!("`<img src=x>[link](x){FORGED}");
+    report["swept"]["scenario"] = json!(text);
+    report["swept"]["flags"] = json!(FORGED);
+    report["bad"] = json!([{
+        "seed": "0x0", "verdict": "violation", "signature": format!("linearizable {text}"), "words": text,
+        "digest": report["digest"], "events": 1,
+    }]);
+    write(&folder, "report.json", report.to_string());
+    for line in ["sim merge . -o out", "sim merge . -o out --format json"] {
+        assert_inert(line, &expect(&folder, line, 1, "forged"));
+    }
+    for name in ["out/junit.xml", "out/summary.md"] {
+        assert_inert(name, &read(&folder, name));
+    }
+    assert_eq!(read(&folder, "out/summary.md").matches(r"\`\<img src=x>\[link\](x)").count(), 3);
+}
+
+#[test]
+fn name_of_a_trace_does_not_choose_the_output_directory() {
+    let folder = folder_with(TRACE.replacen("unsafe-quorum", "../up", 1));
+    expect(&folder, "sim shrink t --time 0s", 1, "target/quorate/sim/.._up-small.trace.jsonl");
 }
 
 #[test]
@@ -140,10 +212,9 @@ fn numeric_flags_at_their_limits_give_a_result_or_a_usage_error() {
     const TIMES: &[&str] = &["0s", "18446744073709551615us", "18446744073709551615s"];
     let folder = folder_with(TRACE);
     fs::write(folder.path().join("h"), "op,value,start,end\nput,1,1,2\nget,2,3,4\n").unwrap();
-    let sim = "sim --set ops=1 --set nodes=3 --faults none --no-verify-determinism";
-    let sweep = format!("{sim} --seeds 0..1");
+    let sweep = format!("{SMALL_SWEEP} --seeds 0..1");
     for (command, flags, values) in [
-        (sim, "--seed=", NUMBERS),
+        (SMALL_SWEEP, "--seed=", NUMBERS),
         (&sweep, "--jobs= --fail-fast= --shard=0/", NUMBERS),
         (&sweep, "--time= --shrink=", TIMES),
         ("replay 1 --until 3", "--set=nodes= --set=ops=", NUMBERS),

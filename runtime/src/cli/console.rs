@@ -16,6 +16,7 @@ use console::Term;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle, TermLike};
 use quorate_console::stderr;
 
+use super::escape::{escape_json, escape_lines};
 use super::exit::{Exit, Failure, OrExit};
 
 /// Flags shared by all commands.
@@ -96,6 +97,7 @@ impl Console {
 
     /// Prints a warning or an error to stderr, even with `--quiet`.
     pub(crate) fn print_diagnostic(&self, label: &str, line: impl Display) {
+        let line = escape_lines(&line.to_string());
         print_stderr(format_args!("{}: {line}\n", paint(self.stderr_color, label, AnsiColor::Red)));
     }
 
@@ -129,6 +131,7 @@ impl Console {
 
     /// Writes a complete result to the output file or stdout.
     pub(crate) fn print(&self, file: &ResultFile, text: &str) -> Result<(), Failure> {
+        let text = if self.format == Format::Text { text } else { &escape_json(text) };
         let mut out = self.result_writer(file)?;
         ignore_broken_pipe(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
     }

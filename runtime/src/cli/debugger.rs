@@ -11,7 +11,7 @@ use quorate_core::types::id::NodeId;
 use quorate_sim::{Condition, Difference, EVENTS_MAX, Halt, Session, TimeTravel, VerdictWord, differences};
 
 use super::console::{ignore_broken_pipe, print_stderr};
-use super::escape::escape;
+use super::escape::{escape, escape_lines};
 use super::exit::{CommandResult, Exit, Failure, OrExit, error_message};
 use super::files::Files;
 use super::{units, version};
@@ -114,7 +114,7 @@ pub(crate) fn run_debugger(
     let mut last = String::new();
     let show = |text: &str| {
         let mut out = io::stdout().lock();
-        ignore_broken_pipe(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
+        ignore_broken_pipe(out.write_all(escape_lines(text).as_bytes()).and_then(|()| out.flush()))
     };
     show(&describe_position(debugger.time_travel.session()))?;
     let mut lines = io::stdin().lock().lines();

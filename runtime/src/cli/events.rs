@@ -10,6 +10,7 @@ use quorate_traces::MessageName;
 use serde_json::{Value, json};
 
 use super::console::{Console, Format, ignore_broken_pipe};
+use super::escape::{escape, escape_json};
 use super::exit::Failure;
 use super::units;
 
@@ -122,7 +123,7 @@ impl EventFilter {
             }
             let line = match console.format {
                 Format::Text => text(&report),
-                Format::Json | Format::Jsonl => format!("{}\n", object(&report)),
+                Format::Json | Format::Jsonl => escape_json(&format!("{}\n", object(&report))),
             };
             ignore_broken_pipe(write!(out, "{before}{line}"))?;
             before = between;
@@ -137,7 +138,7 @@ fn text(report: &StepReport) -> String {
     let mut text = format!("{}\n", report.moment);
     for action in &report.deeds {
         let node_prefix = action.node.map(|node| format!("{node} ")).unwrap_or_default();
-        text += &format!("{:>20}{node_prefix}{}\n", "", action.words);
+        text += &format!("{:>20}{node_prefix}{}\n", "", escape(&action.words));
     }
     text
 }

@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::console::{Console, Format, ResultFile, ignore_broken_pipe};
 use super::debugger::{RunPosition, describe_position, run_debugger, save, seek_to};
-use super::escape::{escape, escape_lines};
+use super::escape::{escape, escape_json, escape_lines};
 use super::events::{EventFilter, EventScope};
 use super::exit::{CommandResult, Exit, Failure};
 use super::files::{Files, STDIN};
@@ -101,7 +101,7 @@ impl Replay {
         let divergence = trace.as_ref().and_then(|trace| find_divergence(trace, &report, stopped_early));
         let text = match console.format {
             Format::Text => {
-                let trace_file = self.subject.file().map(|file| escape(&file.to_string_lossy())).unwrap_or_default();
+                let trace_file = self.subject.file().map(|file| file.display().to_string()).unwrap_or_default();
                 let failure_context =
                     FailureContext { commit: version::commit_state(), trace_file, ..FailureContext::default() };
                 let stop = match &halt {
@@ -111,7 +111,7 @@ impl Replay {
                 let text = text(
                     &report,
                     divergence.as_deref(),
-                    &escape_lines(&format_failure(&plan, &report, &failure_context)),
+                    &format_failure(&plan, &report, &failure_context),
                     trace.as_ref(),
                     stopped_early,
                 );
@@ -128,7 +128,7 @@ impl Replay {
                     "digest": format!("q:{:016x}", report.digest), "parted": divergence,
                     "stopped_at": halt.map(|moment| moment.to_string()),
                 });
-                format!("{object}\n")
+                escape_json(&format!("{object}\n"))
             }
         };
         ignore_broken_pipe(out.write_all(text.as_bytes()).and_then(|()| out.flush()))?;
@@ -203,7 +203,7 @@ impl Replay {
                      replayed  {:?}\n",
                     step.input, divergence.recorded, divergence.replayed
                 );
-                (text, Exit::Diverged)
+                (escape_lines(&text), Exit::Diverged)
             }
         };
         console.print(&self.file, &console.color_verdict(&text))?;

@@ -131,7 +131,6 @@ impl CheckAll {
         let checked: Vec<TraceCheck> = files.into_iter().map(|file| check(file, console)).collect();
         let failed = checked.iter().filter(|checked| checked.problem.is_some()).count();
         let digests = checked.iter().filter(|checked| checked.compared_digests).count();
-        let mut out = console.result_writer(&self.file)?;
         let text = match console.format {
             Format::Text => {
                 let mut text: String = checked.iter().map(|checked| checked.line(console)).collect();
@@ -150,7 +149,7 @@ impl CheckAll {
                 format!("{}\n", json!({"schema": "quorate.check-all/1", "bad": failed, "traces": traces}))
             }
         };
-        ignore_broken_pipe(out.write_all(text.as_bytes()).and_then(|()| out.flush()))?;
+        console.print(&self.file, &text)?;
         // A mismatch takes precedence over an unreadable trace.
         let exits: Vec<Exit> = checked.iter().filter_map(|checked| Some(checked.problem.as_ref()?.0)).collect();
         let order = [Exit::Violation, Exit::Diverged, Exit::Usage, Exit::Io, Exit::Incompatible];

@@ -80,7 +80,7 @@ pub(super) fn describe_causes(why: &causality::CausalAnalysis, totals: (usize, u
     let mut section = |title: String, lines: Vec<String>| {
         writeln!(text, "{title}").expect("writing to a String cannot fail");
         let more = lines.len().saturating_sub(LISTED_MAX);
-        lines.into_iter().take(LISTED_MAX).for_each(|line| text += &format!("  {line}\n"));
+        lines.into_iter().take(LISTED_MAX).for_each(|line| text += &format!("  {}\n", escape(&line)));
         if more > 0 {
             text += &format!("  … and {more} more\n");
         }

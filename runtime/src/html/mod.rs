@@ -23,7 +23,7 @@ pub(crate) mod run;
 mod strings;
 pub(crate) mod sweep;
 
-use quorate_traces::words::escape;
+use quorate_traces::words;
 use serde_json::Value;
 
 use crate::build_info;
@@ -67,10 +67,29 @@ impl Page<'_> {
     }
 }
 
+/// Escapes text for an element or an attribute.
+fn escape(text: &str) -> String {
+    words::escape(&reveal_controls(text, "\\"))
+}
+
 /// Serializes JSON for embedding in a script element. Only `<` can close the element or start a comment in it, so that
 /// character is escaped.
 fn embed_json(data: &Value) -> String {
-    data.to_string().replace('<', "\\u003c")
+    reveal_controls(&data.to_string(), "\\\\").replace('<', "\\u003c")
+}
+
+/// Spells out the controls beyond ASCII as a terminal report does. A browser would obey the bidirectional ones, and
+/// reorder the text after a key. `backslash` is the spelling of a backslash in `text`.
+fn reveal_controls(text: &str, backslash: &str) -> String {
+    let mut revealed = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_ascii() {
+            revealed.push(character);
+        } else {
+            revealed += &quorate_checker::escape(&character.to_string()).replace('\\', backslash);
+        }
+    }
+    revealed
 }
 
 /// Renders the page with as many of `all` parts as fit in `bytes_max`, and returns that count and the HTML. Each
@@ -100,7 +119,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    const HOSTILE: &str = "</script><script>alert(1)</script><!--<img src=x onerror=alert(2)>\" & '\u{2028}";
+    const HOSTILE: &str = "</script><script>alert(1)</script><!--<img src=x onerror=alert(2)>\" & '→";
 
     #[test]
     fn untrusted_text_is_escaped() {
@@ -132,6 +151,12 @@ mod tests {
             json!({ HOSTILE: HOSTILE }),
             "the data survives escaping"
         );
+    }
+
+    #[test]
+    fn bidirectional_controls_are_spelled_out() {
+        assert_eq!(escape("é\u{202e}"), r"é\u{202e}");
+        assert_eq!(embed_json(&json!("é\u{202e}")), json!(r"é\u{202e}").to_string());
     }
 
     #[test]

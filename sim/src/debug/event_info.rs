@@ -8,6 +8,7 @@
 use crate::action::{describe_fields, request_of};
 use crate::world::network::KINDS;
 use crate::world::{Event, ScanStep, World};
+use quorate_checker::escape;
 use quorate_core::io::wire;
 use quorate_core::types::id::NodeId;
 use quorate_traces::{FaultKind, MessageName};
@@ -41,7 +42,7 @@ pub struct EventInfo {
 
 impl fmt::Display for EventInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:>6}  {}.{:06}s  {}", self.step, self.at / 1_000_000, self.at % 1_000_000, self.words)
+        write!(f, "{:>6}  {}.{:06}s  {}", self.step, self.at / 1_000_000, self.at % 1_000_000, escape(&self.words))
     }
 }
 

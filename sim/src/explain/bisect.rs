@@ -8,6 +8,7 @@ pub use crate::compat::bisect_aliases::*;
 use crate::debug::EventInfo;
 use crate::debug::Session;
 use crate::explain::difference::{Difference, differences};
+use quorate_checker::escape;
 use quorate_core::types::id::NodeId;
 use std::fmt;
 
@@ -37,6 +38,7 @@ impl fmt::Display for Divergence {
         for (node, fields) in &self.nodes {
             writeln!(f, "  state of {node} differs after this event")?;
             for Difference { path, left, right } in fields {
+                let [path, left, right] = [path, left, right].map(|text| escape(text));
                 writeln!(f, "    {path}\n      left   {left}\n      right  {right}")?;
             }
         }

@@ -6,6 +6,7 @@ pub use crate::compat::failure_aliases::*;
 use crate::history::{Ending, OpRecord};
 use crate::oracle::Violation;
 use crate::report::Report;
+use quorate_checker::escape;
 use quorate_traces::names::Blob;
 use quorate_traces::words::counted;
 use quorate_traces::{Expect, OpKind, Origin, Plan, PlanTrace, VerdictWord};
@@ -26,7 +27,7 @@ pub struct FailureContext {
     pub shrunk_from_events: Option<u64>,
 }
 
-/// Formats the report of a failure. Returns an empty string if the run passed.
+/// Formats the report of a failure, with any text from the plan escaped. Returns an empty string if the run passed.
 pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) -> String {
     let mut text = String::new();
     let Some(first) = report.first() else { return text };
@@ -34,7 +35,9 @@ pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) ->
     let property = first.property.name();
     let FailureContext { commit, trace_file, seed_command, shrunk_from_events } = context;
     let seed = report.seed;
-    let mut line = |args: std::fmt::Arguments<'_>| writeln!(text, "{args}").expect("writing to a String cannot fail");
+    let mut line = |args: std::fmt::Arguments<'_>| {
+        writeln!(text, "{}", escape(&args.to_string())).expect("writing to a String cannot fail")
+    };
     line(format_args!("FAIL  seed {seed:#x}  scenario={}  commit {commit}  property {property}{key}", report.scenario));
     line(format_args!("  {}", first.words));
     for op in describe_involved_ops(report, first) {

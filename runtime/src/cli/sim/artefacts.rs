@@ -4,7 +4,9 @@ use std::io::Write;
 use std::path::Path;
 
 use clap::ValueEnum;
+use quorate_sim::summary::Tally;
 
+use crate::cli::escape::{escape, escape_markdown};
 use crate::cli::exit::{Exit, Failure, OrExit};
 use crate::cli::files::Files;
 use crate::html::sweep::SweepPage;
@@ -78,19 +80,32 @@ pub(super) fn write_reports(page: &SweepPage<'_>, folder: &Path, formats: &[Repo
         let name = format.file_name();
         match format {
             ReportFormat::Json => write(name, tally.write())?,
-            ReportFormat::Junit => write(name, tally.junit())?,
+            ReportFormat::Junit => write(name, with_escaped_text(tally, escape).junit())?,
             ReportFormat::Html => write(name, page.html())?,
             ReportFormat::Github => {
-                write(name, tally.markdown())?;
+                let markdown = with_escaped_text(tally, escape_markdown).markdown();
+                write(name, markdown.clone())?;
                 if let Some(summary) = std::env::var_os(STEP_SUMMARY) {
                     let mut file =
                         std::fs::OpenOptions::new().create(true).append(true).open(summary).or_exit(Exit::Io)?;
-                    file.write_all(tally.markdown().as_bytes()).or_exit(Exit::Io)?;
+                    file.write_all(markdown.as_bytes()).or_exit(Exit::Io)?;
                 }
             }
         }
     }
     Ok(())
+}
+
+/// Escapes the free text of a report. It quotes keys and values, and in a merge all of it comes from files.
+fn with_escaped_text(tally: &Tally, escape_text: fn(&str) -> String) -> Tally {
+    let mut tally = tally.clone();
+    let results = tally.bad.iter_mut().flat_map(|result| result.signature.iter_mut().chain(&mut result.words));
+    for text in results.chain([&mut tally.swept.scenario, &mut tally.swept.commit]) {
+        *text = escape_text(text);
+    }
+    // Markdown has the flags in a code span, where only a backtick is special.
+    tally.swept.flags = escape(&tally.swept.flags).replace('`', "'");
+    tally
 }
 
 /// Formats a GitHub Actions annotation as a workflow command: `::error file=…,title=…::…`.

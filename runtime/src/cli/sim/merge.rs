@@ -48,7 +48,7 @@ impl Merge {
             }
             // A shard without failures has no list.
             if let Ok(list) = std::fs::read_to_string(file.with_file_name(FAILURE_LIST)) {
-                failures.extend(list.lines().map(str::to_string));
+                failures.extend(list.lines().map(escape));
             }
         }
         let merged = merged.expect("at least one shard was given");

@@ -179,7 +179,7 @@ impl Selection {
             Subject::Seed(seed) => Ok((generate(*seed, &self.options()), None)),
             Subject::File(file) => {
                 let trace = load_trace(file, console)?;
-                Ok((printable_plan(&trace), Some(trace)))
+                Ok((trace.plan.clone(), Some(trace)))
             }
         }
     }
@@ -195,16 +195,11 @@ impl Selection {
             Subject::Seed(seed) => (generate(*seed, &self.options()), None),
             Subject::File(file) => match RunFile::open(file, console)? {
                 RunFile::Snapshot(session) => return Ok((session, None)),
-                RunFile::Trace(trace) => (printable_plan(&trace), Some(*trace)),
+                RunFile::Trace(trace) => (trace.plan.clone(), Some(*trace)),
             },
         };
         Ok((Session::new(&plan).map_err(|problem| Failure::usage(escape(&problem)))?, trace))
     }
-}
-
-/// Returns the plan with its scenario escaped, because reports print that name.
-fn printable_plan(trace: &PlanTrace) -> Plan {
-    Plan { scenario: escape(&trace.plan.scenario), ..trace.plan.clone() }
 }
 
 /// The run to operate on: a seed such as `0x1b2c` or `42`, or a file.

@@ -13,7 +13,6 @@ use serde_json::json;
 use super::WallClockStopwatch;
 use super::select::{Selection, Subject};
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::escape::escape_lines;
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::Files;
 use crate::cli::{panics, units, version};
@@ -40,7 +39,10 @@ impl Shrink {
         let (plan, original) = self.selection.plan(&self.subject, console)?;
         let name = match (&self.output, &original) {
             (Some(file), _) => file_stem(file),
-            (None, Some(trace)) => format!("{}-small", trace.name),
+            // The name comes from the file, so it must not choose the directory.
+            (None, Some(trace)) => {
+                trace.name.replace(|c: char| c.is_control() || std::path::is_separator(c), "_") + "-small"
+            }
             (None, None) => format!("{:x}", plan.shape.seed),
         };
         let file = self
@@ -71,7 +73,7 @@ impl Shrink {
                 let from = (plan.ops.len(), plan.faults.len());
                 format!(
                     "{}shrunk from {} operations and {} faults to {} and {} in {} runs; {stop_reason}\n",
-                    escape_lines(&format_failure(&shrunk.plan, &shrunk.report, &failure_context)),
+                    format_failure(&shrunk.plan, &shrunk.report, &failure_context),
                     from.0,
                     from.1,
                     records.0,
