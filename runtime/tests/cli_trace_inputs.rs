@@ -88,6 +88,37 @@ fn compressed_traces_snapshots_and_recordings_are_accepted() {
 }
 
 #[test]
+fn reports_and_configurations_may_be_utf16() {
+    let utf16 = |text: &str| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    let folder = folder_with(utf16("[cluster]\r\nname = \"shop\"\r\n"));
+    expect(&folder, &format!("{SMALL_SWEEP} --seed 0 --report json --out ."), 0, "1 seed");
+    write(&folder, "report.json", utf16(&read(&folder, "report.json")));
+    expect(&folder, "sim merge . -o out", 0, "OK  1 seed");
+    #[cfg(feature = "store")]
+    expect(&folder, "serve --config t --print-config", 0, "\"shop\"");
+}
+
+#[test]
+fn whole_numbers_may_have_a_point_or_an_exponent() {
+    let with_time = |time| folder_with(TRACE.replace("\"at\":159673", &format!("\"at\":{time}")));
+    for time in ["159000.0", "1.59e5", "159E+3"] {
+        expect(&with_time(time), "trace show t", 0, "0.159000s");
+    }
+    for time in ["159000.5", "9007199254740993.0", "-1e3"] {
+        expect(&with_time(time), "trace show t", 2, "line 3");
+    }
+}
+
+#[test]
+fn recording_is_recognized_by_its_content() {
+    let folder = folder_with(TRACE);
+    expect(&folder, "trace record t --node n1 -o r", 0, "recorded");
+    expect(&folder, "replay r", 0, "identical to the recording");
+    expect(&folder, "trace show r", 0, "node recording");
+    expect(&folder, "trace why r", 2, "has no plan");
+}
+
+#[test]
 fn all_reports_of_a_sweep_show_the_same_failure() {
     let folder = folder_with(TRACE);
     let line = "sim --scenario unsafe-quorum --seeds 2..3 --report json,junit,html,github --out .";
@@ -110,9 +141,10 @@ fn edited_trace_is_reported_as_changed() {
     let folder = folder_with(TRACE);
     expect(&folder, "sim shrink t --time 0s -o saved", 1, "shrunk from");
     assert!(!expect(&folder, "replay saved", 1, "violation").contains("was changed"));
-    let saved = fs::read_to_string(folder.path().join("saved")).unwrap();
-    let kept: Vec<&str> = saved.lines().filter(|line| !line.contains("\"op\":")).collect();
-    expect(&folder_with(kept.join("\n")), "replay t", 0, "was changed");
+    for saved in [read(&folder, "saved"), expect(&folder, "trace show saved --format jsonl", 0, "")] {
+        let kept: Vec<&str> = saved.lines().filter(|line| !line.contains("\"op\":")).collect();
+        expect(&folder_with(kept.join("\n")), "replay t", 0, "was changed");
+    }
 }
 
 #[test]

@@ -3,12 +3,16 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::borrow::Cow;
 use std::path::PathBuf;
 
 /// Maximum length of a line in a trace.
 pub(crate) const LINE_BYTES_MAX: usize = 4 << 20;
 /// Maximum size of a trace file.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// Maximum magnitude of a whole number with a decimal point or an exponent. The parser may round a larger one.
+const RESPELLED_MAX: u64 = 100_000_000_000_000;
 
 /// An invalid line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +54,7 @@ pub enum TraceError {
 /// One line, parsed as a JSON object.
 pub(crate) struct Line<'a> {
     pub(crate) number: usize,
-    pub(crate) text: &'a str,
+    text: Cow<'a, str>,
     pub(crate) fields: serde_json::Map<String, Value>,
 }
 
@@ -61,7 +65,7 @@ impl Line<'_> {
 
     /// Deserializes the line. An unknown field is an error.
     pub(crate) fn parse<T: DeserializeOwned + Serialize>(&self) -> Result<T, LineError> {
-        let parsed: T = serde_json::from_str(self.text).map_err(|error| self.error(format_parse_error(&error)))?;
+        let parsed: T = serde_json::from_str(&self.text).map_err(|error| self.error(format_parse_error(&error)))?;
         let known = serde_json::to_value(&parsed).expect("a deserialized value can be serialized");
         match first_unknown_field(&Value::Object(self.fields.clone()), &known) {
             None => Ok(parsed),
@@ -105,11 +109,32 @@ pub(crate) fn lines(text: &str) -> impl Iterator<Item = Result<Line<'_>, LineErr
             return Err(LineError { line: number, problem: format!("longer than {LINE_BYTES_MAX} bytes") });
         }
         match serde_json::from_str(text) {
-            Ok(Value::Object(fields)) => Ok(Line { number, text, fields }),
+            Ok(Value::Object(mut fields)) => {
+                let text = match fields.values_mut().map(respell_whole_numbers).sum::<usize>() {
+                    0 => Cow::Borrowed(text),
+                    _ => Cow::Owned(Value::Object(fields.clone()).to_string()),
+                };
+                Ok(Line { number, text, fields })
+            }
             Ok(_) => Err(LineError { line: number, problem: "not a JSON object".into() }),
             Err(error) => Err(LineError { line: number, problem: format_parse_error(&error) }),
         }
     })
+}
+
+/// Turns numbers such as `1.5e6` and `20.0`, as scripts write them, into integers. Returns how many there were.
+fn respell_whole_numbers(value: &mut Value) -> usize {
+    match value {
+        Value::Object(fields) => fields.values_mut().map(respell_whole_numbers).sum(),
+        Value::Array(items) => items.iter_mut().map(respell_whole_numbers).sum(),
+        Value::Number(number) if number.is_f64() => {
+            let whole = number.as_f64().and_then(|float| float.to_string().parse::<i64>().ok());
+            let Some(whole) = whole.filter(|whole| whole.unsigned_abs() <= RESPELLED_MAX) else { return 0 };
+            *number = whole.into();
+            1
+        }
+        Value::Number(_) | Value::String(_) | Value::Bool(_) | Value::Null => 0,
+    }
 }
 
 /// Reads a file, subject to the size limit.

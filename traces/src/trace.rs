@@ -290,12 +290,19 @@ impl PlanTrace {
         if let Some(folder) = file.parent() {
             std::fs::create_dir_all(folder).map_err(file_error)?;
         }
+        std::fs::write(file, self.write_with_checksum()).map_err(file_error)
+    }
+
+    /// Like [`Self::write`], but a trace that has digests also gets the checksum for [`Self::is_plan_changed`].
+    pub fn write_with_checksum(&self) -> String {
         let mut text = Self { end: None, ..self.clone() }.write();
-        if let Some(end) = &self.end {
+        if self.end.is_some() || !self.checkpoints.is_empty() {
             push_line(&mut text, &serde_json::json!({CHECKSUM_FIELD: self.plan_checksum()}));
+        }
+        if let Some(end) = &self.end {
             push_line(&mut text, end);
         }
-        std::fs::write(file, text).map_err(file_error)
+        text
     }
 }
 

@@ -23,7 +23,7 @@ use crate::html::run::RunPage;
 /// Render a run as an HTML page: the messages between nodes, and the causes of a failure
 #[derive(Args, Debug)]
 pub(super) struct Html {
-    /// A plan trace, or a seed
+    /// A plan trace, a snapshot or a seed
     #[arg(value_parser = Subject::from_str, value_name = "TRACE|SEED")]
     subject: Subject,
     #[command(flatten)]

@@ -29,6 +29,7 @@ pub(crate) mod history_writer;
 mod html;
 #[cfg(feature = "store")]
 pub(crate) mod http;
+mod input_file;
 #[cfg(feature = "store")]
 pub(crate) mod interrupt;
 #[cfg(feature = "store")]

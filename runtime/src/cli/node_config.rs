@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use quorate_server::config::{Config, Problems};
 
 use super::exit::Failure;
+use super::input_file::read_text;
 
 /// The user whose certificate `quorate config new --tls` writes next to that of the CA.
 pub(crate) const ADMIN: &str = "admin";
@@ -22,9 +23,9 @@ pub(crate) struct Credentials {
 
 /// Merges a file, the environment and the arguments of `--set`.
 pub(crate) fn load(file: Option<&Path>, set: &[String]) -> Result<Config, Problems> {
-    let read = |file: &Path| match std::fs::read_to_string(file) {
+    let read = |file: &Path| match read_text(file) {
         Ok(text) => Ok((file.display().to_string(), text)),
-        Err(error) => Err(Problems(vec![format!("{}: {error}", file.display())])),
+        Err(failure) => Err(Problems(vec![failure.error.to_string()])),
     };
     let file = file.map(read).transpose()?;
     let environment =

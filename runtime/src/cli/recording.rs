@@ -12,17 +12,12 @@ use quorate_traces::{LoggedStep, NodeLog, NodeTrace};
 use super::console::Format;
 use super::escape::{escape, escape_lines};
 use super::exit::{Exit, Failure};
-use super::run_file::{has_suffix, line_failure, read_text};
+use super::run_file::line_failure;
 use super::version;
 
-pub(crate) fn is_recording(file: &Path) -> bool {
-    has_suffix(file, ".node.jsonl")
-}
-
-/// Loads a recording for replay. Fails with [`Exit::Incompatible`] if it is well formed but needs another build.
-pub(crate) fn load(file: &Path) -> Result<NodeTrace, Failure> {
-    let text = read_text(file)?;
-    NodeTrace::read(&text).map_err(|error| match NodeLog::read(&text) {
+/// Parses a recording for replay. Fails with [`Exit::Incompatible`] if it is well formed but needs another build.
+pub(crate) fn parse(file: &Path, text: &str) -> Result<NodeTrace, Failure> {
+    NodeTrace::read(text).map_err(|error| match NodeLog::read(text) {
         Ok(log) if log.core != version::core() => Failure {
             exit: Exit::Incompatible,
             error: anyhow!(
@@ -40,8 +35,8 @@ pub(crate) fn load(file: &Path) -> Result<NodeTrace, Failure> {
 }
 
 /// Formats the steps of a recording as text, as one JSON document, or as one JSON object per line.
-pub(crate) fn show(file: &Path, format: Format) -> Result<String, Failure> {
-    let log = NodeLog::read(&read_text(file)?).map_err(|error| line_failure(file, &error))?;
+pub(crate) fn show(file: &Path, content: &str, format: Format) -> Result<String, Failure> {
+    let log = NodeLog::read(content).map_err(|error| line_failure(file, &error))?;
     Ok(match format {
         Format::Text => escape_lines(&text(&log)),
         Format::Json => {

@@ -24,6 +24,7 @@ use super::escape::{escape, escape_json, escape_lines};
 use super::events::{EventFilter, EventScope};
 use super::exit::{CommandResult, Exit, Failure};
 use super::files::{Files, STDIN};
+use super::run_file::RunFile;
 use super::sim::select::{Selection, Subject};
 use super::{panics, recording, snapshot, version};
 
@@ -57,21 +58,15 @@ impl Replay {
         panics::install_quiet_hook();
         let inputs = Files::default().reads(self.subject.file()).reads(self.interactive.then_some(STDIN));
         inputs.clone().writes("--output", &self.file.output).writes("--save-snapshot", &self.save_snapshot).check()?;
-        if let Subject::File(file) = &self.subject
-            && recording::is_recording(file)
-        {
-            self.selection.warn_if_unused(&[&self.subject], console);
-            if self.until.is_some() || !self.stop.is_empty() || self.interactive || self.save_snapshot.is_some() {
-                console.print_diagnostic(
-                    "warning",
-                    "--until, --break, --interactive and --save-snapshot have no effect on a node recording",
-                );
-            }
-            return self.replay_node(file, console);
-        }
         let stops: Result<Vec<Condition>, String> = self.stop.iter().map(|expression| expression.parse()).collect();
         let stops = stops.map_err(Failure::usage)?;
-        let (session, trace) = self.selection.open_session(&self.subject, console)?;
+        let (session, trace) = match &self.subject {
+            Subject::Seed(_) => self.selection.open_session(&self.subject, console)?,
+            Subject::File(file) => match RunFile::open(file, console)? {
+                RunFile::Recording(text) => return self.replay_node(file, &text, console),
+                run @ (RunFile::Trace(_) | RunFile::Snapshot(_)) => run.into_session(file)?,
+            },
+        };
         self.check_flags(&session, console)?;
         if let Subject::Seed(seed) = self.subject {
             console.note(format!("replaying seed {seed:#x} of scenario {}", self.selection.scenario.name()));
@@ -188,8 +183,20 @@ impl Replay {
         let moment = if let Halt::Condition(moment) = halt { Some(moment) } else { None };
         (time_travel.into_session(), moment)
     }
-    fn replay_node(&self, file: &Path, console: &Console) -> CommandResult {
-        let trace = recording::load(file)?;
+
+    fn replay_node(&self, file: &Path, content: &str, console: &Console) -> CommandResult {
+        self.selection.warn_if_unused(&[&self.subject], console);
+        let flags = [
+            ("--until", self.until.is_some()),
+            ("--break", !self.stop.is_empty()),
+            ("--interactive", self.interactive),
+            ("--save-snapshot", self.save_snapshot.is_some()),
+            ("--format", console.format != Format::Text),
+        ];
+        for (flag, _) in flags.into_iter().filter(|(_, is_given)| *is_given) {
+            console.print_diagnostic("warning", format!("{flag} has no effect on the replay of a node recording"));
+        }
+        let trace = recording::parse(file, content)?;
         let steps = trace.steps.len();
         let (text, exit) = match trace.replay() {
             Ok(_) => (format!("OK  {steps} steps, all identical to the recording\n"), Exit::Ok),

@@ -1,18 +1,16 @@
-//! Reads the files that describe a run. The content decides whether a file is a plan trace or a snapshot, not its name.
+//! Reads the files that describe a run. Plan traces, snapshots and node recordings are recognized by their content.
 
-use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use anyhow::anyhow;
-use quorate_checker::{ReadError, read_unpacked};
 use quorate_sim::{EVENTS_MAX, Session};
 use quorate_traces::{LineError, Origin, PlanTrace};
 
 use super::console::Console;
 use super::escape::escape;
 use super::exit::{Exit, Failure};
+use super::input_file::{failure, into_text, unpack};
 use super::{snapshot, version};
 
 /// The first bytes of a snapshot of any format.
@@ -24,6 +22,8 @@ const BYTES_MAX: usize = 64 << 20;
 pub(crate) enum RunFile {
     Trace(Box<PlanTrace>),
     Snapshot(Session),
+    /// The text of a node recording. How much of it can be parsed depends on the build that wrote it.
+    Recording(String),
 }
 
 impl RunFile {
@@ -35,6 +35,9 @@ impl RunFile {
             return snapshot::resume(&name, &bytes, console).map(RunFile::Snapshot);
         }
         let text = into_text(file, bytes)?;
+        if is_recording(&text) {
+            return Ok(RunFile::Recording(text));
+        }
         let mut trace = PlanTrace::read(&text).map_err(|error| line_failure(file, &error))?;
         if trace.is_plan_changed(&text) {
             console.print_diagnostic(
@@ -45,22 +48,36 @@ impl RunFile {
         }
         Ok(RunFile::Trace(Box::new(trace)))
     }
-}
 
-/// Loads a trace, or builds the trace of the whole run that a snapshot belongs to.
-pub(crate) fn load_trace(file: &Path, console: &Console) -> Result<PlanTrace, Failure> {
-    match RunFile::open(file, console)? {
-        RunFile::Trace(trace) => Ok(*trace),
-        RunFile::Snapshot(session) if session.is_edited() => Err(Failure::usage(format!(
-            "{} is a snapshot of a branch, which its plan does not reproduce; use `quorate replay` or `quorate sim branch`",
-            escape(&file.to_string_lossy())
-        ))),
-        RunFile::Snapshot(mut session) => {
-            let plan = session.plan().clone();
-            session.run_to_event(EVENTS_MAX);
-            let name = file.file_stem().unwrap_or_default().to_string_lossy();
-            let origin = Origin { seed: plan.shape.seed, ..Origin::default() };
-            Ok(quorate_sim::failure::trace(&name, version::core(), &plan, &session.report(), origin))
+    /// Returns a session at the start of a trace, together with that trace, or at the saved event of a snapshot.
+    pub(crate) fn into_session(self, file: &Path) -> Result<(Session, Option<PlanTrace>), Failure> {
+        if let RunFile::Snapshot(session) = self {
+            return Ok((session, None));
+        }
+        let trace = self.into_trace(file)?;
+        Ok((Session::new(&trace.plan).map_err(|problem| failure(Exit::Usage, file, problem))?, Some(trace)))
+    }
+
+    /// Returns the trace, or builds the trace of the whole run that a snapshot belongs to.
+    pub(crate) fn into_trace(self, file: &Path) -> Result<PlanTrace, Failure> {
+        match self {
+            RunFile::Recording(_) => Err(failure(
+                Exit::Usage,
+                file,
+                "a node recording has no plan; use `quorate replay` or `quorate trace show`",
+            )),
+            RunFile::Trace(trace) => Ok(*trace),
+            RunFile::Snapshot(session) if session.is_edited() => Err(Failure::usage(format!(
+                "{} is a snapshot of a branch, which its plan does not reproduce; use `quorate replay` or `quorate sim branch`",
+                escape(&file.to_string_lossy())
+            ))),
+            RunFile::Snapshot(mut session) => {
+                let plan = session.plan().clone();
+                session.run_to_event(EVENTS_MAX);
+                let name = file.file_stem().unwrap_or_default().to_string_lossy();
+                let origin = Origin { seed: plan.shape.seed, ..Origin::default() };
+                Ok(quorate_sim::failure::trace(&name, version::core(), &plan, &session.report(), origin))
+            }
         }
     }
 }
@@ -71,21 +88,9 @@ pub(crate) fn line_failure(file: &Path, error: &LineError) -> Failure {
     failure(exit, file, error)
 }
 
-/// Returns whether the file name ends in `suffix`, apart from the extension of a compressed file.
-pub(crate) fn has_suffix(file: &Path, suffix: &str) -> bool {
-    let name = file.to_string_lossy();
-    ["", ".gz", ".zst", ".zip"]
-        .iter()
-        .any(|packed| name.strip_suffix(packed).is_some_and(|name| name.ends_with(suffix)))
-}
-
-/// Reads a text file in any of the encodings and compressed forms that histories may have.
-pub(crate) fn read_text(file: &Path) -> Result<String, Failure> {
-    into_text(file, read(file)?)
-}
-
-fn into_text(file: &Path, bytes: Vec<u8>) -> Result<String, Failure> {
-    String::from_utf8(bytes).map_err(|_| failure(Exit::Io, file, "the file is not UTF-8 or UTF-16 text"))
+fn is_recording(text: &str) -> bool {
+    let header = text.trim_start().lines().next().unwrap_or_default();
+    header.parse::<serde_json::Value>().is_ok_and(|header| header.get("quorate_node").is_some())
 }
 
 /// Reads and unpacks a file. A snapshot that is not compressed has no size limit.
@@ -96,16 +101,5 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     if prefix == SNAPSHOT_PREFIX {
         return file.read_to_end(&mut prefix).map(|_| prefix).map_err(io_failure);
     }
-    match read_unpacked(prefix.chain(file), BYTES_MAX) {
-        Ok(bytes) => Ok(bytes),
-        Err(ReadError::Io(error)) => Err(io_failure(error)),
-        Err(ReadError::Memory { .. }) => {
-            Err(failure(Exit::Usage, path, format!("the file is larger than the limit of {BYTES_MAX} bytes")))
-        }
-        Err(error) => Err(failure(Exit::Usage, path, error)),
-    }
-}
-
-fn failure(exit: Exit, file: &Path, problem: impl Display) -> Failure {
-    Failure { exit, error: anyhow!(escape(&format!("{}: {problem}", file.display()))) }
+    unpack(path, prefix.chain(file), BYTES_MAX)
 }

@@ -16,8 +16,9 @@ use super::escape::escape;
 use super::events::{EventFilter, EventScope};
 use super::exit::{CommandResult, Exit, Failure, OrExit, error_message};
 use super::files::Files;
+use super::input_file::has_suffix;
 use super::replay::find_divergence;
-use super::run_file::{has_suffix, load_trace};
+use super::run_file::RunFile;
 use super::sim::select::{Selection, Subject};
 use super::{html, panics, recording, units, version, why};
 
@@ -51,7 +52,7 @@ struct CheckAll {
 /// Print a trace in human-readable form
 #[derive(Args, Debug)]
 struct Show {
-    /// A plan trace, or a node recording (NAME.node.jsonl) from any build
+    /// A plan trace, a snapshot, or a node recording (NAME.node.jsonl) from any build
     trace: PathBuf,
     /// Show only what involves this node, such as n2
     #[arg(long, value_parser = node, value_name = "NODE")]
@@ -68,7 +69,7 @@ struct Show {
 /// Run a trace or a seed and record one node's inputs and effects, for `quorate replay`
 #[derive(Args, Debug)]
 struct Record {
-    /// A plan trace, or a seed
+    /// A plan trace, a snapshot or a seed
     #[arg(value_parser = Subject::from_str, value_name = "TRACE|SEED")]
     subject: Subject,
     #[command(flatten)]
@@ -163,7 +164,7 @@ fn collect_traces(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure
         let path = entry.map_err(with_path).or_exit(Exit::Io)?.path();
         if path.is_dir() {
             collect_traces(&path, files)?;
-        } else if has_suffix(&path, ".trace.jsonl") || recording::is_recording(&path) {
+        } else if has_suffix(&path, ".trace.jsonl") || has_suffix(&path, ".node.jsonl") {
             files.push(path);
         }
     }
@@ -174,10 +175,11 @@ fn collect_traces(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure
 const OTHER_BUILD: &str = "of other sources";
 
 fn check(file: PathBuf, console: &Console) -> TraceCheck {
-    if recording::is_recording(&file) {
-        return check_node(file);
+    let opened = RunFile::open(&file, console);
+    if let Ok(RunFile::Recording(text)) = &opened {
+        return check_node(file, text);
     }
-    let trace = match load_trace(&file, console) {
+    let trace = match opened.and_then(|opened| opened.into_trace(&file)) {
         Ok(trace) => trace,
         Err(failure) => {
             let problem = Some((failure.exit, error_message(&failure.error)));
@@ -205,8 +207,8 @@ fn check(file: PathBuf, console: &Console) -> TraceCheck {
 
 /// Checks a node recording. It applies only to the build that wrote it; another build may not even be able to read its
 /// snapshot.
-fn check_node(file: PathBuf) -> TraceCheck {
-    let outcome = recording::load(&file);
+fn check_node(file: PathBuf, text: &str) -> TraceCheck {
+    let outcome = recording::parse(&file, text);
     let (problem, verdict, compared_digests) = match outcome {
         Ok(trace) if trace.core != version::core() => (None, OTHER_BUILD, false),
         Ok(trace) => match trace.replay() {
@@ -254,14 +256,15 @@ impl TraceCheck {
 impl Show {
     fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads([&self.trace]).writes("--output", &self.file.output).check()?;
-        if recording::is_recording(&self.trace) {
+        let opened = RunFile::open(&self.trace, console)?;
+        if let RunFile::Recording(text) = &opened {
             if self.node.is_some() || self.key.is_some() || self.wanted.events {
                 return Err(Failure::usage("--node, --key and --events need a plan trace, not a node recording"));
             }
-            console.print(&self.file, &recording::show(&self.trace, console.format)?)?;
+            console.print(&self.file, &recording::show(&self.trace, text, console.format)?)?;
             return Ok(Exit::Ok);
         }
-        let trace = load_trace(&self.trace, console)?;
+        let trace = opened.into_trace(&self.trace)?;
         if self.wanted.events {
             let session = Session::new(&trace.plan).map_err(Failure::usage)?;
             let scope = EventScope { node: self.node, key: self.key.as_deref() };
@@ -271,7 +274,7 @@ impl Show {
         let text = match console.format {
             Format::Text => self.text(&trace),
             // The trace file is already in a machine-readable format.
-            Format::Json | Format::Jsonl => trace.write(),
+            Format::Json | Format::Jsonl => trace.write_with_checksum(),
         };
         console.print(&self.file, &text)?;
         Ok(Exit::Ok)

@@ -31,7 +31,6 @@ pub(crate) fn size(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a count: `1000`, `1e5`, `10k`.
-#[cfg_attr(not(feature = "store"), allow(dead_code))]
 pub(crate) fn count(text: &str) -> Result<u64, String> {
     let exponent = || {
         let (digits, exponent) = text.split_once(['e', 'E'])?;

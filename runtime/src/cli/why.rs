@@ -28,7 +28,7 @@ const LISTED_MAX: usize = 24;
 /// Find the causes of a failure, and the event from which it was inevitable
 #[derive(Args, Debug)]
 pub(super) struct Why {
-    /// A failing plan trace, or a seed; a shrunk trace is faster to analyze
+    /// A failing plan trace, snapshot or seed; a shrunk trace is faster to analyze
     #[arg(value_parser = Subject::from_str, value_name = "TRACE|SEED")]
     subject: Subject,
     #[command(flatten)]

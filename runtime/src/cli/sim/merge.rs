@@ -10,6 +10,7 @@ use super::artefacts::{ALL_FORMATS, FAILURE_LIST, REPORT, report_files, write_re
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::escape::escape;
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
+use crate::cli::input_file::read_text;
 use crate::cli::units::{self, grouped};
 use crate::html::sweep::SweepPage;
 
@@ -33,21 +34,18 @@ impl Merge {
         let mut merged: Option<Tally> = None;
         let mut failures = Vec::new();
         for file in reports {
-            let with_path = |error: std::io::Error| {
-                anyhow::anyhow!(
-                    "{}: {error}; each shard needs a report from `quorate sim --shard I/N --report json --out DIR`",
-                    file.display()
-                )
-            };
-            let text = std::fs::read_to_string(&file).map_err(with_path).or_exit(Exit::Io)?;
+            let text = read_text(&file).map_err(|Failure { exit, error }| {
+                let advice = "each shard needs a report from `quorate sim --shard I/N --report json --out DIR`";
+                Failure { exit, error: anyhow::anyhow!("{error}; {advice}") }
+            })?;
             let invalid_report = |error: String| Failure::usage(escape(&format!("{}: {error}", file.display())));
-            let tally = Tally::read(text.trim_start_matches('\u{feff}')).map_err(invalid_report)?;
+            let tally = Tally::read(&text).map_err(invalid_report)?;
             match &mut merged {
                 None => merged = Some(tally),
                 Some(merged) => merged.add(&tally).map_err(invalid_report)?,
             }
             // A shard without failures has no list.
-            if let Ok(list) = std::fs::read_to_string(file.with_file_name(FAILURE_LIST)) {
+            if let Ok(list) = read_text(&file.with_file_name(FAILURE_LIST)) {
                 failures.extend(list.lines().map(escape));
             }
         }

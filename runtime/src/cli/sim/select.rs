@@ -10,9 +10,9 @@ use quorate_sim::{GenerateOptions, Plan, Session, generate};
 use quorate_traces::{FaultKind, PlanTrace};
 
 use crate::cli::console::Console;
-use crate::cli::escape::escape;
 use crate::cli::exit::Failure;
-use crate::cli::run_file::{RunFile, load_trace};
+use crate::cli::run_file::RunFile;
+use crate::cli::units;
 
 /// The options that control how a run is generated from a seed.
 #[derive(Args, Clone, Debug)]
@@ -103,7 +103,10 @@ impl FromStr for Setting {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let number = |value: &str, range: Range<u32>| {
-            let number = value.parse().ok().filter(|number| range.contains(number));
+            let number = units::count(value)
+                .ok()
+                .and_then(|count| count.try_into().ok())
+                .filter(|number| range.contains(number));
             number.ok_or_else(|| format!("'{value}' must be a number from {} to {}", range.start, range.end - 1))
         };
         match text.split_once('=') {
@@ -178,7 +181,7 @@ impl Selection {
         match subject {
             Subject::Seed(seed) => Ok((generate(*seed, &self.options()), None)),
             Subject::File(file) => {
-                let trace = load_trace(file, console)?;
+                let trace = RunFile::open(file, console)?.into_trace(file)?;
                 Ok((trace.plan.clone(), Some(trace)))
             }
         }
@@ -191,14 +194,10 @@ impl Selection {
         subject: &Subject,
         console: &Console,
     ) -> Result<(Session, Option<PlanTrace>), Failure> {
-        let (plan, trace) = match subject {
-            Subject::Seed(seed) => (generate(*seed, &self.options()), None),
-            Subject::File(file) => match RunFile::open(file, console)? {
-                RunFile::Snapshot(session) => return Ok((session, None)),
-                RunFile::Trace(trace) => (trace.plan.clone(), Some(*trace)),
-            },
-        };
-        Ok((Session::new(&plan).map_err(|problem| Failure::usage(escape(&problem)))?, trace))
+        match subject {
+            Subject::Seed(seed) => Ok((Session::new(&generate(*seed, &self.options())).map_err(Failure::usage)?, None)),
+            Subject::File(file) => RunFile::open(file, console)?.into_session(file),
+        }
     }
 }
 
@@ -251,12 +250,14 @@ fn number(text: &str) -> Result<u64, String> {
     parsed.map_err(|_| format!("'{text}' is not a seed; expected a number such as 42 or 0x1b2c"))
 }
 
-/// Parses a range of seeds such as `0..200`. The end is exclusive.
+/// Parses a range of seeds such as `0..200` or `10k..1e5`. The end is exclusive.
 pub(crate) fn seeds(text: &str) -> Result<Range<u64>, String> {
     let (start, end) = text
         .split_once("..")
         .ok_or_else(|| format!("'{text}' is not a range of seeds; expected a range such as 0..200"))?;
-    Ok(seed(start)?..number(end)?)
+    // Only a range takes counts: a single seed such as `1e5` is more likely hexadecimal without its prefix.
+    let count = |text: &str, error| units::count(text).ok().filter(|count| *count < u64::MAX).ok_or(error);
+    Ok(seed(start).or_else(|error| count(start, error))?..number(end).or_else(|error| count(end, error))?)
 }
 
 #[cfg(test)]
@@ -268,6 +269,7 @@ mod tests {
         assert_eq!("0x1b2c".parse(), Ok(Subject::Seed(0x1b2c)));
         assert_eq!("42".parse(), Ok(Subject::Seed(42)));
         assert_eq!("a.trace.jsonl".parse(), Ok(Subject::File("a.trace.jsonl".into())));
+        assert_eq!(seeds("10k..1e5"), Ok(10_000..100_000));
         assert_eq!(seeds("10..0x20"), Ok(10..32));
         assert_eq!(seeds("1..0xffffffffffffffff"), Ok(1..u64::MAX));
         assert!(seed("0xffffffffffffffff").unwrap_err().ends_with("the largest seed is 0xfffffffffffffffe"));

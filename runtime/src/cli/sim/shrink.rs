@@ -20,7 +20,7 @@ use crate::cli::{panics, units, version};
 /// Shrink a failing run to a minimal trace
 #[derive(Args, Debug)]
 pub(crate) struct Shrink {
-    /// A trace, or a seed
+    /// A trace, a snapshot or a seed
     #[arg(value_parser = Subject::from_str, value_name = "TRACE|SEED")]
     subject: Subject,
     #[command(flatten)]
