@@ -121,18 +121,24 @@ fn recording_is_recognized_by_its_content() {
 #[test]
 fn all_reports_of_a_sweep_show_the_same_failure() {
     let folder = folder_with(TRACE);
-    let line = "sim --scenario unsafe-quorum --seeds 2..3 --report json,junit,html,github --out .";
-    let output = expect(&folder, line, 1, "shrunk from");
-    let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
-    let report: Value = serde_json::from_str(&read("report.json")).unwrap();
-    let failure = report["bad"][0]["words"].as_str().unwrap();
-    let mut lines = output.lines().skip_while(|line| !line.starts_with("FAIL  seed"));
-    assert_eq!(lines.nth(1).map(str::trim), Some(failure), "{output}");
-    assert!(lines.any(|line| line.starts_with("::error") && line.contains(failure)), "{output}");
-    // Each format escapes punctuation in its own way.
-    let start = failure.split(['\'', '"', '<', '>', '&']).next().unwrap();
-    for name in ["junit.xml", "summary.md", "report.html", "2.html"] {
-        assert!(read(name).contains(start), "{name} lacks {start}");
+    let sweep = "sim --scenario unsafe-quorum --fail-fast 1 -j 1 --shrink 1h --report json,junit,html,github --out .";
+    for seeds in ["0..100", "100..200"] {
+        let output = expect(&folder, &format!("{sweep} --seeds {seeds}"), 1, "shrunk from");
+        let report: Value = read(&folder, "report.json").parse().unwrap();
+        let [seed, failure] = ["seed", "words"].map(|field| report["bad"][0][field].as_str().unwrap());
+        let mut lines = output.lines().skip_while(|line| !line.starts_with(&format!("FAIL  seed {seed} ")));
+        assert_eq!(lines.nth(1).map(str::trim), Some(failure), "{output}");
+        assert!(lines.any(|line| line.starts_with("::error") && line.contains(failure)), "{output}");
+        // Each format escapes punctuation in its own way.
+        let start = failure.split(['\'', '"', '<', '>', '&', '[', '_', '\\']).next().unwrap();
+        let stem = seed.trim_start_matches("0x");
+        for name in ["junit.xml", "summary.md", "report.html", &format!("{stem}.html")] {
+            assert!(read(&folder, name).contains(start), "{name} lacks {start}");
+        }
+        let key = |run: String| {
+            expect(&folder, &format!("replay {run} --format json"), 1, "").parse::<Value>().unwrap()["key"].take()
+        };
+        assert_eq!(key(format!("{stem}.trace.jsonl")), key(format!("{seed} --scenario unsafe-quorum")));
     }
 }
 

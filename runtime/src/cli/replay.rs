@@ -68,9 +68,6 @@ impl Replay {
             },
         };
         self.check_flags(&session, console)?;
-        if let Subject::Seed(seed) = self.subject {
-            console.note(format!("replaying seed {seed:#x} of scenario {}", self.selection.scenario.name()));
-        }
         if self.interactive {
             let mut time_travel = TimeTravel::new(session);
             if let Some(position) = self.until {
@@ -116,7 +113,7 @@ impl Replay {
                 let first = report.first();
                 let object = json!({
                     "schema": "quorate.replay/1", "seed": format!("{:#x}", report.seed), "verdict": report.verdict,
-                    "property": first.map(|violation| violation.property.name()),
+                    "scenario": report.scenario, "property": first.map(|violation| violation.property.name()),
                     "key": first.and_then(|violation| violation.key.as_deref()),
                     "words": first.map(|violation| violation.words.as_str()),
                     "events": report.events, "sim_time_us": report.sim_time,
@@ -249,8 +246,10 @@ fn text(
         0 => String::new(),
         count => format!(", {} of {count} directives matched", report.directives_matched),
     });
+    // The report of a violation already names the scenario.
+    let scenario = if block.is_empty() { format!(", scenario {}", escape(&report.scenario)) } else { String::new() };
     line(format!(
-        "seed {:#x}: {verdict}, {} events, {} s of virtual time, digest q:{:016x}{directives}",
+        "seed {:#x}: {verdict}, {} events, {} s of virtual time, digest q:{:016x}{directives}{scenario}",
         report.seed,
         report.events,
         report.sim_time as f64 / 1e6,

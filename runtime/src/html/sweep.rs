@@ -64,6 +64,7 @@ impl SweepPage<'_> {
         let failures = tally.failures().count();
         let verdict = match (tally.diverged.is_empty(), failures, tally.bad.len()) {
             (false, ..) => "nondeterministic",
+            (true, 0, 0) if tally.interrupted => "interrupted",
             (true, 0, 0) => "ok",
             (true, 0, _) => "unknown",
             (true, ..) => "violation",

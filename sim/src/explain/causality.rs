@@ -45,7 +45,7 @@ pub struct CausalAnalysis {
 pub fn analyze_causes(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<CausalAnalysis> {
     let report = run(plan);
     let property = report.first()?.property;
-    let deadline = stopwatch.elapsed_ms() + budget_ms;
+    let deadline = stopwatch.elapsed_ms().saturating_add(budget_ms);
     let in_time = || stopwatch.elapsed_ms() < deadline;
     let fails = |plan: &Plan| run(plan).first().is_some_and(|violation| violation.property == property);
     let passes_after = |edit: &dyn Fn(&mut Plan)| {

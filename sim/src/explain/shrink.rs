@@ -42,10 +42,26 @@ pub struct Shrunk {
 ///
 /// Returns `None` if the plan passes.
 pub fn shrink(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<Shrunk> {
+    shrink_failure(plan, run(plan), None, stopwatch, budget_ms)
+}
+
+/// Like [`shrink`], but the violation stays on its key, so that reports of the two runs agree. The plan may stay larger.
+pub fn shrink_keeping_key(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<Shrunk> {
     let report = run(plan);
+    let key = report.first()?.key.clone();
+    shrink_failure(plan, report, key, stopwatch, budget_ms)
+}
+
+fn shrink_failure(
+    plan: &Plan,
+    report: Report,
+    key: Option<String>,
+    stopwatch: &dyn Stopwatch,
+    budget_ms: u64,
+) -> Option<Shrunk> {
     let property = report.first()?.property;
-    let deadline = stopwatch.elapsed_ms() + budget_ms;
-    let mut shrinker = Shrinker { best: plan.clone(), report, property, runs: 1, stopwatch, deadline };
+    let deadline = stopwatch.elapsed_ms().saturating_add(budget_ms);
+    let mut shrinker = Shrinker { best: plan.clone(), report, property, key, runs: 1, stopwatch, deadline };
     loop {
         let before = shrinker.size();
         shrinker.remove_records();
@@ -66,6 +82,8 @@ struct Shrinker<'a> {
     best: Plan,
     report: Report,
     property: Property,
+    /// The key that the violation must concern, or `None` for any.
+    key: Option<String>,
     runs: u64,
     stopwatch: &'a dyn Stopwatch,
     deadline: u64,
@@ -97,7 +115,9 @@ impl Shrinker<'_> {
         }
         self.runs += 1;
         let report = run(&plan);
-        let fails_same_way = report.first().is_some_and(|violation| violation.property == self.property);
+        let fails_same_way = report.first().is_some_and(|violation| {
+            violation.property == self.property && (self.key.is_none() || violation.key == self.key)
+        });
         if fails_same_way {
             (self.best, self.report) = (plan, report);
         }

@@ -11,7 +11,7 @@ use std::str::FromStr;
 use clap::Args;
 use quorate_core::types::id::NodeId;
 use quorate_sim::generate::Scenario;
-use quorate_sim::{Change, ChangeOutcome, EVENTS_MAX, Report, Session, TimeTravel};
+use quorate_sim::{Change, ChangeOutcome, EVENTS_MAX, Report, Session, TimeTravel, VerdictWord};
 use serde_json::{Value, json};
 
 use super::select::{self, Faults, Selection, Setting, Subject};
@@ -291,6 +291,7 @@ fn text(branch_point: &Session, continuations: &[Continuation], console: &Consol
     for (report, description) in distinct {
         let verdict = match report.first() {
             Some(violation) => format!("{} violated: {}", violation.property.name(), escape(&violation.words)),
+            None if report.verdict == VerdictWord::Unknown => "unknown".to_string(),
             None => "ok".to_string(),
         };
         line(format!("  {description:widest$}  {:>6} events  q:{:016x}  {verdict}", report.events, report.digest));

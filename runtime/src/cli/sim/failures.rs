@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 
 use quorate_sim::causality::analyze_causes;
 use quorate_sim::failure::{FailureContext, format_failure, trace};
-use quorate_sim::shrink::shrink;
+use quorate_sim::shrink::shrink_keeping_key;
 use quorate_sim::{Plan, Report};
 use quorate_traces::Origin;
 
@@ -17,6 +17,7 @@ use super::artefacts::{FAILURE_LIST, ReportFormat, annotation};
 use super::verify::{describe_divergence, verify};
 use super::{SweepArgs, WallClockStopwatch};
 use crate::cli::console::{Console, Format, Progress, print_line, print_stderr};
+use crate::cli::escape::escape;
 use crate::cli::exit::{Exit, Failure, OrExit};
 use crate::cli::files::{is_same_file, resolve};
 use crate::cli::{panics, version};
@@ -108,7 +109,11 @@ impl<'a> Failures<'a> {
             return file;
         }
         let budget = self.run.shrink.as_millis() as u64;
-        let shrunk = shrink(plan, &WallClockStopwatch::start(), budget);
+        let mut shrunk = shrink_keeping_key(plan, &WallClockStopwatch::start(), budget);
+        if let Some(shrunk) = &mut shrunk {
+            // Shrinking may reseed the plan, but reports and files are named after the seed of the sweep.
+            shrunk.report.seed = report.seed;
+        }
         let (plan, shrunk_report) = shrunk.as_ref().map_or((plan, report), |shrunk| (&shrunk.plan, &shrunk.report));
         let file = self.write_trace(plan, shrunk_report, Some(report.events));
         let failure_context = FailureContext {
@@ -251,9 +256,7 @@ impl<'a> Failures<'a> {
 fn lead_with_original(text: &mut String, original: &Report, shrunk: &Report) {
     let (Some(original), Some(shrunk)) = (original.first(), shrunk.first()) else { return };
     if let (true, Some((title, rest))) = (original.words != shrunk.words, text.split_once('\n')) {
-        let key = |key: &Option<String>| key.as_ref().map(|key| format!("  key {key}")).unwrap_or_default();
-        let title = title.strip_suffix(&key(&shrunk.key)).unwrap_or(title);
-        *text = format!("{title}{}\n  {}\n  shrunk   {}", key(&original.key), original.words, rest.trim_start());
+        *text = format!("{title}\n  {}\n  shrunk   {}", escape(&original.words), rest.trim_start());
     }
 }
 

@@ -55,7 +55,7 @@ impl Shrink {
             return Err(Failure { exit: Exit::NothingRun, error });
         };
         let origin = Origin {
-            seed: plan.shape.seed,
+            seed: original.as_ref().map_or(plan.shape.seed, |original| original.origin.seed),
             commit: version::COMMIT.to_string(),
             shrunk_from_events: original.as_ref().and_then(|original| original.origin.shrunk_from_events),
             ..original.map(|original| original.origin).unwrap_or_default()
