@@ -107,6 +107,7 @@ fn main() -> ExitCode {
         }
     };
     let console = Console::new(&cli.globals);
+    cli::unused_flags::warn(&matches, &console);
     match Files::from_shared_flags(&matches).check().and_then(|()| dispatch(cli.command, &console)) {
         Ok(exit) => exit.into(),
         Err(Failure { exit, error }) => {

@@ -161,6 +161,46 @@ fn flags_without_effect_are_reported() {
     expect(&folder, "replay t --break node=n77", 2, "no such node");
     expect(&folder, "trace diff t t --faults none", 0, "no effect");
     expect(&folder, "replay 2 --until 1", 0, "scenario default");
+    for (line, code, message) in [
+        ("replay t --break message=n1>n9/Store#1", 2, "n9: no such node"),
+        ("replay t --break op=999", 1, "--break had no effect"),
+        ("replay t --until 1h", 1, "--until had no effect"),
+        ("replay t --interactive -o x", 0, "--output has no effect with --interactive"),
+        ("--format json trace diff t t --apart", 0, "--format has no effect with --apart"),
+        ("trace show t --node n9", 0, "n9: no such node"),
+        ("trace show t --key k", 0, "no operation in this run uses that key"),
+        ("trace show t --node n1 --format json", 0, "no effect on JSON output"),
+        ("trace show t --events --kind Stroe", 0, "no event matches"),
+        ("trace html t --why 0s --budget 1kB", 0, "--budget is too small"),
+        ("sim branch t@5 --seeds 5..3", 0, "no branch is run"),
+        ("sim --scenario quiet --seed 1 --faults crash", 0, "generated no such fault"),
+    ] {
+        expect(&folder, line, code, message);
+    }
+    for line in ["replay t --until 1h --break op=33", "trace show t --node n2 --key lww/k0", "replay t --interactive"] {
+        assert!(!expect(&folder, line, 0, "").contains("warning"), "{line}");
+    }
+}
+
+#[test]
+#[cfg(feature = "store")]
+fn store_flags_without_effect_are_reported() {
+    let folder = TempDir::new().unwrap();
+    expect(&folder, "serve --example-config --set node.id=2", 0, "--set has no effect with --example-config");
+    // Data from an earlier demo ends the command before it starts any node.
+    write(&folder, "n1", "");
+    expect(&folder, "demo --dir . --rate 5", 2, "--rate has no effect without --chaos");
+    expect(&folder, "demo --dir . --chaos --kills 1 --time 1s", 2, "--time has no effect with --kills");
+    expect(&folder, "demo --dir . --scenario unsafe-quorum --clients 2", 2, "--clients has no effect with --scenario");
+}
+
+#[test]
+fn debugger_goes_back_in_time_as_far_as_its_snapshot() {
+    let folder = folder_with(TRACE);
+    expect(&folder, "replay t --until 20 --save-snapshot s", 0, "after event 20");
+    write(&folder, "stdin", "go\nuntil 0s\nbreak node=n9\n");
+    let output = expect(&folder, "replay s --interactive", 0, "before the snapshot");
+    assert!(output.matches("after event 20 ").count() == 2 && output.contains("n9: no such node"), "{output}");
 }
 
 fn assert_inert(source: &str, text: &str) {

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use quorate_core::types::id::NodeId;
-use quorate_sim::{Condition, Difference, EVENTS_MAX, Halt, Session, TimeTravel, VerdictWord, differences};
+use quorate_sim::{Condition, Difference, EVENTS_MAX, Halt, Plan, Session, TimeTravel, VerdictWord, differences};
 
 use super::console::{ignore_broken_pipe, print_stderr};
 use super::escape::{escape, escape_lines};
@@ -21,7 +21,7 @@ const CHANGES_MAX: usize = 40;
 
 const HELP: &str = "step [N]         run the next event, or the next N\n\
      back [N]         go back one event, or N\n\
-     until POSITION   go to an event such as 812, or forward to a virtual time such as 1.5s\n\
+     until POSITION   go to an event such as 812, or to a virtual time such as 1.5s\n\
      break EXPR       stop after a matching event, such as: event=deliver & node=n2 & kind=Store\n                 \
      terms: event= node= message= kind= op= fault= mark=\n\
      breaks           list the breakpoints with their numbers\n\
@@ -43,6 +43,24 @@ pub(crate) enum RunPosition {
     Time(u64),
 }
 
+impl RunPosition {
+    /// Returns whether the session has passed this position.
+    pub(crate) fn is_before(self, session: &Session) -> bool {
+        match self {
+            RunPosition::Step(step) => step < session.events(),
+            RunPosition::Time(micros) => session.events() > 0 && micros < session.now(),
+        }
+    }
+
+    /// Returns whether the session has not reached this position.
+    pub(crate) fn is_after(self, session: &Session) -> bool {
+        match self {
+            RunPosition::Step(step) => step > session.events(),
+            RunPosition::Time(micros) => micros > session.now(),
+        }
+    }
+}
+
 impl FromStr for RunPosition {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
@@ -55,11 +73,25 @@ impl FromStr for RunPosition {
     }
 }
 
-/// Moves to a position. A time can be reached only by moving forward.
+/// Moves to a position.
 pub(crate) fn seek_to(time_travel: &mut TimeTravel, position: RunPosition) -> Halt {
     match position {
         RunPosition::Step(step) => time_travel.go_to(step.min(EVENTS_MAX)),
-        RunPosition::Time(micros) => time_travel.go_to_time(micros),
+        RunPosition::Time(micros) => {
+            if micros < time_travel.session().now() {
+                time_travel.go_to(time_travel.first());
+            }
+            time_travel.go_to_time(micros)
+        }
+    }
+}
+
+/// Fails if one of the nodes is not in the plan's cluster.
+pub(crate) fn check_nodes(plan: &Plan, nodes: impl IntoIterator<Item = NodeId>) -> Result<(), String> {
+    let count = plan.shape.cluster.machines();
+    match nodes.into_iter().find(|node| !(1..=count).contains(&node.0)) {
+        Some(node) => Err(format!("{node}: no such node: this cluster has nodes n1 to n{count}")),
+        None => Ok(()),
     }
 }
 
@@ -158,12 +190,18 @@ impl Debugger {
             "until" | "u" => match rest.parse() {
                 Ok(position) => {
                     seek_to(&mut self.time_travel, position);
+                    if position.is_before(self.time_travel.session()) {
+                        print_stderr("the position is before the snapshot, which cannot go back\n");
+                    }
                     self.current_position()
                 }
                 Err(message) => CommandOutput::Error(message),
             },
             "break" => match rest.parse::<Condition>() {
                 Ok(condition) => {
+                    if let Err(message) = check_nodes(self.time_travel.session().plan(), condition.nodes()) {
+                        return CommandOutput::Error(message);
+                    }
                     self.conditions.push((rest.to_string(), condition));
                     CommandOutput::Text(format!("break {}: {rest}\n", self.conditions.len()))
                 }

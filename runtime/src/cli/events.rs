@@ -101,7 +101,7 @@ impl EventFilter {
             && scope.key.is_none_or(|key| report.names_key(key))
     }
 
-    /// Prints the matching events among the first `until`, as lines or as one JSON document.
+    /// Prints the matching events among the first `until`, as lines or as one JSON document. Returns their number.
     pub(crate) fn print_events(
         &self,
         mut session: Session,
@@ -109,13 +109,13 @@ impl EventFilter {
         scope: EventScope<'_>,
         console: &Console,
         out: &mut dyn Write,
-    ) -> Result<(), Failure> {
+    ) -> Result<u64, Failure> {
         let mut followed = FollowedRequests::default();
         let (head, between, tail) = match console.format {
             Format::Text | Format::Jsonl => ("", "", ""),
             Format::Json => ("{\"schema\":\"quorate.events/1\",\"events\":[\n", ",", "]}\n"),
         };
-        let mut before = head;
+        let mut count = 0;
         while session.events() < until {
             let Some(report) = session.step_with_report() else { break };
             if !self.matches(scope, &report, &mut followed) {
@@ -125,12 +125,14 @@ impl EventFilter {
                 Format::Text => text(&report),
                 Format::Json | Format::Jsonl => escape_json(&format!("{}\n", object(&report))),
             };
+            let before = if count == 0 { head } else { between };
             ignore_broken_pipe(write!(out, "{before}{line}"))?;
-            before = between;
+            count += 1;
         }
         // If no event matched, the document's header has not been written yet.
-        let pending_head = if before == head { head } else { "" };
-        ignore_broken_pipe(write!(out, "{pending_head}{tail}").and_then(|()| out.flush()))
+        let pending_head = if count == 0 { head } else { "" };
+        ignore_broken_pipe(write!(out, "{pending_head}{tail}").and_then(|()| out.flush()))?;
+        Ok(count)
     }
 }
 

@@ -54,7 +54,9 @@ impl Html {
             Subject::File(file) => file.display().to_string(),
             Subject::Seed(_) => String::new(),
         };
-        let subject = format!("{}{}", self.subject, self.selection.flags());
+        // The page quotes commands, and `replay` refuses the flags of a seed for a file.
+        let flags = if self.subject.file().is_some() { String::new() } else { self.selection.flags() };
+        let subject = format!("{}{flags}", self.subject);
         let mut summary = match report.first() {
             None => {
                 format!(
@@ -91,6 +93,9 @@ impl Html {
         let mut out = create(&self.output)?;
         ignore_broken_pipe(out.write_all(html.as_bytes()).and_then(|()| out.flush()))?;
         let (file, bytes) = (self.output.display(), html.len() as u64);
+        if bytes > self.budget {
+            console.print_diagnostic("warning", format!("--budget is too small: the smallest page has {bytes} bytes"));
+        }
         let text = match console.format {
             Format::Text => format!(
                 "{file}  {} kB  {} events\n",

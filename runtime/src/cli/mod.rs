@@ -53,6 +53,7 @@ mod snapshot;
 mod terms;
 pub(crate) mod trace;
 pub(crate) mod units;
+pub(crate) mod unused_flags;
 #[cfg(feature = "store")]
 pub(crate) mod user;
 pub(crate) mod version;

@@ -19,7 +19,7 @@ use quorate_traces::PlanTrace;
 use serde_json::json;
 
 use super::console::{Console, Format, ResultFile, ignore_broken_pipe};
-use super::debugger::{RunPosition, describe_position, run_debugger, save, seek_to};
+use super::debugger::{RunPosition, check_nodes, describe_position, run_debugger, save, seek_to};
 use super::escape::{escape, escape_json, escape_lines};
 use super::events::{EventFilter, EventScope};
 use super::exit::{CommandResult, Exit, Failure};
@@ -67,7 +67,7 @@ impl Replay {
                 run @ (RunFile::Trace(_) | RunFile::Snapshot(_)) => run.into_session(file)?,
             },
         };
-        self.check_flags(&session, console)?;
+        self.check_flags(&session, &stops, console)?;
         if self.interactive {
             let mut time_travel = TimeTravel::new(session);
             if let Some(position) = self.until {
@@ -78,6 +78,9 @@ impl Replay {
         // With `--format json` the verdict must be the only document, so no events are printed.
         let start = (console.verbose > 0 && console.format != Format::Json).then(|| session.clone());
         let (session, halt) = self.advance(session, &stops);
+        if halt.is_none() {
+            self.warn_about_missed_stops(&session, console);
+        }
         let mut out = console.result_writer(&self.file)?;
         if let Some(start) = start {
             EventFilter::default().print_events(start, session.events(), EventScope::default(), console, &mut *out)?;
@@ -135,26 +138,28 @@ impl Replay {
     }
 
     /// Refuses or warns about flags that mean nothing for this run.
-    fn check_flags(&self, session: &Session, console: &Console) -> Result<(), Failure> {
+    fn check_flags(&self, session: &Session, stops: &[Condition], console: &Console) -> Result<(), Failure> {
         if self.subject.file().is_some() && (!self.selection.set.is_empty() || self.selection.faults.argument != "all")
         {
             return Err(Failure::usage("--set and --faults apply only to a seed: a file already contains its plan"));
         }
         self.selection.warn_if_unused(&[&self.subject], console);
-        let nodes = session.plan().shape.cluster.machines();
-        for (name, value) in self.stop.iter().flat_map(|stop| stop.split('&')).filter_map(|term| term.split_once('=')) {
-            let number = value.trim().trim_start_matches('n').parse::<u32>();
-            if name.trim() == "node" && number.is_ok_and(|number| !(1..=nodes).contains(&number)) {
-                return Err(Failure::usage(format!("--break: no such node: this cluster has nodes n1 to n{nodes}")));
-            }
-        }
-        if self.interactive && (self.save_snapshot.is_some() || self.file.output.is_some()) {
-            console.print_diagnostic("warning", "--save-snapshot and --output have no effect with --interactive");
-        }
+        check_nodes(session.plan(), stops.iter().flat_map(Condition::nodes))
+            .map_err(|problem| Failure::usage(format!("--break: {problem}")))?;
         if let Some(position) = self.until {
             snapshot::warn_if_before(position, session, console);
         }
         Ok(())
+    }
+
+    /// Warns about the stops that a run did not reach, given that no breakpoint matched.
+    fn warn_about_missed_stops(&self, session: &Session, console: &Console) {
+        if !self.stop.is_empty() {
+            console.print_diagnostic("warning", "--break had no effect: no event matched");
+        }
+        if session.next_event().is_none() && self.until.is_some_and(|until| until.is_after(session)) {
+            console.print_diagnostic("warning", "--until had no effect: the run ended earlier");
+        }
     }
 
     /// Runs until `--until` or a break condition. Also returns the event that matched a condition, if any.

@@ -29,11 +29,7 @@ pub(crate) fn resume(name: &str, bytes: &[u8], console: &Console) -> Result<Sess
 
 /// Warns if `position` is earlier than a session that was resumed from a snapshot, which cannot go back.
 pub(crate) fn warn_if_before(position: RunPosition, session: &Session, console: &Console) {
-    let is_before = match position {
-        RunPosition::Step(step) => step < session.events(),
-        RunPosition::Time(micros) => session.events() > 0 && micros < session.now(),
-    };
-    if is_before {
+    if position.is_before(session) {
         let event = session.events();
         console.print_diagnostic(
             "warning",

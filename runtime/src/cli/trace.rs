@@ -12,6 +12,7 @@ use quorate_traces::{PlanTrace, VerdictWord};
 use serde_json::{Value, json};
 
 use super::console::{Console, Format, ResultFile, create, ignore_broken_pipe};
+use super::debugger::check_nodes;
 use super::escape::escape;
 use super::events::{EventFilter, EventScope};
 use super::exit::{CommandResult, Exit, Failure, OrExit, error_message};
@@ -265,10 +266,14 @@ impl Show {
             return Ok(Exit::Ok);
         }
         let trace = opened.into_trace(&self.trace)?;
+        self.warn_about_filters(&trace, console);
         if self.wanted.events {
             let session = Session::new(&trace.plan).map_err(Failure::usage)?;
             let scope = EventScope { node: self.node, key: self.key.as_deref() };
-            self.wanted.print_events(session, EVENTS_MAX, scope, console, &mut *console.result_writer(&self.file)?)?;
+            let mut out = console.result_writer(&self.file)?;
+            if self.wanted.print_events(session, EVENTS_MAX, scope, console, &mut *out)? == 0 {
+                console.print_diagnostic("warning", "no event matches the filters");
+            }
             return Ok(Exit::Ok);
         }
         let text = match console.format {
@@ -278,6 +283,22 @@ impl Show {
         };
         console.print(&self.file, &text)?;
         Ok(Exit::Ok)
+    }
+
+    fn warn_about_filters(&self, trace: &PlanTrace, console: &Console) {
+        if let Err(problem) = check_nodes(&trace.plan, self.node) {
+            console.print_diagnostic("warning", format!("--node {problem}"));
+        }
+        if self.wanted.events {
+            return;
+        }
+        if console.format != Format::Text && (self.node.is_some() || self.key.is_some()) {
+            console.print_diagnostic("warning", "--node and --key have no effect on JSON output without --events");
+        } else if let Some(key) = &self.key
+            && trace.plan.ops.iter().all(|op| String::from_utf8_lossy(&op.key.0) != *key)
+        {
+            console.print_diagnostic("warning", "--key: no operation in this run uses that key");
+        }
     }
 
     fn text(&self, trace: &PlanTrace) -> String {
@@ -351,12 +372,7 @@ impl Record {
     fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads(self.subject.file()).writes("--output", [&self.output]).check()?;
         let (plan, _) = self.selection.plan(&self.subject, console)?;
-        if self.node.0 > plan.shape.cluster.nodes {
-            return Err(Failure::usage(format!(
-                "no such node: this cluster has nodes n1 to n{}",
-                plan.shape.cluster.nodes
-            )));
-        }
+        check_nodes(&plan, [self.node]).map_err(Failure::usage)?;
         let (_, trace) = record(&plan, self.node);
         let Some(mut trace) = trace else {
             let error = anyhow::anyhow!("{} was never started in this run, so there is nothing to record", self.node);

@@ -191,6 +191,11 @@ impl Condition {
             && (self.fault.is_none() || self.fault == info.fault)
     }
 
+    /// Returns the nodes that the terms name.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.message.iter().flat_map(|message| [message.from, message.to]).chain(self.node)
+    }
+
     /// Returns the text that the name of a coverage point reached by the event must contain.
     pub fn mark(&self) -> Option<&str> {
         self.mark.as_deref()

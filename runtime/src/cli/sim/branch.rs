@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::select::{self, Faults, Selection, Setting, Subject};
 use crate::cli::console::{Console, Format, ResultFile};
-use crate::cli::debugger::{RunPosition, seek_to};
+use crate::cli::debugger::{RunPosition, check_nodes, seek_to};
 use crate::cli::escape::escape;
 use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::files::Files;
@@ -26,8 +26,6 @@ use crate::cli::{panics, snapshot, units};
 const DEFAULT_SEEDS: Range<u64> = 0..16;
 /// Maximum number of continuations. Their reports are all kept in memory.
 const BRANCHES_MAX: u64 = 1_000_000;
-/// Maximum duration of a change, in microseconds. Adding it to a simulated time cannot overflow.
-const DURATION_MICROS_MAX: u64 = 1 << 62;
 /// Default duration of a crash, pause, partition or delay, in microseconds.
 const DEFAULT_DURATION_MICROS: u64 = 100_000;
 /// Describes the continuation to which no change or seed is applied.
@@ -107,10 +105,7 @@ fn change(text: &str) -> Result<Change, String> {
         number.map(NodeId).ok_or_else(|| format!("'{token}' is not a node name; expected n1, n2, ..."))
     };
     let duration = |token: Option<&&str>| match token {
-        Some(token) => u64::try_from(units::duration(token)?.as_micros())
-            .ok()
-            .filter(|micros| *micros <= DURATION_MICROS_MAX)
-            .ok_or_else(|| format!("'{token}' is too long")),
+        Some(token) => units::duration(token).map(|duration| duration.as_micros() as u64),
         None => Ok(DEFAULT_DURATION_MICROS),
     };
     match (tokens.first().copied(), tokens.get(1).copied(), tokens.len()) {
@@ -149,6 +144,9 @@ impl Branch {
                 "--seeds selects more than {BRANCHES_MAX} branches; use a smaller range"
             )));
         }
+        if self.seeds.as_ref().is_some_and(Range::is_empty) {
+            console.print_diagnostic("warning", "--seeds is an empty range, so no branch is run");
+        }
         selection.warn_if_unused(&[&self.point.subject], console);
         let (session, trace) = selection.open_session(&self.point.subject, console)?;
         let position = match (self.point.position, trace) {
@@ -167,12 +165,15 @@ impl Branch {
             );
             return Err(Failure { exit: Exit::NothingRun, error });
         }
-        let nodes = branch_point.nodes();
         for change in &changes {
-            if let Change::Crash(node, _) | Change::Pause(node, _) | Change::Cut(node, _) = change
-                && node.0 > nodes
-            {
-                return Err(Failure::usage(format!("no such node: this cluster has nodes n1 to n{nodes}")));
+            match change {
+                Change::Crash(node, _) | Change::Pause(node, _) | Change::Cut(node, _) => {
+                    check_nodes(branch_point.plan(), [*node]).map_err(Failure::usage)?;
+                }
+                Change::Drop(message) | Change::Delay(message, _) => {
+                    check_nodes(branch_point.plan(), [message.from, message.to]).map_err(no_effect_error)?;
+                }
+                Change::Heal => {}
             }
         }
         let continuations = self.run_continuations(&branch_point, &changes)?;

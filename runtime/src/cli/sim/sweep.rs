@@ -12,6 +12,7 @@ use quorate_sim::summary::{SweepSpec, Tally};
 
 use super::artefacts::{PAGE, ReportFormat, report_files, write_reports};
 use super::failures::{Failures, seed_file_at};
+use super::select::Faults;
 use super::verify::{describe_divergence, verify};
 use super::{SweepArgs, summary};
 use crate::cli::console::{Console, Format, Progress, ignore_broken_pipe, print_stderr};
@@ -96,6 +97,7 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
     }
     diverged.extend(state.failures.nondeterministic());
     state.progress.end();
+    warn_if_faults_unused(run, &summary, console);
     ignore_broken_pipe(state.written)?;
     let results = summary::SweepResults {
         summary: &summary,
@@ -125,6 +127,19 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
         state.out.write_all(summary::render(run, console, &results).as_bytes()).and_then(|()| state.out.flush()),
     )?;
     Ok(exit(&summary, &results, stopped))
+}
+
+/// Warns if `--faults` names kinds of faults, but no seed had any of them.
+fn warn_if_faults_unused(run: &SweepArgs, summary: &Summary, console: &Console) {
+    let Faults { kinds, argument } = &run.selection.faults;
+    let is_used = summary.audit.kinds().any(|(kind, count)| kinds.contains(&kind) && count.planned > 0);
+    if argument != "all" && !kinds.is_empty() && summary.seeds > 0 && !is_used {
+        let scenario = run.selection.scenario.name();
+        console.print_diagnostic(
+            "warning",
+            format!("--faults {argument}: scenario {scenario} generated no such fault for these seeds"),
+        );
+    }
 }
 
 /// Returns the microseconds since the first call.
