@@ -278,16 +278,17 @@ fn name_of_a_trace_does_not_choose_the_output_directory() {
 #[test]
 fn seed_ranges_end_at_their_limits() {
     let folder = folder_with(TRACE);
-    let small = "--set ops=1 --set nodes=3 --faults none --no-verify-determinism";
-    expect(&folder, &format!("sim --seed 0xfffffffffffffffe --jobs 65535 {small}"), 0, "1 seed");
-    expect(&folder, &format!("sim --seeds 1..3 --shard 0/{} {small}", u64::MAX), 0, "1 seed");
+    expect(&folder, &format!("{SMALL_SWEEP} --seed 0xfffffffffffffffe --jobs 65535"), 0, "1 seed");
+    expect(&folder, &format!("{SMALL_SWEEP} --seeds 1..3 --shard 0/{} --report json --out .", u64::MAX), 0, "1 seed");
+    expect(&folder, "sim merge . -o out", 3, "and more");
+    expect(&folder, "sim branch t@5 --set drop\tn4294967295>n1/Store#1", 4, "no such node");
     expect(&folder, "sim branch t@5 --seeds 0..0xffffffffffffffff", 2, "smaller range");
 }
 
 #[test]
 fn numeric_flags_at_their_limits_give_a_result_or_a_usage_error() {
     const NUMBERS: &[&str] = &["0", "4294967296", "18446744073709551615", "18446744073709551616"];
-    const TIMES: &[&str] = &["0s", "18446744073709551615us", "18446744073709551615s"];
+    const TIMES: &[&str] = &["0s", "18446744073709551615ns", "18446744073709551615us", "18446744073709551615s"];
     let folder = folder_with(TRACE);
     fs::write(folder.path().join("h"), "op,value,start,end\nput,1,1,2\nget,2,3,4\n").unwrap();
     let sweep = format!("{SMALL_SWEEP} --seeds 0..1");
@@ -302,6 +303,9 @@ fn numeric_flags_at_their_limits_give_a_result_or_a_usage_error() {
         ("trace show t --events", "--node=n --follow=op", NUMBERS),
         ("trace record t -o r", "--node=n", NUMBERS),
         ("trace html t --why 0s", "--at= --budget=", NUMBERS),
+        ("sim shrink t", "--time=", TIMES),
+        ("trace why t", "--time=", TIMES),
+        ("sim branch --seeds 0..1", "t@", NUMBERS),
         ("check h", "--time=", TIMES),
         ("check h --html page", "--mem= --html-budget= --init=", NUMBERS),
     ] {
@@ -312,6 +316,31 @@ fn numeric_flags_at_their_limits_give_a_result_or_a_usage_error() {
                 "{command} {argument}: {code:?}\n{text}"
             );
         }
+    }
+}
+
+#[test]
+#[cfg(feature = "store")]
+fn bench_flags_at_their_limits_give_a_result_or_a_usage_error() {
+    use std::io::{BufRead, BufReader};
+
+    // A server that refuses every command.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let bench = format!("bench --addr {} --time 200ms --warmup 0s", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for socket in listener.incoming().map_while(Result::ok) {
+            std::thread::spawn(move || {
+                let lines = BufReader::new(&socket).split(b'\n').map_while(Result::ok);
+                lines.filter(|line| line.starts_with(b"*")).try_for_each(|_| (&socket).write_all(b"-ERR refused\r\n"))
+            });
+        }
+    });
+    let (folder, max) = (TempDir::new().unwrap(), u64::MAX);
+    expect(&folder, &format!("{bench} --keys {max}"), 2, "cannot preload");
+    expect(&folder, &format!("{bench} --clients 10000 --pipeline 10000"), 2, "must be at most");
+    for flags in [format!("--rate {max}"), format!("--ycsb d --keys {max} --seed {max}")] {
+        let (code, text) = run(&folder, &format!("{bench} --clients 2 --pipeline 100 --no-fill {flags}"));
+        assert!(matches!(code, Some(69 | 75)) && !text.contains("panicked"), "{flags}: {code:?}\n{text}");
     }
 }
 

@@ -85,6 +85,8 @@ pub(crate) struct Bench {
 /// Minimum value size: a value encodes its writer, its sequence number and its length.
 const SIZE_MIN: u64 = 24;
 const SIZE_MAX: u64 = 1 << 20;
+/// Maximum number of requests in flight. Each takes a few hundred bytes of memory.
+const IN_FLIGHT_MAX: u32 = 10_000_000;
 
 impl Bench {
     pub(crate) fn run(mut self, console: &Console) -> CommandResult {
@@ -93,6 +95,9 @@ impl Bench {
         }
         if self.keys == 0 || self.time.is_zero() {
             return Err(Failure::usage("--keys and --time must be greater than zero"));
+        }
+        if self.clients * self.pipeline > IN_FLIGHT_MAX {
+            return Err(Failure::usage(format!("--clients times --pipeline must be at most {IN_FLIGHT_MAX}")));
         }
         if let Some(workload) = self.ycsb {
             (self.mix, self.dist) = (workload.mix(), Workload::DISTRIBUTION);

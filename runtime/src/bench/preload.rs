@@ -70,10 +70,11 @@ struct Writer<'a> {
 impl Writer<'_> {
     async fn write_share(mut self, number: u32) -> Result<(), Failure> {
         let batch_max = (BATCH_BYTES / self.bench.size as usize).clamp(1, BATCH);
-        let share: Vec<u64> = (u64::from(number)..self.bench.keys).step_by(WRITERS as usize).collect();
-        for batch in share.chunks(batch_max) {
+        let mut share = (u64::from(number)..self.bench.keys).step_by(WRITERS as usize).peekable();
+        while share.peek().is_some() {
+            let batch: Vec<u64> = share.by_ref().take(batch_max).collect();
             let deadline = Instant::now() + BATCH_TIMEOUT;
-            while let Err(reason) = self.write(batch).await? {
+            while let Err(reason) = self.write(&batch).await? {
                 let exit = error_reply_exit(&reason);
                 if exit != Exit::Temporary || Instant::now() > deadline {
                     let error = anyhow::anyhow!("cannot preload the keys: {reason}");

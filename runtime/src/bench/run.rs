@@ -171,7 +171,8 @@ impl Client {
         let schedule = (bench.rate > 0).then(|| Schedule {
             started: begin - bench.warmup,
             offset: Duration::from_secs_f64(f64::from(number) / bench.rate as f64),
-            interval: Duration::from_secs_f64(f64::from(bench.clients) / bench.rate as f64),
+            interval: Duration::from_secs_f64(f64::from(bench.clients) / bench.rate as f64)
+                .max(Duration::from_nanos(1)),
             sent: 0,
         });
         Client {
@@ -213,7 +214,8 @@ impl Client {
         }
         if let Some(schedule) = &self.schedule {
             let left = self.end.get().saturating_duration_since(schedule.next().max(self.begin));
-            self.shared.borrow_mut().measured.unsent += (left.as_secs_f64() / schedule.interval.as_secs_f64()) as u64;
+            let unsent = &mut self.shared.borrow_mut().measured.unsent;
+            *unsent = unsent.saturating_add(left.div_duration_f64(schedule.interval) as u64);
         }
     }
 

@@ -122,7 +122,7 @@ impl KeyRange {
         let mut pending = self.pending.borrow_mut();
         pending.insert(number);
         while pending.remove(&self.readable_end.get()) {
-            self.readable_end.set(self.readable_end.get() + 1);
+            self.readable_end.set(self.readable_end.get().saturating_add(1));
         }
     }
 }
@@ -188,7 +188,7 @@ impl RequestGenerator {
             (Some(Workload::D), true) => self.read(keys - 1 - chosen.min(keys - 1)),
             (Some(Workload::D), false) => {
                 let new = self.key_range.next.get();
-                self.key_range.next.set(new + 1);
+                self.key_range.next.set(new.saturating_add(1));
                 self.write(new)
             }
             (Some(Workload::F), _) => {

@@ -14,6 +14,9 @@ use crate::cli::input_file::read_text;
 use crate::cli::units::{self, grouped};
 use crate::html::sweep::SweepPage;
 
+/// Maximum number of missing shards that are named.
+const MISSING_LISTED_MAX: usize = 1_000;
+
 /// Merge the reports of a sharded sweep
 #[derive(Args, Debug)]
 pub(crate) struct Merge {
@@ -50,10 +53,13 @@ impl Merge {
             }
         }
         let merged = merged.expect("at least one shard was given");
-        let missing = merged.missing();
-        if !missing.is_empty() {
-            let names: Vec<String> = missing.iter().map(|part| format!("{part}/{}", merged.swept.shards)).collect();
-            let error = anyhow::anyhow!("missing shards: {}", names.join(" "));
+        let shards = merged.swept.shards;
+        let mut missing = (0..shards).filter(|part| !merged.parts.contains(part));
+        let names: Vec<String> =
+            missing.by_ref().take(MISSING_LISTED_MAX).map(|part| format!("{part}/{shards}")).collect();
+        if !names.is_empty() {
+            let more = if missing.next().is_some() { " and more" } else { "" };
+            let error = anyhow::anyhow!("missing shards: {}{more}", names.join(" "));
             return Err(Failure { exit: Exit::Unknown, error });
         }
         let combined = merged.whole();
