@@ -125,6 +125,39 @@ fn run_page_shows_lanes_anomaly_and_causal_past() {
 }
 
 #[test]
+fn run_page_collapses_the_handshake_and_opens_on_the_requested_event() {
+    let Some(browser) = browser() else { return };
+    let folder = TempDir::new().unwrap();
+    let early_fault = r#"{"at":0,"fault":"filter","kind":"Hint","until":1}"#;
+    let trace =
+        std::fs::read_to_string(VIOLATING_TRACE).unwrap().replace("{\"end\"", &format!("{early_fault}\n{{\"end\""));
+    std::fs::write(folder.path().join("t"), trace).unwrap();
+    assert_eq!(quorate(folder.path(), &["trace", "html", "t", "--why", "0s", "--at", "159673us"]).0, 0);
+    let dom = render_dom(&browser, &folder.path().join("run.html"), "");
+    assert!(element(&dom, "status", "p").contains("op 33 c0 put"), "{}", element(&dom, "status", "p"));
+    assert!(rows(&dom, "events")[0].contains("begins: partition"), "{}", rows(&dom, "events")[0]);
+}
+
+#[test]
+fn history_page_shows_times_as_the_file_has_them() {
+    let Some(browser) = browser() else { return };
+    let folder = TempDir::new().unwrap();
+    let since_1970 = concat!(
+        r#"{"quorate_history":1,"model":"kv","clock":"us"}"#,
+        "\n",
+        r#"{"p":"c","f":"put","k":"k","v":"1","inv":1700000000000000,"ret":1700000000000123,"r":"ok"}"#
+    );
+    for (history, times) in
+        [("op,value,start,end\nput,1,0.05,10.5\n", "0.05 – 10.5"), (since_1970, "1700000000s – 1700000000.000123s")]
+    {
+        std::fs::write(folder.path().join("h"), history).unwrap();
+        assert_eq!(quorate(folder.path(), &["check", "h", "--html", "h.html"]).0, 0);
+        let dom = render_dom(&browser, &folder.path().join("h.html"), "");
+        assert!(element(&dom, "chosen", "p").contains(times), "{}", element(&dom, "chosen", "p"));
+    }
+}
+
+#[test]
 fn url_fragment_defines_the_view_and_keys_update_it() {
     let Some(browser) = browser() else { return };
     let folder = TempDir::new().unwrap();

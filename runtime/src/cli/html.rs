@@ -34,7 +34,7 @@ pub(super) struct Html {
     /// Maximum size of the page; content that does not fit is omitted, with a note
     #[arg(long, default_value = "5MB", value_parser = units::size, value_name = "SIZE")]
     budget: u64,
-    /// Event or time to centre on if the run does not fit [default: the end of a failing run, otherwise the beginning]
+    /// Event or time to open on, and to centre on if the run does not fit [default: the failure, otherwise the beginning]
     #[arg(long, value_parser = RunPosition::from_str, value_name = "EVENT|TIME")]
     at: Option<RunPosition>,
     /// Time to spend on finding the causes of a failure, by rerunning without each candidate; 0s disables this

@@ -6,8 +6,16 @@ const to = O.took.map((took, i) => (took < 0 ? Infinity : from[i] + took));
 const label = (i) => T[O.words[i]];
 const client = (i) => D.clients[O.client[i]] || '–';
 const key = (i) => K[O.key[i]][0];
-const UNIT = { ns: 1e9, us: 1e6, ms: 1e3, ticks: 1 }[D.clock];
-const time = (ticks) => (ticks === Infinity ? 'never' : UNIT === 1 ? String(ticks) : Number((ticks / UNIT).toPrecision(12)) + 's');
+const [PLACES, HAS_SECONDS] = [Math.round(-Math.log10(D.tick)), D.clock !== 'ticks'];
+const UNIT = 10 ** PLACES;
+// Moves the decimal point in the text, because a division would lose the last digits of a time since 1970.
+function time(ticks) {
+  if (ticks === Infinity) return 'never';
+  const [whole, fraction = ''] = String(Math.abs(Number(ticks.toFixed(3)))).split('.');
+  const digits = whole.padStart(PLACES + 1, '0');
+  const point = digits.length - PLACES;
+  return `${ticks < 0 ? '-' : ''}${digits.slice(0, point)}.${digits.slice(point)}${fraction}`.replace(/\.?0*$/, '') + (HAS_SECONDS ? 's' : '');
+}
 const duration = (ticks) => {
   const seconds = ticks / UNIT;
   return seconds >= 1 ? Number(seconds.toPrecision(3)) + ' s' : seconds >= 1e-3 ? Number((seconds * 1e3).toPrecision(3)) + ' ms' : Math.round(seconds * 1e6) + ' µs';
@@ -193,16 +201,19 @@ function plots() {
   const all = latencies.flatMap(({ values }) => values).filter((value) => value != null);
   // Round the axis limits outward to powers of ten.
   const power = (pick, round) => 10 ** round(Math.log10(Math.max(1, all.reduce((a, b) => pick(a, b)))));
+  $('latencies').hidden = !all.length;
+  $('rate-unit').textContent = HAS_SECONDS ? 'second' : 'unit of time';
   if (all.length) plot('latency', latencies, power(Math.max, (up) => Math.floor(up) + 1), power(Math.min, Math.floor), duration, true);
   const second = UNIT / P.step;
   const rates = P.kinds.flatMap((kind, at) => ['ok', 'failed', 'unknown'].filter((name) => kind[name].some(Boolean)).map((name, way) => ({ name: `${kind.name} ${name}`, values: kind[name].map((count) => count * second), colour: name === 'unknown' ? 'unknown' : name === 'failed' ? 'bad' : STYLES[at % 5][0], dash: way ? [2, 2] : [] })));
   const most = rates.flatMap(({ values }) => values).reduce((a, b) => Math.max(a, b), 0);
-  plot('rate', rates, most, 0, (value) => grouped(Math.round(value)));
+  plot('rate', rates, most, 0, grouped);
 }
 
 function tables() {
   const sum = (list) => list.reduce((a, b) => a + b, 0);
-  table('totals', ['operation', '#ok', '#failed', '#unknown', '#p50', '#p95', '#p99', '#max'], P.kinds.map((kind) => row(kind.name, number(sum(kind.ok)), number(sum(kind.failed)), number(sum(kind.unknown)), (kind.all || ['', '', '', '']).map((value) => number(value === '' ? '' : duration(value))))));
+  const quantiles = HAS_SECONDS ? ['#p50', '#p95', '#p99', '#max'] : [];
+  table('totals', ['operation', '#ok', '#failed', '#unknown', ...quantiles], P.kinds.map((kind) => row(kind.name, number(sum(kind.ok)), number(sum(kind.failed)), number(sum(kind.unknown)), (kind.all || quantiles.map(() => '')).map((value) => number(value === '' ? '' : duration(value))))));
   const here = new Map();
   O.key.forEach((at) => here.set(at, (here.get(at) || 0) + 1));
   const listed = K.slice(0, 1000);

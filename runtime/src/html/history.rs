@@ -122,7 +122,9 @@ impl HistoryPage<'_> {
         let findings: Vec<Value> = findings.collect();
         let mut data = self.columns(shared, &ids, &key_indices);
         data["clock"] = json!(history.clock().name());
-        data["origin"] = json!((shared.origin != 0).then(|| history.clock().show(shared.origin)));
+        data["origin"] = json!((shared.origin != 0).then(|| history.show_time(shared.origin)));
+        // One tick is the last decimal place of the file's times.
+        data["tick"] = json!(history.show_time(1).trim_end_matches('s').parse::<f64>().unwrap_or(1.0));
         data["findings"] = json!(findings);
         data["keys"] = json!(keys);
         data["key_count"] = json!(history.keys().len());

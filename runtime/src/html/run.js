@@ -86,13 +86,14 @@ function pastOf(anchors) {
 }
 
 const indexOf = (wanted) => Math.min(lowerBound(step, Number(wanted)), N - 1);
-// Initial selection: the last anomaly, or else the first successful operation.
+// Initial selection: the requested event, the last operation of an anomaly, its end, or the first successful operation.
 const first = D.ops.op.findIndex((op, index) => T[D.ops.ending[index]] === 'ok' && spans.has(op));
-const start = flagged[flagged.length - 1] ?? (first < 0 ? 0 : spans.get(D.ops.op[first])[0]);
+const start = D.start != null ? indexOf(D.start) : flagged.findLast((i) => badOps.has(E.op[i])) ?? flagged.at(-1) ?? (first < 0 ? 0 : spans.get(D.ops.op[first])[0]);
 const selected = () => ('step' in view ? indexOf(view.step) : start);
-// The start-up handshake ends at the first operation, fault or anomaly. It is collapsed unless the view needs it.
-const startup = D.conditions.some((changes) => changes.some(([since, , word]) => since >= step[0] && since < step[N - 1] && T[word] === 'bootstrapping')) ? Math.max(0, E.op.findIndex((op, i) => op >= 0 || E.fault[i] || needed.has(i))) : 0;
-const collapsed = () => (view.startup || view.filter || view.find || selected() < startup || ['from', 'of'].some((name) => view[name] && indexOf(view[name]) < startup) ? 0 : startup);
+// The start-up ends at the first operation, or the first fault after the handshake. It is collapsed unless the view needs it.
+const handshake = Math.max(...D.conditions.map((changes) => changes.find((_, at) => T[changes[at - 1]?.[2]] === 'bootstrapping')?.[0] ?? 0));
+const startup = handshake > step[0] ? Math.max(0, E.op.findIndex((op, i) => op >= 0 || (E.fault[i] && step[i] > handshake))) : 0;
+const collapsed = () => (view.startup || view.show === 'necessary' || view.filter || view.find || selected() < startup || ['from', 'of'].some((name) => view[name] && indexOf(view[name]) < startup) ? 0 : startup);
 let [shown, rank, past, filterKey] = [[], [], [], null];
 // Computes the visible events and each event's rank among them.
 function applyFilter() {
@@ -197,7 +198,7 @@ function diagram() {
   const visible = (i, j) => X(j) >= GUTTER && X(i) <= width;
   drawTimes(c, from, to, times, height);
   drawCuts(c, node);
-  lanes.forEach((_, index) => line(c, GUTTER, Y[index], width, Y[index], C.line));
+  lanes.forEach((_, index) => index !== FAULTS && line(c, GUTTER, Y[index], width, Y[index], C.line));
   drawConditions(c);
   D.ops.op.forEach((op, index) => {
     const [first, last] = spans.get(op) || [lowerBound(at, D.ops.from[index]), lowerBound(at, D.ops.to[index])];
@@ -235,7 +236,7 @@ function drawTimes(c, from, to, times, height) {
   let free = 0;
   for (let index = from; index <= to && index < shown.length; index++) {
     const x = X(shown[index]);
-    if (x < free) continue;
+    if (x < free || x > width - 70) continue;
     line(c, x, 14, x, 18, C.soft);
     c.fillText(seconds(at[shown[index]]), x + 2, 8);
     free = x + 110;
@@ -359,7 +360,7 @@ function drawMessages(c, visible) {
 function dot(c, i) {
   const [x, y, needs] = [X(i), Y[lane[i]], needed.has(i)];
   if (x < GUTTER) return;
-  c.fillStyle = needs ? C.need : flagged.includes(i) ? C.bad : past[i] ? C.ok : C.soft;
+  c.fillStyle = flagged.includes(i) ? C.bad : needs ? C.need : past[i] ? C.ok : C.soft;
   c.beginPath();
   if (needs) [[0, -6], [6, 0], [0, 6], [-6, 0]].forEach(([by, down]) => c.lineTo(x + by, y + down));
   else c.arc(x, y, flagged.includes(i) ? 5 : past[i] ? 3.2 : 2.2, 0, 7);
@@ -392,7 +393,7 @@ function eventTable(i) {
   const first = Math.max(from, Math.min(rank[i] - ROWS / 2, to - ROWS + 1));
   const listed = shown.slice(first, Math.min(to + 1, first + ROWS));
   $('range').textContent = `Events ${listed.length ? `${step[listed[0]]} to ${step[listed[listed.length - 1]]}` : ''}: ${counted(listed.length, 'row')} of ${grouped(shown.length)}${shown.length < N ? `, ${grouped(N)} in all` : ''}`;
-  table('events', ['#event', 'time', 'lane', 'description', 'effects'], listed.map((event) => el('tr', { tabindex: 0, 'data-step': step[event], 'aria-selected': event === i && 'true', click: () => select(event), keydown: (key) => key.key === 'Enter' && select(event) },
+  table('events', ['#event', '#time', 'lane', 'description', 'effects'], listed.map((event) => el('tr', { tabindex: 0, 'data-step': step[event], 'aria-selected': event === i && 'true', click: () => select(event), keydown: (key) => key.key === 'Enter' && select(event) },
     number(String(step[event])), number(seconds(at[event])), el('td', null, lanes[lane[event]]),
     el('td', null, flagged.includes(event) && el('span', { class: 'bad' }, '✗ '), needed.has(event) && el('span', { class: 'need' }, '◆ '), label(event)),
     el('td', null, actions(event).map((action) => el('div', { class: action.lost ? 'bad' : null }, action.words))))));
@@ -467,7 +468,7 @@ $('diagram').addEventListener('mousemove', (event) => {
   $('tip').style.left = Math.min(event.offsetX + 10, Math.max(0, width - 330)) + 'px';
 });
 $('diagram').addEventListener('mouseleave', () => { $('tip').hidden = true; });
-legend([['●', 'soft', 'event'], ['●', 'ok', 'causal past'], flagged.length && ['●', 'bad', 'anomaly'], D.necessary && ['◆', 'need', 'necessary for the violation'], ['✕', 'bad', 'lost message'], ['━', 'strip', 'member'], ['▨', 'bad', 'down'], ['▨', 'cutline', 'partition or fault'], ...BAR_LEGEND]);
+legend([['●', 'soft', 'event'], ['●', 'ok', 'causal past'], flagged.length && ['●', 'bad', 'anomaly'], D.necessary && ['◆', 'need', 'necessary for the violation'], ['─', 'msg', 'message'], ['┄', 'msg', 'client request or reply'], ['✕', 'bad', 'lost message'], ['━', 'strip', 'member'], ['▨', 'bad', 'down'], ['', 'cut', 'partition or fault', 'dashed var(--cutline)'], ...BAR_LEGEND]);
 const onArrow = (event, by) => advance(event.shiftKey ? by * 10 : by);
 keys([
   ['ArrowLeft ArrowRight', 'previous or next event (Shift: 10)', (event) => onArrow(event, event.key === 'ArrowLeft' ? -1 : 1)],

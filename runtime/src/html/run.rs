@@ -34,7 +34,8 @@ pub(crate) struct RunPage<'a> {
     pub(crate) report_text: String,
     /// The causes of the violation, if they were analyzed.
     pub(crate) why: Option<&'a CausalAnalysis>,
-    /// The event to centre on if the run does not fit. Defaults to the end of a failing run, otherwise the beginning.
+    /// The event to select, and to centre on if the run does not fit. Defaults to the end of a failing run,
+    /// otherwise the beginning.
     pub(crate) around: Option<u64>,
     /// The command-line arguments that identify this run: its file, or its seed with flags.
     pub(crate) subject: &'a str,
@@ -89,6 +90,7 @@ impl RunPage<'_> {
             report.history.iter().map(|op| op.client).collect::<BTreeSet<_>>().into_iter().collect();
         let data = json!({
             "nodes": plan.shape.cluster.machines(),
+            "start": self.around,
             "last": recording.events,
             "ends": recording.has_end && events.end == recording.entries.len(),
             "walk": format!("quorate replay {} --interactive", self.subject),

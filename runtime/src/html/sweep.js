@@ -5,7 +5,7 @@ const rerunCommand = (seed) => `quorate sim${D.flags} --seed ${seed}`;
 const meter = (share) => {
   const bar = el('span', { class: 'meter' });
   bar.style.width = Math.max(share * 100, 0) + '%';
-  return el('td', { class: 'meters' }, bar);
+  return el('td', { class: 'meters' }, share > 0 && bar);
 };
 const logShare = (count, most) => (count ? Math.log(count + 1) / Math.log(most + 1) : 0);
 
