@@ -30,6 +30,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use cli::console::{Console, Globals};
 use cli::exit::{CommandResult, Exit, Failure};
 use cli::files::Files;
+use cli::panics::with_quiet_hook;
 
 /// A node makes many small allocations. With glibc's allocator, they take a fifth of its CPU time during tombstone GC.
 #[cfg(feature = "store")]
@@ -119,9 +120,9 @@ fn main() -> ExitCode {
 
 fn dispatch(command: Command, console: &Console) -> CommandResult {
     match command {
-        Command::Sim(sim) => sim.run(console),
-        Command::Replay(replay) => replay.run(console),
-        Command::Trace(trace) => trace.run(console),
+        Command::Sim(sim) => with_quiet_hook(|| sim.run(console)),
+        Command::Replay(replay) => with_quiet_hook(|| replay.run(console)),
+        Command::Trace(trace) => with_quiet_hook(|| trace.run(console)),
         Command::Check(check) => check.run(console),
         #[cfg(feature = "store")]
         Command::Config(config) => config.run(console),

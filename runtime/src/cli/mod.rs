@@ -42,7 +42,7 @@ pub(crate) mod kv;
 mod new_file;
 #[cfg(feature = "store")]
 mod node_config;
-mod panics;
+pub(crate) mod panics;
 mod recording;
 pub(crate) mod replay;
 mod run_file;

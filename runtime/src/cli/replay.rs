@@ -26,7 +26,7 @@ use super::exit::{CommandResult, Exit, Failure};
 use super::files::{Files, STDIN};
 use super::run_file::RunFile;
 use super::sim::select::{Selection, Subject};
-use super::{panics, recording, snapshot, version};
+use super::{recording, snapshot, version};
 
 /// Replay a trace, a snapshot or a seed, to the end or step by step
 #[derive(Args, Debug)]
@@ -55,7 +55,6 @@ pub(crate) struct Replay {
 
 impl Replay {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
-        panics::install_quiet_hook();
         let inputs = Files::default().reads(self.subject.file()).reads(self.interactive.then_some(STDIN));
         inputs.clone().writes("--output", &self.file.output).writes("--save-snapshot", &self.save_snapshot).check()?;
         let stops: Result<Vec<Condition>, String> = self.stop.iter().map(|expression| expression.parse()).collect();

@@ -21,7 +21,7 @@ use super::input_file::has_suffix;
 use super::replay::find_divergence;
 use super::run_file::RunFile;
 use super::sim::select::{Selection, Subject};
-use super::{html, panics, recording, units, version, why};
+use super::{html, recording, units, version, why};
 
 /// Inspect and check recorded runs
 #[derive(Args, Debug)]
@@ -90,7 +90,6 @@ fn node(text: &str) -> Result<NodeId, String> {
 
 impl Trace {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
-        panics::install_quiet_hook();
         match &self.command {
             TraceCommand::CheckAll(check) => check.run(console),
             TraceCommand::Show(show) => show.run(console),

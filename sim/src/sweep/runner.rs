@@ -184,10 +184,12 @@ pub fn sweep(
         total.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).merge(&local);
     };
     std::thread::scope(|scope| {
-        for _ in 1..sweep.threads.max(1) {
-            scope.spawn(work);
-        }
+        let workers: Vec<_> = (1..sweep.threads).map(|_| scope.spawn(work)).collect();
         work();
+        // Pass on a worker's own panic, which the scope would replace with a generic one.
+        for worker in workers {
+            worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        }
     });
     total.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner())
 }

@@ -20,7 +20,7 @@ use crate::cli::debugger::{RunPosition, check_nodes, seek_to};
 use crate::cli::escape::escape;
 use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::files::Files;
-use crate::cli::{panics, snapshot, units};
+use crate::cli::{snapshot, units};
 
 /// The seeds used if neither `--seeds` nor a change is given.
 const DEFAULT_SEEDS: Range<u64> = 0..16;
@@ -129,7 +129,6 @@ struct Continuation {
 
 impl Branch {
     pub(super) fn run(&self, console: &Console) -> CommandResult {
-        panics::install_quiet_hook();
         Files::default().reads(self.point.subject.file()).writes("--output", &self.file.output).check()?;
         let (mut settings, mut changes) = (Vec::new(), Vec::new());
         for set in &self.set {

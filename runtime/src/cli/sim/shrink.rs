@@ -15,7 +15,7 @@ use super::select::{Selection, Subject};
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::files::Files;
-use crate::cli::{panics, units, version};
+use crate::cli::{units, version};
 
 /// Shrink a failing run to a minimal trace
 #[derive(Args, Debug)]
@@ -35,7 +35,6 @@ pub(crate) struct Shrink {
 
 impl Shrink {
     pub(super) fn run(&self, console: &Console) -> CommandResult {
-        panics::install_quiet_hook();
         let (plan, original) = self.selection.plan(&self.subject, console)?;
         let name = match (&self.output, &original) {
             (Some(file), _) => file_stem(file),

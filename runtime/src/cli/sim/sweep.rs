@@ -17,7 +17,7 @@ use super::verify::{describe_divergence, verify};
 use super::{SweepArgs, summary};
 use crate::cli::console::{Console, Format, Progress, ignore_broken_pipe, print_stderr};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
-use crate::cli::{panics, units, version};
+use crate::cli::{units, version};
 use crate::html::sweep::{SeedCosts, SweepPage};
 
 /// One in this many seeds is run twice to verify determinism. Failing seeds are always rerun.
@@ -45,7 +45,6 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
         .writes("--out", run.file.output.as_deref().and_then(|output| seed_file_at(run, output)))
         .writes("--output", &run.file.output)
         .check()?;
-    panics::install_quiet_hook();
     // The time limit stops only the sweep; a signal also stops the determinism check that follows it.
     let (interrupted, terminated) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {

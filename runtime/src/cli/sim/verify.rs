@@ -16,8 +16,8 @@ use clap::Args;
 use quorate_sim::{Difference, differences, generate, run};
 
 use super::select::{self, Selection};
+use crate::cli::current_exe;
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
-use crate::cli::{current_exe, panics};
 
 /// Maximum number of differing fields reported per node.
 const FIELDS_MAX: usize = 12;
@@ -33,7 +33,6 @@ pub(crate) struct Digests {
 
 impl Digests {
     pub(super) fn run(&self) -> CommandResult {
-        panics::install_quiet_hook();
         // Ignore signals: a signal sent to both processes is meant for the parent, which ends this one by closing
         // stdin.
         let signalled = Arc::new(AtomicBool::new(false));
