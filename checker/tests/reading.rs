@@ -176,7 +176,7 @@ fn parse_error_reports_line_and_reason() {
             1,
             "returns at time 1 but was invoked at time 5",
         ),
-        ("{\"p\":\"a\",\"f\":\"get\",\"v\":1,\"inv\":0.5,\"ret\":1}", None, 1, "an integer"),
+        ("{\"p\":\"a\",\"f\":\"get\",\"v\":1,\"inv\":true,\"ret\":1}", None, 1, "not a number"),
         ("{\"p\":\"a\",\"f\":\"get\",\"v\":1,\"inv\":0,\"ret\":99999999999999999999}", None, 1, "out of range"),
         ("{\"f\":\"get\",\"inv\":0}", None, 1, "\"p\""),
         ("{\"p\":\"a\",\"f\":\"put\",\"inv\":0}", None, 1, "written value is missing"),

@@ -10,6 +10,7 @@ mod kind;
 pub(crate) mod log_messages;
 mod micro;
 mod names;
+mod notation;
 mod operation;
 pub(crate) mod value;
 
@@ -17,6 +18,7 @@ pub use clock::Clock;
 pub use kind::{FailedCas, Kind, Level, Meaning, Outcome};
 pub(crate) use micro::{MicroOpKind, parse_micro_op};
 pub use names::Names;
+pub(crate) use notation::TimeNotation;
 pub use operation::Operation;
 
 /// A point in time, in the recorder's unit. Negative times are allowed.
@@ -43,8 +45,8 @@ pub struct KeyId(pub u32);
 #[derive(Clone, Debug, Default)]
 pub struct History {
     clock: Clock,
-    /// Decimal places that the input had, if its times have no unit and were scaled to integers.
-    time_decimals: u32,
+    /// Present if the times came from a file.
+    notation: Option<TimeNotation>,
     operations: Vec<Operation>,
     clients: Names,
     keys: Names,
@@ -66,23 +68,31 @@ impl History {
 
     /// Sets the unit of the history's times.
     pub fn set_clock(&mut self, clock: Clock) {
-        self.clock = clock;
+        (self.clock, self.notation) = (clock, None);
     }
 
-    pub(crate) fn set_time_decimals(&mut self, decimals: u32) {
-        self.time_decimals = decimals;
+    pub(crate) fn notation(&self) -> Option<&TimeNotation> {
+        self.notation.as_ref()
     }
 
-    /// Formats a time like [`Clock::show`], but with the decimal point where the input had it.
+    pub(crate) fn set_notation(&mut self, clock: Clock, notation: TimeNotation) {
+        (self.clock, self.notation) = (clock, Some(notation));
+    }
+
+    /// Formats the time of an event as the history's file has it, or like [`Clock::show`] if there is no file.
     pub fn show_time(&self, time: Time) -> String {
-        if self.clock != Clock::Ticks || self.time_decimals == 0 || time == NEVER {
-            return self.clock.show(time);
+        match &self.notation {
+            Some(notation) if time != NEVER => notation.show(time),
+            _ => self.clock.show(time),
         }
-        let places = self.time_decimals as usize;
-        let digits = format!("{:0width$}", time.unsigned_abs(), width = places + 1);
-        let (whole, fraction) = digits.split_at(digits.len() - places);
-        let text = format!("{}{whole}.{fraction}", if time < 0 { "-" } else { "" });
-        text.trim_end_matches('0').trim_end_matches('.').to_string()
+    }
+
+    /// Formats the difference between two times: in seconds if the clock has a unit, otherwise in the file's scale.
+    pub fn show_duration(&self, duration: Time) -> String {
+        match &self.notation {
+            Some(notation) if duration != NEVER => notation.show_duration(self.clock, duration),
+            _ => self.clock.show(duration),
+        }
     }
 
     /// Returns the semantics that the history's format implies: the initial value and the meaning of failed swaps.
@@ -193,7 +203,7 @@ impl History {
         let operations = operations.iter().map(|id| self.operation(*id).clone()).collect();
         History {
             clock: self.clock,
-            time_decimals: self.time_decimals,
+            notation: self.notation.clone(),
             operations,
             clients: self.clients.clone(),
             keys: self.keys.clone(),

@@ -15,16 +15,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 
 use super::observed_writes::RelationError;
 use super::relation::Relation;
 use super::topological::Node;
 use crate::Value;
 use crate::explain::describe;
-use crate::format::read::{ReadError, parse_dump_line};
+use crate::format::read::ReadError;
+use crate::format::read::dump::{DumpEntry, for_each_entry};
 use crate::format::write::{push_json_operation, push_quoted};
-use crate::history::{History, KeyId, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time};
+use crate::history::{History, KeyId, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time, TimeNotation};
 use crate::options::Options;
 use crate::report::Verdict;
 
@@ -69,19 +70,18 @@ impl Dump {
 
     /// Parses a dump from JSON lines.
     pub fn read(input: impl Read) -> Result<Self, ReadError> {
-        let mut dump = Dump::new();
-        for (at, line) in BufReader::new(input).split(b'\n').enumerate() {
-            let line = line?;
-            let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
-            if line.trim_ascii().is_empty() {
-                continue;
-            }
-            let (snapshot_time, replica, key, values) =
-                parse_dump_line(line).map_err(|reason| ReadError::Line { line: at as u64 + 1, reason })?;
-            let snapshot_time = snapshot_time.unwrap_or(NEVER);
-            dump.add_replica_at(snapshot_time, &replica);
-            values.into_iter().for_each(|value| dump.add_at(snapshot_time, &replica, &key, value));
-        }
+        Dump::read_in(input, &TimeNotation::default())
+    }
+
+    /// Parses a dump whose times are written like those of a history.
+    pub(crate) fn read_in(mut input: impl Read, notation: &TimeNotation) -> Result<Self, ReadError> {
+        let (mut dump, mut bytes) = (Dump::new(), Vec::new());
+        input.read_to_end(&mut bytes)?;
+        for_each_entry(&bytes, notation, |DumpEntry { at, replica, key, values }| {
+            let at = at.unwrap_or(NEVER);
+            dump.add_replica_at(at, &replica);
+            values.into_iter().for_each(|value| dump.add_at(at, &replica, &key, value));
+        })?;
         Ok(dump)
     }
 
@@ -200,7 +200,7 @@ impl EndReport {
             self.may_be_lost.len()
         );
         let _ = match self.converged_after {
-            Some(after) => writeln!(text, "  replicas converged {} after the last write", history.show_time(after)),
+            Some(after) => writeln!(text, "  replicas converged {} after the last write", history.show_duration(after)),
             None if self.verdict == Verdict::Violation => Ok(()),
             None => writeln!(text, "  replicas converged; the dump does not show when"),
         };

@@ -54,14 +54,15 @@ impl Staleness {
         let _ = writeln!(text, "staleness of {} reads ({} not measured)", self.reads, self.unmeasured);
         let _ = writeln!(text, "  stale reads       {}", share(self.ppm_behind(0)));
         if let (Some(median), Some(p99), Some(most)) = (at(50), at(99), self.times.last()) {
-            let (median, p99, most) = (history.show_time(median), history.show_time(p99), history.show_time(*most));
+            let (median, p99, most) =
+                (history.show_duration(median), history.show_duration(p99), history.show_duration(*most));
             let _ = writeln!(text, "  stale by          median {median}, p99 {p99}, max {most}");
             let more = [0, 1, 2, 5, 10].map(|k| format!("P(> {k} versions) {}", share(self.ppm_behind(k))));
             let _ = writeln!(text, "  {}", more.join("  "));
         }
         let delta = match self.delta {
             Some(delta) => {
-                format!("every key would be linearizable if reads began {} earlier", history.show_time(delta))
+                format!("every key would be linearizable if reads began {} earlier", history.show_duration(delta))
             }
             None => "no shift of the reads makes every key linearizable".to_string(),
         };

@@ -122,8 +122,7 @@ fn check_source(
     let input =
         ProgressReader { input: opened.input, read: 0, last_reported: 0, report_progress: &report_progress, clock };
     if options.stream {
-        let effective = effective_options(options, &Meaning::default());
-        let report = read::check_stream(input, &effective)?;
+        let (report, times) = read::check_stream_with(input, &|meaning| effective_options(options, meaning))?;
         if report.operations == 0 {
             return Err(RunError::Nothing { notes: Vec::new() });
         }
@@ -131,7 +130,7 @@ fn check_source(
         return Ok(FileVerdict {
             verdict: report.verdict,
             operations: report.operations as usize,
-            text: render::stream_text(name, &report, took),
+            text: render::stream_text(name, &report, &times, took),
             json: render::stream_json(name, &report, took),
             verified: 0,
             took,
@@ -330,11 +329,11 @@ fn check_replica_dump(
     memory: &ReadLimits,
 ) -> Result<EndReport, RunError> {
     // Indexed by replica and key, a dump takes more memory than its text.
-    const MEMORY_PER_TEXT_BYTE: usize = 4;
+    const MEMORY_PER_TEXT_BYTE: usize = 5;
     let read = || -> Result<Dump, ReadError> {
         let input = read::archive::unpack(Box::new(File::open(file)?), &mut Vec::new(), &mut memory.clone())?;
         let mut input = input.take((memory.remaining_bytes() / MEMORY_PER_TEXT_BYTE) as u64);
-        let dump = Dump::read(&mut input);
+        let dump = Dump::read_in(&mut input, &history.notation().cloned().unwrap_or_default());
         // A truncated dump is invalid even if it parses.
         if input.limit() == 0 { Err(memory.memory_error(0)) } else { dump }
     };

@@ -369,8 +369,8 @@ pub(crate) fn error_json(name: &str, exit_code: u8, error: &str) -> String {
     json
 }
 
-/// Renders the result of a streaming check as text.
-pub(crate) fn stream_text(name: &str, report: &StreamReport, elapsed: Duration) -> String {
+/// Renders the result of a streaming check as text. `times` has the time of each illegal return.
+pub(crate) fn stream_text(name: &str, report: &StreamReport, times: &[String], elapsed: Duration) -> String {
     let name = escape(name);
     let mut text = String::new();
     let _ = writeln!(
@@ -380,7 +380,7 @@ pub(crate) fn stream_text(name: &str, report: &StreamReport, elapsed: Duration) 
         report.keys.len(),
         report.held_max
     );
-    for illegal in report.illegal.iter().take(SHOWN_MAX) {
+    for (illegal, time) in report.illegal.iter().zip(times).take(SHOWN_MAX) {
         let others: Vec<String> =
             illegal.others.iter().filter(|other| **other != u64::MAX).map(|line| format!("line {line}")).collect();
         let _ = writeln!(
@@ -389,7 +389,7 @@ pub(crate) fn stream_text(name: &str, report: &StreamReport, elapsed: Duration) 
             escape(report.keys.name(illegal.key.0)),
             illegal.anomaly.name(),
             illegal.call,
-            illegal.at,
+            time,
             if others.is_empty() { "operations that completed earlier".to_string() } else { others.join(", ") }
         );
     }

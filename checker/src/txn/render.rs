@@ -8,7 +8,7 @@
 //!  │  rw  line 3 read a without 1, which line 1 appended
 //!  ▼
 //! T2  c0  line 1  [append a 1]
-//!  │  realtime  line 1 completed at 0.020s, before line 3 began at 0.030s
+//!  │  realtime  line 1 completed at 20ms, before line 3 began at 30ms
 //!  ▼
 //! T1
 //! ```

@@ -115,7 +115,7 @@ impl<'a> Reads<'a> {
             stale.len(),
         ));
         if let Some(longest) = stale.iter().max_by_key(|element| self.stale_for(key, element)) {
-            let time = key.history.show_time(self.stale_for(key, longest));
+            let time = key.history.show_duration(self.stale_for(key, longest));
             result.notes.push(format!("longest stale time: {time}, for element {}", longest.value));
         }
         let (offending, anomaly) = if lost.is_empty() { (&stale, Anomaly::Stale) } else { (&lost, Anomaly::Lost) };

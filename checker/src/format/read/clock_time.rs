@@ -1,65 +1,117 @@
-//! Parses timestamps in tabular input: integers, decimals and dates.
+//! Parses the timestamps of every format: integers, decimals, numbers with an exponent, and dates.
+
+use std::fmt;
 
 use jiff::civil::Date;
 
-use crate::history::{Clock, Time};
+use crate::history::{NEVER, TIME_MIN, Time, TimeNotation};
 
-/// A timestamp as written in the input.
+/// A timestamp as written in the input, as a fixed-point number. A date counts seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RawTime {
-    /// A number in any unit: its digits as an integer, and the number of decimal places.
-    Number(i128, u32),
-    /// Nanoseconds since the Unix epoch.
-    Date(i128),
+pub(crate) struct RawTime {
+    /// The timestamp, rounded down.
+    pub(crate) whole: Time,
+    fraction: u64,
+    pub(crate) spelling: Spelling,
 }
 
-/// Maximum number of decimal places. More would exceed the precision of any clock.
-const DECIMALS_MAX: u32 = 12;
+/// How a timestamp was written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Spelling {
+    Number,
+    /// A large number whose last digits an exponent hides, as in `1.70937e+09`. It may have been rounded.
+    Abbreviated,
+    Date {
+        offset_minutes: i16,
+    },
+}
+
+/// Number of decimal places that are kept. More would exceed the precision of any clock.
+const DECIMALS_MAX: u32 = 18;
+const ONE: i128 = 10i128.pow(DECIMALS_MAX);
+const NANO: i128 = ONE / 1_000_000_000;
+
+/// The exponent from which `printf`'s `%g` drops digits of an integer.
+const PRINTF_EXPONENT_MIN: i64 = 6;
+/// The exponent from which spreadsheets drop digits of an integer.
+const SPREADSHEET_EXPONENT_MIN: i64 = 11;
 
 const UNIX_EPOCH: Date = Date::constant(1970, 1, 1);
 
 impl RawTime {
-    /// Parses a timestamp. An exponent that pads the digits with zeros (`1.6E+12`) is rejected, because it means that a
-    /// spreadsheet rounded the value.
-    pub(crate) fn parse(text: &str, allows_decimal_comma: bool) -> Option<Self> {
-        let text = text.trim();
-        RawTime::parse_number(text, allows_decimal_comma)
-            .or_else(|| RawTime::parse_date(text))
-            .or_else(|| RawTime::parse_exponent(text, allows_decimal_comma))
+    pub(crate) fn integer(whole: Time) -> Self {
+        RawTime { whole, fraction: 0, spelling: Spelling::Number }
     }
 
-    fn parse_exponent(text: &str, allows_decimal_comma: bool) -> Option<Self> {
-        let (mantissa, exponent) = text.split_once(['e', 'E'])?;
-        let exponent = i64::from(exponent.parse::<i8>().ok()?);
-        let RawTime::Number(number, places) = RawTime::parse_number(mantissa, allows_decimal_comma)? else {
-            return None;
-        };
-        let written_places = mantissa.split_once(['.', ',']).map_or(0, |(_, fraction)| fraction.len());
-        if exponent > written_places as i64 {
-            return None;
+    /// Parses a timestamp. A number that a spreadsheet rounded (`1.6E+12`) is rejected.
+    pub(crate) fn parse(text: &str, allows_decimal_comma: bool) -> Option<Self> {
+        let text = text.trim();
+        let integer = text.parse().ok().map(RawTime::integer);
+        integer.or_else(|| RawTime::parse_date(text)).or_else(|| RawTime::parse_number(text, allows_decimal_comma))
+    }
+
+    /// Returns the timestamp as a fixed-point number, for comparisons.
+    pub(crate) fn exact(self) -> i128 {
+        i128::from(self.whole) * ONE + i128::from(self.fraction)
+    }
+
+    /// Returns the number if it has no fraction.
+    pub(crate) fn as_integer(self) -> Option<i64> {
+        (self.fraction == 0 && self.date_offset_minutes().is_none()).then_some(self.whole)
+    }
+
+    /// Returns the number of significant decimal places.
+    pub(crate) fn decimals(self) -> u32 {
+        let is_enough = |places: &u32| self.fraction.is_multiple_of(10u64.pow(DECIMALS_MAX - places));
+        (0..DECIMALS_MAX).find(is_enough).unwrap_or(DECIMALS_MAX)
+    }
+
+    /// Moves the decimal point `decimals` places to the right and rounds down. Returns `None` if that is out of range.
+    pub(crate) fn scaled(self, decimals: u32) -> Option<Time> {
+        let fraction = self.fraction / 10u64.pow(DECIMALS_MAX - decimals);
+        let time = self.whole.checked_mul(10i64.pow(decimals))?.checked_add_unsigned(fraction)?;
+        (TIME_MIN..NEVER).contains(&time).then_some(time)
+    }
+
+    /// Returns the UTC offset in minutes if the timestamp is a date.
+    pub(crate) fn date_offset_minutes(self) -> Option<i16> {
+        match self.spelling {
+            Spelling::Date { offset_minutes } => Some(offset_minutes),
+            Spelling::Number | Spelling::Abbreviated => None,
         }
-        let shift = i64::from(places) - exponent;
-        match u32::try_from(shift) {
-            Ok(places) => (places <= DECIMALS_MAX).then_some(RawTime::Number(number, places)),
-            Err(_) => Some(RawTime::Number(number.checked_mul(10i128.checked_pow(u32::try_from(-shift).ok()?)?)?, 0)),
-        }
+    }
+
+    fn from_exact(exact: i128, spelling: Spelling) -> Option<Self> {
+        let whole = exact.div_euclid(ONE).try_into().ok()?;
+        Some(RawTime { whole, fraction: exact.rem_euclid(ONE) as u64, spelling })
     }
 
     fn parse_number(text: &str, allows_decimal_comma: bool) -> Option<Self> {
-        let (integer_part, fraction) = match text.split_once(if allows_decimal_comma { ['.', ','] } else { ['.', '.'] })
-        {
+        let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+        let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+        let exponent = i64::from(exponent.parse::<i8>().ok()?);
+        let (whole, fraction) = match mantissa.split_once(|mark| mark == '.' || allows_decimal_comma && mark == ',') {
             Some((_, "")) => return None,
-            Some((integer_part, fraction)) => (integer_part, fraction.trim_end_matches('0')),
-            None => (text, ""),
+            parts => parts.unwrap_or((mantissa, "")),
         };
-        let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-        let digits = integer_part.strip_prefix(['-', '+']).unwrap_or(integer_part);
-        let decimals = u32::try_from(fraction.len()).ok().filter(|decimals| *decimals <= DECIMALS_MAX)?;
-        if digits.is_empty() || !is_digits(digits) || !is_digits(fraction) {
+        let (mut exact, mut is_truncated) = (0i128, false);
+        let mut place = i64::from(DECIMALS_MAX) + exponent + whole.len() as i64;
+        for digit in whole.chars().chain(fraction.chars()) {
+            place -= 1;
+            match (i128::from(digit.to_digit(10)?), u32::try_from(place)) {
+                (0, _) => {}
+                (digit, Ok(place)) => exact = exact.checked_add(10i128.checked_pow(place)?.checked_mul(digit)?)?,
+                (_, Err(_)) => is_truncated = true,
+            }
+        }
+        let is_abbreviated = exponent >= PRINTF_EXPONENT_MIN && exponent > fraction.len() as i64;
+        let is_rounded = is_abbreviated && exponent >= SPREADSHEET_EXPONENT_MIN && text.contains("E+");
+        // Dropping the last digits of a floating-point number is harmless, unless few digits remain.
+        if mantissa.is_empty() || is_rounded || is_truncated && exact < NANO {
             return None;
         }
-        let number = format!("{}{fraction}", integer_part.strip_prefix('+').unwrap_or(integer_part)).parse().ok()?;
-        Some(RawTime::Number(number, decimals))
+        let spelling = if is_abbreviated { Spelling::Abbreviated } else { Spelling::Number };
+        RawTime::from_exact(if text.starts_with('-') { -exact } else { exact }, spelling)
     }
 
     /// Parses a date such as `2024-03-02T09:14:01.120Z`. A space may replace the `T`, and an offset the `Z`. The
@@ -80,7 +132,7 @@ impl RawTime {
         let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
         let valid = (1..=31).contains(&day) && hour < 24 && minute < 60 && second <= 60;
         let mut rest = &text[19..];
-        let mut nanos = 0;
+        let mut nanos = 0i128;
         if let Some(fraction) = rest.strip_prefix(['.', ',']) {
             let digits = &fraction[..fraction.bytes().take_while(u8::is_ascii_digit).count()];
             nanos = format!("{digits:0<9}").get(..9)?.parse().ok()?;
@@ -98,100 +150,17 @@ impl RawTime {
         let month_start = Date::new(year.try_into().ok()?, month.try_into().ok()?, 1).ok()?;
         let seconds_in_month = (((day - 1) * 24 + hour) * 60 + minute - offset_minutes) * 60 + second;
         let seconds = i128::from(month_start.duration_since(UNIX_EPOCH).as_secs()) + seconds_in_month;
-        valid.then_some(RawTime::Date(seconds * 1_000_000_000 + nanos))
+        let spelling = Spelling::Date { offset_minutes: offset_minutes.try_into().ok()? };
+        RawTime::from_exact(seconds * ONE + nanos * NANO, spelling).filter(|_| valid)
     }
 }
 
-/// Detects times such as `1.300` whose separator may group thousands: they occur beside integers, and no other time
-/// shows that the separator is a decimal one.
-#[derive(Default)]
-pub(crate) struct DigitGrouping {
-    first_ambiguous: Option<(u64, String)>,
-    has_integer: bool,
-    decimal_separators: std::collections::BTreeSet<char>,
-}
-
-impl DigitGrouping {
-    pub(crate) fn observe(&mut self, text: &str, line: u64) {
-        let Some((whole, fraction)) = text.split_once(['.', ',']) else {
-            self.has_integer |= !text.is_empty() && text != "0";
-            return;
-        };
-        if fraction.len() == 3 && (1..=3).contains(&whole.len()) && !whole.starts_with('0') {
-            self.first_ambiguous.get_or_insert_with(|| (line, text.to_string()));
-        } else {
-            self.decimal_separators.insert(char::from(text.as_bytes()[whole.len()]));
-        }
-    }
-
-    pub(crate) fn finish(self) -> Result<(), super::ReadError> {
-        match self.first_ambiguous {
-            Some((line, text))
-                if self.has_integer && !self.decimal_separators.iter().any(|mark| text.contains(*mark)) =>
-            {
-                let advice = "write times without thousands separators, or all with decimals";
-                Err(super::ReadError::at(line, format!("the time \"{text}\" is ambiguous; {advice}")))
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-/// An exact conversion of timestamps to the times of one clock, so that distinct timestamps stay distinct.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct TimeScale {
-    clock: Clock,
-    decimals: u32,
-    /// Whether the input contains dates.
-    has_dates: bool,
-}
-
-impl TimeScale {
-    pub(crate) fn of<'a>(raw_times: impl Iterator<Item = &'a RawTime>, unit: Option<&str>) -> Self {
-        let (mut decimals, mut dates) = (0, false);
-        for raw_time in raw_times {
-            match raw_time {
-                RawTime::Number(_, places) => decimals = decimals.max(*places),
-                RawTime::Date(_) => dates = true,
-            }
-        }
-        let unit_decimals = match unit {
-            Some("s") => Some(9),
-            Some("ms") => Some(6),
-            Some("us") => Some(3),
-            Some("ns") => Some(0),
-            _ => None,
-        };
-        match (unit_decimals, unit) {
-            _ if dates => TimeScale { clock: Clock::Ns, decimals, has_dates: dates },
-            (Some(_), Some(unit)) if decimals == 0 && unit != "s" => TimeScale {
-                clock: Clock::from_name(unit).expect("the unit is a known clock name"),
-                decimals: 0,
-                has_dates: dates,
-            },
-            (Some(to_ns), _) if decimals <= to_ns => TimeScale { clock: Clock::Ns, decimals: to_ns, has_dates: dates },
-            _ => TimeScale { clock: Clock::Ticks, decimals, has_dates: dates },
-        }
-    }
-
-    pub(crate) fn decimals(&self) -> u32 {
-        self.decimals
-    }
-
-    pub(crate) fn clock(&self) -> Clock {
-        self.clock
-    }
-
-    /// Converts a timestamp. Returns `None` on overflow, or for a number in an input that contains dates.
-    pub(crate) fn time(&self, raw_time: RawTime) -> Option<Time> {
-        match raw_time {
-            RawTime::Date(ns) => Time::try_from(ns).ok(),
-            RawTime::Number(..) if self.has_dates => None,
-            RawTime::Number(number, places) => {
-                let factor = 10i128.checked_pow(self.decimals.checked_sub(places)?)?;
-                Time::try_from(number.checked_mul(factor)?).ok()
-            }
-        }
+impl fmt::Display for RawTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scaled = (0..=self.decimals()).rev().find_map(|decimals| Some((decimals, self.scaled(decimals)?)));
+        let (decimals, time) = scaled.unwrap_or((0, self.whole));
+        let date_offset_minutes = self.date_offset_minutes();
+        f.write_str(&TimeNotation { decimals, date_offset_minutes, ..TimeNotation::default() }.show(time))
     }
 }
 
@@ -211,7 +180,7 @@ mod tests {
             ("1970-01-01T00:00:00.-0130", 5_400, 0),
             ("9999-12-31T23:59:59Z", 253_402_300_799, 0),
         ] {
-            assert_eq!(RawTime::parse(text, false), Some(RawTime::Date(seconds * 1_000_000_000 + nanos)), "{text}");
+            assert_eq!(RawTime::parse(text, false).map(RawTime::exact), Some(seconds * ONE + nanos * NANO), "{text}");
         }
         for text in
             ["2024-00-01T00:00:00", "2024-01-32T00:00:00", "2024-01-01T24:00:00", "2024-01-01T00:00:61", "2024-01-01"]
@@ -223,23 +192,25 @@ mod tests {
     #[test]
     fn times_are_parsed_exactly_or_rejected() {
         for (text, allows_decimal_comma, expected) in [
-            ("12", false, Some(RawTime::Number(12, 0))),
-            ("-1.50", false, Some(RawTime::Number(-15, 1))),
-            ("1,5", true, Some(RawTime::Number(15, 1))),
+            ("12", false, Some("12")),
+            ("-1.50", false, Some("-1.5")),
+            ("1,5", true, Some("1.5")),
             ("1,5", false, None),
+            ("1.5e3", false, Some("1500")),
+            ("5.0000000000000004e-05", false, Some("0.00005")),
+            ("1.709370841120000001E18", false, Some("1709370841120000001")),
             ("1.6E+12", false, None),
+            ("1e-30", false, None),
+            ("1e30", false, None),
             ("1.", false, None),
+            ("e1", false, None),
             ("", false, None),
-            ("1970-01-01T00:00:01Z", false, Some(RawTime::Date(1_000_000_000))),
-            ("2024-03-02 09:14:01,120", false, Some(RawTime::Date(1_709_370_841_120_000_000))),
-            ("2024-03-02T10:14:01.12+01:00", false, Some(RawTime::Date(1_709_370_841_120_000_000))),
+            ("2024-03-02 09:14:01,120", false, Some("2024-03-02T09:14:01.12Z")),
+            ("2024-03-02T10:14:01.12+01:00", false, Some("2024-03-02T10:14:01.12+01:00")),
             ("2024-13-02T10:14:01", false, None),
         ] {
-            assert_eq!(RawTime::parse(text, allows_decimal_comma), expected, "{text}");
+            let shown = RawTime::parse(text, allows_decimal_comma).map(|time| time.to_string());
+            assert_eq!(shown.as_deref(), expected, "{text}");
         }
-        let scale = TimeScale::of([RawTime::Number(15, 1), RawTime::Number(2, 0)].iter(), None);
-        assert_eq!((scale.time(RawTime::Number(15, 1)), scale.time(RawTime::Number(2, 0))), (Some(15), Some(20)));
-        let scale = TimeScale::of([RawTime::Number(15, 1)].iter(), Some("ms"));
-        assert_eq!((scale.clock(), scale.time(RawTime::Number(15, 1))), (Clock::Ns, Some(1_500_000)));
     }
 }

@@ -8,13 +8,17 @@
 
 use std::borrow::Cow;
 
+use super::clock_time::RawTime;
 use super::completion::{ValueTracker, complete};
 use super::limits::ReadLimits;
 use super::micro_operations::{is_transaction, normalize_micro_operations};
+use super::time_scale::{TimeScale, TimeUnit};
 use super::{Keys, NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
 use crate::history::value::FastMap;
-use crate::history::{Clock, History, Kind, Meaning, NEVER, Names, Operation, OperationId, Outcome, TIME_MIN, Time};
+use crate::history::{
+    Clock, History, Kind, Meaning, NEVER, Names, Operation, OperationId, Outcome, TIME_MIN, Time, TimeNotation,
+};
 
 /// The type of an event: an invocation, or a completion with its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +50,7 @@ pub(crate) struct Event<'a> {
     pub(crate) is_final: bool,
     /// The value, or `Value::Absent` if the event has none.
     pub(crate) value: Value,
-    pub(crate) time: Option<Time>,
+    pub(crate) time: Option<RawTime>,
     /// The event's `:index`.
     pub(crate) index: Option<i64>,
     pub(crate) extras: Option<Box<EventExtras<'a>>>,
@@ -94,7 +98,11 @@ pub(crate) struct FormatDefaults {
     pub(crate) meaning: Meaning,
     pub(crate) skipped_events: u64,
     pub(crate) order: Order,
+    pub(crate) unit: TimeUnit,
 }
+
+/// Jepsen records times in nanoseconds.
+pub(crate) const JEPSEN_TIME_UNIT: TimeUnit = TimeUnit::Assumed(Clock::Ns);
 
 /// Pairs invocations with completions and builds the history.
 pub(crate) fn pair_events(
@@ -113,8 +121,8 @@ pub(crate) fn pair_events(
     let order = options.order.unwrap_or(defaults.order);
     let has_keys = events.iter().any(|event| event.extras.as_ref().is_some_and(|extras| extras.key.is_some()));
     sort_events(&mut events, order, &mut notes)?;
-    let (clock, event_times) = assign_times(&events, order, &mut notes)?;
-    limits.charge(events.len() * size_of::<Time>(), 0)?;
+    let (scale, event_times) = assign_times(&events, order, defaults.unit, &mut notes)?;
+    limits.charge(size_of_val(&event_times[..]) + size_of_val(&scale.notation.moved[..]), 0)?;
     let tuples = !has_keys && are_tuples(&events, options.keys)?;
     if tuples {
         notes.push("keys from [k v] tuples".to_string());
@@ -129,7 +137,7 @@ pub(crate) fn pair_events(
         tracker: ValueTracker::default(),
         keys: FastMap::default(),
     };
-    pairing.history.set_clock(clock);
+    pairing.history.set_notation(scale.clock, scale.notation);
     pairing.history.set_meaning(defaults.meaning);
     for (event, time) in events.into_iter().zip(event_times) {
         match event.phase {
@@ -177,7 +185,7 @@ fn sort_events(events: &mut [Event<'_>], order: Order, notes: &mut Vec<String>) 
         if let Some(event) = events.iter().find(|event| event.time.is_none()) {
             return Err(ReadError::at(event.line, "the event has no time, but events are ordered by time"));
         }
-        events.sort_by_key(|event| event.time);
+        events.sort_by_key(|event| event.time.map(RawTime::exact));
         return Ok(());
     }
     if !events.iter().all(|event| event.index.is_some()) || events.is_sorted_by_key(|event| event.index) {
@@ -195,24 +203,36 @@ fn sort_events(events: &mut [Event<'_>], order: Order, notes: &mut Vec<String>) 
 }
 
 /// Assigns a time to each event. The times are strictly increasing, unless the events are ordered by time.
-fn assign_times(events: &[Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<(Clock, Vec<Time>), ReadError> {
-    let usable = |event: &Event<'_>| event.time.filter(|time| (TIME_MIN..NEVER).contains(time));
-    let given: Vec<Time> = events.iter().filter_map(usable).collect();
-    if order == Order::Times {
-        return match events.iter().find(|event| usable(event).is_none()) {
-            Some(event) => Err(ReadError::at(event.line, "the time is out of range")),
-            None => Ok((Clock::Ns, given)),
-        };
-    }
-    let positions = || (Clock::Ticks, (0..events.len() as Time).collect());
-    if given.len() < events.len() {
-        if let Some(untimed) = events.iter().find(|event| usable(event).is_none()).filter(|_| !given.is_empty()) {
+fn assign_times(
+    events: &[Event<'_>],
+    order: Order,
+    unit: TimeUnit,
+    notes: &mut Vec<String>,
+) -> Result<(TimeScale, Vec<Time>), ReadError> {
+    let positions =
+        || (TimeScale { clock: Clock::Ticks, notation: TimeNotation::default() }, (0..events.len() as Time).collect());
+    let raw_times = || events.iter().filter_map(|event| Some((event.time?, event.line)));
+    if let Some(untimed) = events.iter().find(|event| event.time.is_none()) {
+        if raw_times().next().is_some() {
             notes.push(format!(
                 "the event on line {} has no usable time, so event positions are used as times",
                 untimed.line
             ));
         }
         return Ok(positions());
+    }
+    let mut scale = match TimeScale::of(raw_times(), unit) {
+        Err(error) if order == Order::Events => {
+            notes.push(format!("event positions are used as times ({error})"));
+            return Ok(positions());
+        }
+        scale => scale?,
+    };
+    let mut given: Vec<Time> = raw_times().map(|(time, _)| scale.time(time)).collect();
+    let factor = scale.refine(given.iter().copied());
+    given.iter_mut().for_each(|time| *time *= factor);
+    if order == Order::Times {
+        return Ok((scale, given));
     }
     if given.len() > 1 && given.iter().all(|time| *time == given[0]) {
         return Ok(positions());
@@ -230,19 +250,10 @@ fn assign_times(events: &[Event<'_>], order: Order, notes: &mut Vec<String>) -> 
         notes.push(format!(
             "{backward_count} event times contradict the event order, by at most {} (line {line}); the event order is used \
              (pass --order times to use the times)",
-            Clock::Ns.show(step_back)
+            scale.notation.show_duration(scale.clock, step_back)
         ));
     }
-    let mut last: Option<Time> = None;
-    let distinct_times = given.into_iter().map(|time| {
-        let next = last.map_or(Some(time), |last| last.checked_add(1).map(|next| next.max(time)))?;
-        last = Some(next);
-        (next < NEVER).then_some(next)
-    });
-    Ok(match distinct_times.collect::<Option<Vec<Time>>>() {
-        Some(distinct_times) => (Clock::Ns, distinct_times),
-        None => positions(),
-    })
+    Ok(if scale.make_increasing(&mut given).is_ok() { (scale, given) } else { positions() })
 }
 
 fn as_pair(value: &Value) -> Option<(&Value, &Value)> {

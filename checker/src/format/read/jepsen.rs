@@ -13,14 +13,15 @@
 
 use std::borrow::Cow;
 
+use super::clock_time::RawTime;
 use super::edn::{Edn, Reader};
-use super::events::{Event, EventExtras, FormatDefaults, PairedHistory, Phase, pair_events};
+use super::events::{Event, EventExtras, FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, Phase, pair_events};
 use super::limits::ReadLimits;
 use super::micro_operations::{is_transaction, normalize_micro_operations};
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
 use crate::format::print::EDN_HEADER_PREFIX;
-use crate::history::{FailedCas, Kind, Level, Meaning, Time};
+use crate::history::{FailedCas, Kind, Level, Meaning};
 
 /// Parses a file. Also returns whether the events have a separate key field, as in Porcupine's format.
 pub(crate) fn read(
@@ -35,10 +36,10 @@ pub(crate) fn read(
     let has_keys = parsed_events.iter().any(|event| event.extras.as_ref().is_some_and(|extras| extras.key.is_some()));
     let mut defaults = if has_keys {
         let meaning = Meaning { init: Value::text(""), failed_cas: FailedCas::Mismatch };
-        FormatDefaults { nil: NilReads::Absent, meaning, skipped_events, order: Order::Events }
+        FormatDefaults { nil: NilReads::Absent, meaning, skipped_events, order: Order::Events, unit: JEPSEN_TIME_UNIT }
     } else {
         let meaning = Meaning { init: Value::Absent, failed_cas: FailedCas::Never };
-        FormatDefaults { nil: NilReads::Any, meaning, skipped_events, order: Order::Events }
+        FormatDefaults { nil: NilReads::Any, meaning, skipped_events, order: Order::Events, unit: JEPSEN_TIME_UNIT }
     };
     apply_export_header(bytes, &mut defaults)?;
     Ok((pair_events(parsed_events, defaults, options, limits)?, has_keys))
@@ -212,14 +213,19 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
         kind,
         is_final,
         value,
-        time: as_integer(time),
-        index: as_integer(index),
+        time: time.as_ref().and_then(timestamp),
+        index: index.as_ref().and_then(timestamp).and_then(RawTime::as_integer),
         extras,
     }))
 }
 
-fn as_integer(form: Option<Edn<'_>>) -> Option<Time> {
-    if let Some(Edn::Int(number)) = form { Some(number) } else { None }
+/// Parses a time or index.
+fn timestamp(form: &Edn<'_>) -> Option<RawTime> {
+    match form {
+        Edn::Int(number) => Some(RawTime::integer(*number)),
+        Edn::Tagged("#inst", date) => timestamp(date),
+        other => RawTime::parse(other.as_name()?.trim_end_matches('M'), false),
+    }
 }
 
 /// Returns the name of a client or key: the text of a string or token, or the EDN of any other form.

@@ -4,15 +4,15 @@
 //! The objects may be one per line or inside lists. Names may keep a keyword's colon (`":ok"`). The semantics are those
 //! of Jepsen's EDN.
 
-use super::events::{Event, EventExtras, FormatDefaults, PairedHistory, Phase, pair_events};
+use super::clock_time::RawTime;
+use super::events::{Event, EventExtras, FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, Phase, pair_events};
 use super::json::Scanner;
 use super::limits::ReadLimits;
 use super::micro_operations::{is_transaction, normalize_micro_operations};
 use super::objects::ObjectSplitter;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
-use crate::history::value::normalize_decimal;
-use crate::history::{FailedCas, Kind, Level, Meaning, Time};
+use crate::history::{FailedCas, Kind, Level, Meaning};
 
 pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits) -> Result<PairedHistory, ReadError> {
     let (mut events, mut skipped_events) = (Vec::new(), 0);
@@ -30,7 +30,7 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
     let meaning = Meaning { init: Value::Absent, failed_cas: FailedCas::Never };
     let mut paired = pair_events(
         events,
-        FormatDefaults { nil: NilReads::Any, meaning, skipped_events, order: Order::Events },
+        FormatDefaults { nil: NilReads::Any, meaning, skipped_events, order: Order::Events, unit: JEPSEN_TIME_UNIT },
         options,
         limits,
     )?;
@@ -44,13 +44,15 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
     let (mut time, mut index, mut value) = (None, None, Value::Absent);
     let (mut is_final, mut extras) = (false, None::<Box<EventExtras<'a>>>);
     scanner.object(|scanner, name| {
+        if matches!(name, b"time" | b"index") {
+            *(if name == b"time" { &mut time } else { &mut index }) = scanner.timestamp()?;
+            return Ok(());
+        }
         let field_value = scanner.value()?;
         match name {
             b"process" => process = Some(field_value),
             b"type" => phase = Some(field_value),
             b"f" => function = Some(field_value),
-            b"time" => time = integer(&field_value),
-            b"index" => index = integer(&field_value),
             b"value" => value = field_value,
             b"final?" | b"final" => is_final = field_value == Value::token("true"),
             _ if field_value.is_absent() => {}
@@ -86,6 +88,7 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
     let phase = Phase::from_name(&phase).ok_or_else(|| format!("unknown \"type\": {phase}"))?;
     let kind = Kind::from_name(function.as_bytes()).ok_or_else(|| format!("unknown \"f\": {function}"))?;
     let value = if kind == Kind::Txn { normalize_micro_operations(strip_keyword_colons(value)) } else { value };
+    let index = index.and_then(RawTime::as_integer);
     Ok(Some(Event { line, client: client.into(), phase, kind, is_final, value, time, index, extras }))
 }
 
@@ -100,15 +103,6 @@ fn strip_keyword_colons(value: Value) -> Value {
         other => other.clone(),
     };
     Value::list(all.iter().map(without_colon).collect())
-}
-
-/// Parses a time or index, which some recorders write as `5.0` or as a string.
-fn integer(value: &Value) -> Option<Time> {
-    match value {
-        Value::Int(number) => Some(*number),
-        Value::Token(token) => normalize_decimal(token).strip_suffix(".0")?.parse().ok(),
-        other => std::str::from_utf8(other.as_bytes()?).ok()?.trim().parse().ok(),
-    }
 }
 
 fn name_of(value: &Value) -> String {

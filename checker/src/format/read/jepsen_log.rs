@@ -11,7 +11,7 @@
 //! names another error.
 
 use super::edn::{Edn, Reader};
-use super::events::{Event, EventExtras, FormatDefaults, PairedHistory, Phase, pair_events};
+use super::events::{Event, EventExtras, FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, Phase, pair_events};
 use super::limits::ReadLimits;
 use super::micro_operations::normalize_micro_operations;
 use super::{NilReads, Order, ReadError, ReadOptions};
@@ -52,7 +52,13 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
     }
     pair_events(
         events,
-        FormatDefaults { nil: NilReads::Absent, meaning: Meaning::default(), skipped_events, order: Order::Events },
+        FormatDefaults {
+            nil: NilReads::Absent,
+            meaning: Meaning::default(),
+            skipped_events,
+            order: Order::Events,
+            unit: JEPSEN_TIME_UNIT,
+        },
         options,
         limits,
     )

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use super::clock_time::RawTime;
 use crate::Value;
 use crate::format::base64::decode_base64;
 use crate::history::value::normalize_decimal;
@@ -365,6 +366,27 @@ impl<'a> Scanner<'a> {
         Ok(if sign == 1 { -number } else { number })
     }
 
+    /// Consumes any value, and returns it if it is a timestamp, as a number or a string.
+    pub(crate) fn timestamp(&mut self) -> ScanResult<Option<RawTime>> {
+        let text = if self.is_string() {
+            self.string()?
+        } else if let Some(number) = self.plain_integer() {
+            return Ok(Some(RawTime::integer(number)));
+        } else {
+            let begin = self.rest;
+            self.skip_value()?;
+            Cow::Borrowed(&begin[..begin.len() - self.rest.len()])
+        };
+        Ok(RawTime::parse(&String::from_utf8_lossy(&text), false))
+    }
+
+    /// Parses an integer. Consumes nothing if the value is something else.
+    #[inline]
+    pub(crate) fn plain_integer(&mut self) -> Option<i64> {
+        let begin = self.rest;
+        self.integer().inspect_err(|_| self.rest = begin).ok()
+    }
+
     pub(crate) fn is_string(&mut self) -> bool {
         self.skip_space();
         self.peek() == b'"'
@@ -394,13 +416,7 @@ impl<'a> Scanner<'a> {
         match self.peek() {
             b'"' => Ok(Value::bytes(&self.string()?)),
             b'n' if self.is_null() => Ok(Value::Absent),
-            b'-' | b'0'..=b'9' => {
-                let begin = self.rest;
-                self.integer().map(Value::Int).or_else(|_| {
-                    self.rest = begin;
-                    self.token()
-                })
-            }
+            b'-' | b'0'..=b'9' => self.plain_integer().map_or_else(|| self.token(), |number| Ok(Value::Int(number))),
             b'{' => self.object_value(depth),
             b'[' => {
                 let mut items = Vec::new();

@@ -7,6 +7,7 @@ pub(crate) mod archive;
 mod clock_time;
 mod completion;
 mod csv;
+pub(crate) mod dump;
 mod edn;
 mod events;
 mod folder;
@@ -23,14 +24,16 @@ mod missing_keys;
 mod objects;
 mod stream;
 mod text;
+mod time_scale;
 
 use std::io::{self, Read};
 
 use crate::Value;
-use crate::history::{History, Kind, MicroOpKind, Operation, Outcome, Time, parse_micro_op};
+use crate::history::{Clock, History, Kind, MicroOpKind, Operation, Outcome, parse_micro_op};
 use crate::options::Options;
 pub(crate) use folder::find_history_file;
 pub(crate) use limits::{ReadLimits, drop_in_background};
+pub(crate) use stream::check_stream_with;
 pub use stream::{StreamReport, check_stream};
 
 /// The reason a history could not be read. None of it was checked.
@@ -382,9 +385,13 @@ fn finish(mut history: History, format: Format, notes: Vec<String>, options: &Re
     Recorded { history, format, notes, nil: options.nil }
 }
 
-/// Reads a history in the native format, one JSON object per line.
+/// Reads a history in the native format, one JSON object per line. Times with a unit are shown in seconds.
 pub fn read_jsonl(input: impl Read) -> Result<History, ReadError> {
-    jsonl::read(input, Order::Events, &mut ReadLimits::unlimited()).map(|read| read.history)
+    let mut history = jsonl::read(input, Order::Events, &mut ReadLimits::unlimited())?.history;
+    if history.clock() != Clock::Ticks {
+        history.set_clock(history.clock());
+    }
+    Ok(history)
 }
 
 /// The result of parsing a format that has whole operations, not only events.
@@ -404,29 +411,4 @@ pub(crate) fn read_whole(input: &mut dyn Read, limits: &mut ReadLimits) -> Resul
         }
         limits.charge(read, 0)?;
     }
-}
-
-/// Parses one line of a replica dump into its optional time, replica, key and values.
-pub(crate) fn parse_dump_line(line: &[u8]) -> Result<(Option<Time>, String, String, Vec<Value>), String> {
-    let (mut at, mut replica, mut key, mut values) = (None, None, None, Vec::new());
-    let mut scanner = json::Scanner::new(line.trim_ascii());
-    scanner.object(|scanner, name| {
-        match name {
-            b"at" => at = Some(scanner.integer()?),
-            b"n" => replica = Some(scanner.value()?.to_string()),
-            b"k" => key = Some(scanner.value()?),
-            b"v" => values.push(scanner.value()?),
-            b"vs" => match scanner.value()? {
-                Value::List(items) => values.extend(items.iter().cloned()),
-                _ => return Err("\"vs\" must be a list".to_string()),
-            },
-            _ => scanner.skip_value()?,
-        }
-        Ok(())
-    })?;
-    scanner.end()?;
-    let key = key.ok_or("\"k\" (the key) is missing")?;
-    let key =
-        key.as_bytes().and_then(|bytes| std::str::from_utf8(bytes).ok().map(str::to_string)).unwrap_or(key.to_string());
-    Ok((at, replica.ok_or("\"n\" (the replica) is missing")?, key, values))
 }

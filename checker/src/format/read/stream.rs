@@ -6,12 +6,13 @@
 
 use std::io::Read;
 
-use super::ReadError;
-use super::jsonl::{self, Item};
+use super::clock_time::RawTime;
+use super::jsonl::{self, Chunk, ExactTimes, Item, PresentFields};
 use super::limits::ReadLimits;
+use super::{ReadError, archive};
 use crate::Value;
 use crate::history::value::FastMap;
-use crate::history::{ClientId, KeyId, Names, Operation, OperationId, Time};
+use crate::history::{ClientId, KeyId, Meaning, NEVER, Names, Operation, OperationId, TIME_MIN, Time};
 use crate::linearizable::online::{Illegal, Online, OnlineStatus};
 use crate::options::{Budget, Options};
 use crate::report::Verdict;
@@ -42,76 +43,56 @@ pub struct StreamReport {
 /// and a million names.
 const BYTES_PER_ITEM: usize = 448;
 
+/// The state of a streaming check.
+struct StreamChecker<'a> {
+    options_for: &'a dyn Fn(&Meaning) -> Options,
+    meaning: Meaning,
+    online: Online,
+    clients: Names,
+    keys: Names,
+    open: FastMap<ClientId, Operation>,
+    /// The first illegal returns, each with its time as the input has it.
+    illegal: Vec<(Illegal, String)>,
+    operations: u64,
+    tie_breaker: TieBreaker,
+}
+
 /// Checks a stream of events in the native format.
 pub fn check_stream(input: impl Read, options: &Options) -> Result<StreamReport, ReadError> {
-    let mut online = Online::new(options);
-    let (mut clients, mut keys) = (Names::default(), Names::default());
-    let mut open: FastMap<ClientId, Operation> = FastMap::default();
-    let mut illegal = Vec::new();
-    let (mut operations, mut held_max) = (0, 0);
+    check_stream_with(input, &|_| options.clone()).map(|(report, _)| report)
+}
+
+/// Like [`check_stream`], with options that depend on the stream's header. Also returns the time of each illegal return
+/// as the input has it.
+pub(crate) fn check_stream_with(
+    input: impl Read,
+    options_for: &dyn Fn(&Meaning) -> Options,
+) -> Result<(StreamReport, Vec<String>), ReadError> {
+    let options = options_for(&Meaning::default());
+    let mut checker = StreamChecker {
+        options_for,
+        meaning: Meaning::default(),
+        online: Online::new(&options),
+        clients: Names::default(),
+        keys: Names::default(),
+        open: FastMap::default(),
+        illegal: Vec::new(),
+        operations: 0,
+        tie_breaker: TieBreaker { last_recorded: i128::MIN, last_assigned: TIME_MIN },
+    };
     // A stream has no time limit.
-    let untimed = Options { budget: Budget { time: None, ..options.budget }, ..options.clone() };
-    let mut tie_breaker = TieBreaker { last_recorded: crate::TIME_MIN, last_assigned: crate::TIME_MIN };
-    let read = jsonl::for_each_chunk(input, usize::MAX, |chunk, first_line| {
-        let client_of: Vec<ClientId> =
-            (0..chunk.clients.len()).map(|at| ClientId(clients.number(chunk.clients.name(at as u32)))).collect();
-        let key_of: Vec<KeyId> =
-            (0..chunk.keys.len()).map(|at| KeyId(keys.number(chunk.keys.name(at as u32)))).collect();
-        for item in chunk.items.drain(..) {
-            match item {
-                Item::Clock(_) | Item::Meaning(_) => {}
-                Item::Complete(operation) => {
-                    let line = first_line + u64::from(operation.line);
-                    return Err(ReadError::at(
-                        line,
-                        "a stream must consist of events, with invocations and completions on separate lines",
-                    ));
-                }
-                Item::Invoke(mut operation) => {
-                    let line = first_line + u64::from(operation.line);
-                    operation.client = client_of[operation.client.0 as usize];
-                    operation.key = key_of[operation.key.0 as usize];
-                    if operation.value == Value::Any || operation.expected() == &Value::Any {
-                        return Err(ReadError::at(line, "in a stream, an invocation must include its value"));
-                    }
-                    operation.invoke = tie_breaker.next(operation.invoke, line)?;
-                    online.on_invoke(call_id(line), &operation);
-                    operations += 1;
-                    let client = operation.client;
-                    operation.line = line as OperationId;
-                    if open.insert(client, operation.unknown()).is_some() {
-                        let reason = format!("client {} already has an open operation", clients.name(client.0));
-                        return Err(ReadError::at(line, reason));
-                    }
-                }
-                Item::Return(mut completion, given) => {
-                    let line = first_line + u64::from(completion.line);
-                    let client = client_of[completion.client.0 as usize];
-                    let Some(mut operation) = open.remove(&client) else {
-                        let reason = format!("client {} has no open operation", clients.name(client.0));
-                        return Err(ReadError::at(line, reason));
-                    };
-                    let recorded_time = completion.ret;
-                    if recorded_time != crate::NEVER {
-                        completion.ret = tie_breaker.next(recorded_time, line)?;
-                    }
-                    jsonl::complete_operation(&mut operation, completion, given, false)
-                        .map_err(|reason| ReadError::at(line, reason))?;
-                    if let Err(mut found) = online.on_return(call_id(u64::from(operation.line)), &operation)
-                        && illegal.len() < REPORTED_ILLEGAL_MAX
-                    {
-                        found.at = recorded_time;
-                        illegal.push(found);
-                    }
-                }
-            }
-        }
-        let held = online.status().held;
-        held_max = held_max.max(held);
-        let names = clients.bytes() + keys.bytes();
-        let mut limits = ReadLimits::new(&untimed);
-        limits.charge(names.saturating_add(held.saturating_mul(BYTES_PER_ITEM)), first_line + 1)
+    let mut limits = ReadLimits::new(&Options { budget: Budget { time: None, ..options.budget }, ..options });
+    let mut held_max = 0;
+    let read = archive::unpack(Box::new(input), &mut Vec::new(), &mut limits).and_then(|input| {
+        jsonl::for_each_chunk(input, limits.max_chunks_in_flight(jsonl::CHUNK_MEMORY_BYTES), |chunk, first_line| {
+            checker.on_chunk(chunk, first_line)?;
+            let held = checker.online.status().held;
+            held_max = held_max.max(held);
+            let names = checker.clients.bytes() + checker.keys.bytes();
+            limits.clone().charge(names.saturating_add(held.saturating_mul(BYTES_PER_ITEM)), first_line + 1)
+        })
     });
+    let StreamChecker { online, keys, illegal, operations, .. } = checker;
     let ended = match read {
         Err(ReadError::Ended(cause)) => Some(cause),
         // A violation that was already found stands, whatever input would have followed.
@@ -121,7 +102,102 @@ pub fn check_stream(input: impl Read, options: &Options) -> Result<StreamReport,
     let standing = online.status();
     // If the check stopped early, the rest of the stream is unchecked.
     let verdict = standing.verdict().max(if ended.is_some() { Verdict::Unknown } else { Verdict::Ok });
-    Ok(StreamReport { verdict, operations, standing, held_max, illegal, keys, ended })
+    let (illegal, times) = illegal.into_iter().unzip();
+    Ok((StreamReport { verdict, operations, standing, held_max, illegal, keys, ended }, times))
+}
+
+impl StreamChecker<'_> {
+    fn on_chunk(&mut self, chunk: &mut Chunk, first_line: u64) -> Result<(), ReadError> {
+        let client_of: Vec<ClientId> =
+            (0..chunk.clients.len()).map(|at| ClientId(self.clients.number(chunk.clients.name(at as u32)))).collect();
+        let key_of: Vec<KeyId> =
+            (0..chunk.keys.len()).map(|at| KeyId(self.keys.number(chunk.keys.name(at as u32)))).collect();
+        let [mut exact_invoke, mut exact_ret] = ExactTimes::default();
+        for item in chunk.items.drain(..) {
+            match item {
+                Item::Clock(_) => {}
+                Item::Times(times) => [exact_invoke, exact_ret] = times,
+                Item::Meaning(meaning) => self.on_header(meaning)?,
+                Item::Complete(operation) => {
+                    return Err(ReadError::at(
+                        first_line + u64::from(operation.line),
+                        "a stream must consist of events, with invocations and completions on separate lines",
+                    ));
+                }
+                Item::Invoke(mut operation) => {
+                    let line = first_line + u64::from(operation.line);
+                    operation.client = client_of[operation.client.0 as usize];
+                    operation.key = key_of[operation.key.0 as usize];
+                    let time = exact_invoke.take().unwrap_or(RawTime::integer(operation.invoke));
+                    self.on_invoke(operation, time, line)?;
+                }
+                Item::Return(mut completion, given) => {
+                    let line = first_line + u64::from(completion.line);
+                    completion.client = client_of[completion.client.0 as usize];
+                    if given.key {
+                        completion.key = key_of[completion.key.0 as usize];
+                    }
+                    let time = exact_ret.take().unwrap_or(RawTime::integer(completion.ret));
+                    self.on_return(completion, given, time, line)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn on_header(&mut self, meaning: Meaning) -> Result<(), ReadError> {
+        if self.operations == 0 {
+            self.online = Online::new(&(self.options_for)(&meaning));
+            self.meaning = meaning;
+        } else if meaning != self.meaning {
+            return Err(ReadError::at(0, "a header changes \"init\" or \"failed_cas\" within the stream"));
+        }
+        Ok(())
+    }
+
+    fn on_invoke(&mut self, mut operation: Operation, time: RawTime, line: u64) -> Result<(), ReadError> {
+        if operation.value == Value::Any || operation.expected() == &Value::Any {
+            return Err(ReadError::at(line, "in a stream, an invocation must include its value"));
+        }
+        operation.invoke = self.tie_breaker.next(time, line)?;
+        self.online.on_invoke(call_id(line), &operation);
+        self.operations += 1;
+        let client = operation.client;
+        operation.line = line as OperationId;
+        if self.open.insert(client, operation.unknown()).is_some() {
+            let reason = format!("client {} already has an open operation", self.clients.name(client.0));
+            return Err(ReadError::at(line, reason));
+        }
+        Ok(())
+    }
+
+    fn on_return(
+        &mut self,
+        mut completion: Operation,
+        given: PresentFields,
+        time: RawTime,
+        line: u64,
+    ) -> Result<(), ReadError> {
+        let Some(mut operation) = self.open.remove(&completion.client) else {
+            let reason = format!("client {} has no open operation", self.clients.name(completion.client.0));
+            return Err(ReadError::at(line, reason));
+        };
+        if given.key && completion.key != operation.key {
+            return Err(ReadError::at(line, "in a stream, the key of a completion must be that of its invocation"));
+        }
+        if completion.ret != NEVER {
+            completion.ret = self.tie_breaker.next(time, line)?;
+        }
+        jsonl::complete_operation(&mut operation, completion, given, false)
+            .map_err(|reason| ReadError::at(line, reason))?;
+        if let Err(mut found) = self.online.on_return(call_id(u64::from(operation.line)), &operation)
+            && self.illegal.len() < REPORTED_ILLEGAL_MAX
+        {
+            found.at = time.whole;
+            self.illegal.push((found, time.to_string()));
+        }
+        Ok(())
+    }
 }
 
 /// Returns the ID of the operation invoked on `line`, truncated to the width of an operation's line field.
@@ -132,19 +208,19 @@ fn call_id(line: u64) -> u64 {
 /// Assigns strictly increasing times to events, so that line order breaks ties.
 struct TieBreaker {
     /// The last recorded time. The next field is the time that was assigned to it.
-    last_recorded: Time,
+    last_recorded: i128,
     last_assigned: Time,
 }
 
 impl TieBreaker {
-    fn next(&mut self, time: Time, line: u64) -> Result<Time, ReadError> {
-        if time < self.last_recorded {
+    fn next(&mut self, time: RawTime, line: u64) -> Result<Time, ReadError> {
+        if time.exact() < self.last_recorded {
             return Err(ReadError::at(line, "the events of a stream must be in time order"));
         }
-        self.last_recorded = time;
-        self.last_assigned = time.max(self.last_assigned + 1);
+        self.last_recorded = time.exact();
+        self.last_assigned = time.whole.max(self.last_assigned + 1);
         match self.last_assigned {
-            crate::NEVER => Err(ReadError::at(line, "the event's time is too large to be adjusted")),
+            NEVER => Err(ReadError::at(line, "the event's time is too large to be adjusted")),
             assigned => Ok(assigned),
         }
     }

@@ -1,6 +1,8 @@
 //! CSV headers: the known column names, locating the header row, and the table layout that it implies.
 
 use crate::format::read::ReadError;
+use crate::format::read::time_scale::TimeUnit;
+use crate::history::Clock;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Column {
@@ -160,7 +162,7 @@ pub(super) fn declared_separator(line: &[u8]) -> Option<u8> {
 pub(super) struct Table {
     pub(super) columns: Vec<Column>,
     pub(super) names: Vec<String>,
-    pub(super) unit: Option<&'static str>,
+    pub(super) unit: TimeUnit,
     /// Whether a comma may be the decimal separator.
     pub(super) allows_decimal_comma: bool,
     /// Names of the unknown columns, which are skipped.
@@ -209,13 +211,12 @@ impl Table {
         let is_time = |column: Column| matches!(column, Column::Invoke | Column::Return | Column::Time);
         let mut units: Vec<_> = known.iter().filter(|(column, _)| is_time(*column)).map(|(_, unit)| *unit).collect();
         units.dedup();
-        match units.as_slice() {
-            [] => Ok(Table { columns, names, unit: None, allows_decimal_comma: separator != b',', skipped_columns }),
-            [unit] => {
-                Ok(Table { columns, names, unit: *unit, allows_decimal_comma: separator != b',', skipped_columns })
-            }
-            _ => Err(ReadError::at(header_line, "the time columns have different units")),
-        }
+        let unit = match units.as_slice() {
+            [] | [None] => TimeUnit::Assumed(Clock::Ticks),
+            [Some(unit)] => TimeUnit::Declared(unit),
+            _ => return Err(ReadError::at(header_line, "the time columns have different units")),
+        };
+        Ok(Table { columns, names, unit, allows_decimal_comma: separator != b',', skipped_columns })
     }
 
     pub(super) fn has(&self, column: Column) -> bool {

@@ -13,6 +13,7 @@
 //! column, an operation that ended without an error is ok. A row without a client is its own client.
 
 mod columns;
+mod digit_grouping;
 mod fields;
 mod row;
 
@@ -20,14 +21,16 @@ use std::borrow::Cow;
 
 pub(crate) use columns::is_header;
 use columns::{Column, Table, declared_separator, header};
+use digit_grouping::DigitGrouping;
 use fields::{Field, Rows};
 use row::Row;
 
-use super::clock_time::{self, RawTime};
+use super::clock_time::RawTime;
 use super::events::{FormatDefaults, pair_events};
 use super::limits::ReadLimits;
+use super::time_scale::TimeScale;
 use super::{NilReads, Order, ParsedHistory, ReadError, ReadOptions};
-use crate::history::{History, Kind, Meaning, NEVER, Outcome, TIME_MIN};
+use crate::history::{History, Kind, Meaning, NEVER, Outcome};
 
 pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
     let mut rows = Rows::new(bytes);
@@ -88,10 +91,10 @@ fn for_each_row(
     table: &Table,
     mut each: impl FnMut(Row<'_>, u64) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
-    let mut grouping = clock_time::DigitGrouping::default();
+    let mut grouping = DigitGrouping::default();
     loop {
         let line = rows.line;
-        let Some(mut fields) = rows.next_row()? else { return grouping.finish() };
+        let Some(mut fields) = rows.next_row()? else { return grouping.finish("time") };
         let is_empty = |field: &Field| field.text.is_empty() && !field.quoted;
         if fields.iter().all(is_empty) {
             continue;
@@ -138,18 +141,15 @@ fn read_operations(rows: &mut Rows<'_>, table: &Table, limits: &mut ReadLimits) 
     if anonymous_rows > 0 {
         notes.push(format!("{anonymous_rows} rows have no client; each is treated as its own client"));
     }
-    let all = raw_times.iter().flat_map(|(invoke, ret)| [Some(invoke), ret.as_ref()]).flatten();
-    let scale = clock_time::TimeScale::of(all, table.unit);
-    history.set_clock(scale.clock());
-    history.set_time_decimals(scale.decimals());
+    let all = raw_times.iter().zip(history.operations()).flat_map(|((invoke, ret), operation)| {
+        [Some(*invoke), *ret].into_iter().flatten().map(|time| (time, u64::from(operation.line)))
+    });
+    let scale = TimeScale::of(all, table.unit)?;
+    history.set_notation(scale.clock, scale.notation.clone());
     for (operation, (invoke, ret)) in history.operations_mut().iter_mut().zip(raw_times) {
         let line = u64::from(operation.line);
-        let time = |raw_time: RawTime| {
-            let time = scale.time(raw_time).filter(|time| (TIME_MIN..NEVER).contains(time));
-            time.ok_or_else(|| ReadError::at(line, "a time is out of range"))
-        };
-        operation.invoke = time(invoke)?;
-        let ret = ret.map(time).transpose()?;
+        operation.invoke = scale.time(invoke);
+        let ret = ret.map(|ret| scale.time(ret));
         if ret.is_some_and(|ret| ret < operation.invoke) {
             return Err(ReadError::at(line, "an operation returns before it was invoked"));
         }
@@ -182,25 +182,24 @@ fn read_events(
     options: &ReadOptions,
     limits: &mut ReadLimits,
 ) -> Result<ParsedHistory, ReadError> {
-    let (mut events, mut raw_times, mut skipped_events) = (Vec::new(), Vec::new(), 0);
+    let (mut events, mut skipped_events) = (Vec::new(), 0);
     for_each_row(rows, table, |row, line| {
         match row.event(line).map_err(|reason| ReadError::at(line, reason))? {
-            Some((event, raw_time)) => {
-                limits.charge(event.bytes() + size_of::<RawTime>(), line)?;
+            Some(event) => {
+                limits.charge(event.bytes(), line)?;
                 events.push(event);
-                raw_times.push(raw_time);
             }
             None => skipped_events += 1,
         }
         Ok(())
     })?;
-    let scale = clock_time::TimeScale::of(raw_times.iter().flatten(), table.unit);
-    let to_ns = scale.clock().tick_ns();
-    for (event, raw_time) in events.iter_mut().zip(raw_times) {
-        event.time = raw_time.and_then(|raw_time| scale.time(raw_time)?.checked_mul(to_ns));
-    }
-    let defaults =
-        FormatDefaults { nil: NilReads::Absent, meaning: Meaning::default(), skipped_events, order: Order::Events };
+    let defaults = FormatDefaults {
+        nil: NilReads::Absent,
+        meaning: Meaning::default(),
+        skipped_events,
+        order: Order::Events,
+        unit: table.unit,
+    };
     let paired = pair_events(events, defaults, options, limits)?;
     Ok(ParsedHistory { history: paired.history, notes: paired.notes })
 }

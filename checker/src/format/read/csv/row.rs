@@ -148,8 +148,8 @@ impl<'a> Row<'a> {
         Level::from_name(level).ok_or_else(|| self.column_error(Column::Level, &format!("unknown level \"{level}\"")))
     }
 
-    /// Converts the row to an event and its time. Returns `None` for a nemesis event.
-    pub(super) fn event(&self, line: u64) -> Result<Option<(Event<'static>, Option<RawTime>)>, String> {
+    /// Converts the row to an event. Returns `None` for a nemesis event.
+    pub(super) fn event(&self, line: u64) -> Result<Option<Event<'static>>, String> {
         let client = self.text(Column::Client);
         if client.trim_start_matches(':') == "nemesis" {
             return Ok(None);
@@ -188,10 +188,10 @@ impl<'a> Row<'a> {
             kind,
             is_final: self.text(Column::Final).eq_ignore_ascii_case("true"),
             value,
-            time: None,
+            time: self.time(Column::Time)?,
             index,
             extras: Some(Box::new(extras)),
         };
-        Ok(Some((event, self.time(Column::Time)?)))
+        Ok(Some(event))
     }
 }

@@ -1,17 +1,17 @@
-//! Assembles parsed lines into a history: pairs invocations with completions, and uses event order to break ties
-//! between equal times.
+//! Assembles parsed lines into a history: pairs invocations with completions.
 
-use super::{Chunk, Item, NO_CLIENT};
+use super::times::{enforce_event_order, scale_times};
+use super::{Chunk, ExactTimes, Item, NO_CLIENT};
 use crate::Value;
 use crate::format::read::limits::ReadLimits;
 use crate::format::read::{Order, ParsedHistory, ReadError};
 use crate::history::value::FastMap;
-use crate::history::{ClientId, Clock, History, KeyId, Kind, NEVER, Operation, OperationId, Outcome, TIME_MIN, Time};
+use crate::history::{ClientId, Clock, History, KeyId, Kind, NEVER, Operation, OperationId, Outcome};
 
 /// The fields present on a completion line. The others are taken from the invocation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PresentFields {
-    pub(super) key: bool,
+    pub(crate) key: bool,
     pub(super) value: bool,
     pub(super) expected: bool,
     pub(super) version: bool,
@@ -28,6 +28,8 @@ pub(super) struct HistoryAssembler {
     open_operations: FastMap<ClientId, OperationId>,
     /// Events in file order: the operation, and whether the event is its return.
     events: Vec<(OperationId, bool)>,
+    /// The exact times of each operation, up to the last one whose times are not plain integers.
+    exact_times: Vec<ExactTimes>,
     /// Number of lines that hold a complete operation.
     complete_lines: u64,
     anonymous_clients: u64,
@@ -42,6 +44,7 @@ impl HistoryAssembler {
             order,
             open_operations: FastMap::default(),
             events: Vec::new(),
+            exact_times: Vec::new(),
             complete_lines: 0,
             anonymous_clients: 0,
             comments: 0,
@@ -62,16 +65,24 @@ impl HistoryAssembler {
         budget.charge_names(history, first_line + 1)?;
         self.comments += std::mem::take(&mut chunk.comments);
         history.operations_mut().reserve(chunk.items.len());
+        let mut exact = None;
         for item in chunk.items.drain(..) {
-            match item {
+            let id = match item {
+                Item::Times(times) => {
+                    exact = Some(times);
+                    continue;
+                }
                 Item::Clock(clock) => {
                     if self.clock.is_some_and(|before| before != clock) && !self.history.is_empty() {
                         return Err(ReadError::at(first_line + 1, "the clock unit changes within the file"));
                     }
                     self.clock = Some(clock);
-                    self.history.set_clock(clock);
+                    continue;
                 }
-                Item::Meaning(meaning) => self.history.set_meaning(meaning),
+                Item::Meaning(meaning) => {
+                    self.history.set_meaning(meaning);
+                    continue;
+                }
                 Item::Complete(mut operation) => {
                     self.complete_lines += 1;
                     operation.line = operation.line.saturating_add(first_line as u32);
@@ -83,22 +94,25 @@ impl HistoryAssembler {
                         clients[operation.client.0 as usize]
                     };
                     budget.charge_operation(&operation)?;
-                    self.history.push(operation);
+                    self.history.push(operation)
                 }
                 Item::Invoke(mut operation) => {
                     operation.line = operation.line.saturating_add(first_line as u32);
                     operation.key = keys[operation.key.0 as usize];
                     operation.client = clients[operation.client.0 as usize];
                     budget.charge_operation(&operation)?;
-                    self.invoke(operation)?;
+                    self.invoke(operation)?
                 }
                 Item::Return(operation, present) => {
                     let line = u64::from(operation.line) + first_line;
                     let client = clients[operation.client.0 as usize];
                     let key = present.key.then(|| keys[operation.key.0 as usize]);
                     budget.charge(operation.heap_bytes(), line)?;
-                    self.complete(client, key, operation, present, line)?;
+                    self.complete(client, key, operation, present, line)?
                 }
+            };
+            if let Some(times) = exact.take() {
+                self.keep_exact_times(id, times, budget)?;
             }
         }
         if self.anonymous_clients > 0 {
@@ -107,7 +121,21 @@ impl HistoryAssembler {
         Ok(())
     }
 
-    fn invoke(&mut self, operation: Operation) -> Result<(), ReadError> {
+    fn keep_exact_times(
+        &mut self,
+        id: OperationId,
+        [invoke, ret]: ExactTimes,
+        budget: &mut ReadLimits,
+    ) -> Result<(), ReadError> {
+        let added = self.history.len() - self.exact_times.len();
+        budget.charge(added * size_of::<ExactTimes>(), u64::from(self.history.operation(id).line))?;
+        self.exact_times.resize(self.history.len(), ExactTimes::default());
+        let kept = &mut self.exact_times[id as usize];
+        *kept = [invoke.or(kept[0]), ret];
+        Ok(())
+    }
+
+    fn invoke(&mut self, operation: Operation) -> Result<OperationId, ReadError> {
         let (client, line) = (operation.client, u64::from(operation.line));
         let id = self.history.push(operation.unknown());
         self.events.push((id, false));
@@ -115,7 +143,7 @@ impl HistoryAssembler {
             let name = self.history.client_name(client);
             return Err(ReadError::at(line, format!("client {name} already has an open operation")));
         }
-        Ok(())
+        Ok(id)
     }
 
     fn complete(
@@ -125,7 +153,7 @@ impl HistoryAssembler {
         completion: Operation,
         present: PresentFields,
         line: u64,
-    ) -> Result<(), ReadError> {
+    ) -> Result<OperationId, ReadError> {
         let Some(id) = self.open_operations.remove(&client) else {
             let name = self.history.client_name(client);
             return Err(ReadError::at(line, format!("client {name} has no open operation to complete")));
@@ -147,7 +175,8 @@ impl HistoryAssembler {
         }
         let ordered = self.order == Order::Events && self.complete_lines == 0;
         let open = &mut self.history.operations_mut()[id as usize];
-        complete_operation(open, completion, present, ordered).map_err(|reason| ReadError::at(line, reason))
+        complete_operation(open, completion, present, ordered).map_err(|reason| ReadError::at(line, reason))?;
+        Ok(id)
     }
 
     pub(super) fn finish(mut self, budget: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
@@ -169,96 +198,15 @@ impl HistoryAssembler {
         if self.comments > 0 {
             notes.push(format!("{} comment or padding lines skipped", self.comments));
         }
+        let is_ordered = self.order == Order::Events && self.complete_lines == 0;
+        let mut scale = scale_times(&mut self.history, &self.exact_times, self.clock, is_ordered)?;
         if self.order == Order::Events {
-            enforce_event_order(&mut self.history, &self.events, self.complete_lines, &mut notes)?;
+            enforce_event_order(&mut self.history, &mut scale, &self.events, self.complete_lines, &mut notes)?;
         }
+        budget.charge(size_of_val(&scale.notation.moved[..]), 0)?;
+        self.history.set_notation(scale.clock, scale.notation);
         Ok(ParsedHistory { history: self.history, notes })
     }
-}
-
-/// Adjusts event times, if necessary, so that they strictly increase in file order.
-fn enforce_event_order(
-    history: &mut History,
-    events: &[(OperationId, bool)],
-    complete_lines: u64,
-    notes: &mut Vec<String>,
-) -> Result<(), ReadError> {
-    let time = |history: &History, (id, is_return): (OperationId, bool)| {
-        let operation = history.operation(id);
-        if is_return { operation.ret } else { operation.invoke }
-    };
-    // An operation with an unknown outcome no longer has a return time.
-    let timed = |event: &(OperationId, bool)| time(history, *event) != NEVER;
-    let timed: Vec<(OperationId, bool)> = events.iter().copied().filter(timed).collect();
-    let times = || timed.iter().map(|event| time(history, *event));
-    if times().zip(times().skip(1)).all(|(one, next)| one < next) {
-        return Ok(());
-    }
-    if complete_lines > 0 {
-        notes.push(
-            "the file mixes one-line and two-line operations: events with equal times are treated as concurrent"
-                .to_string(),
-        );
-        return match timed.iter().find(|(id, is_return)| {
-            *is_return && {
-                let operation = history.operation(*id);
-                operation.ret < operation.invoke
-            }
-        }) {
-            Some((id, _)) => {
-                Err(ReadError::at(u64::from(history.operation(*id).line), "an operation returns before it was invoked"))
-            }
-            None => Ok(()),
-        };
-    }
-    let (mut latest, mut out_of_order, mut max_regression, mut line) = (TIME_MIN, 0u64, 0, 0);
-    for event in &timed {
-        let time = time(history, *event);
-        if time < latest {
-            out_of_order += 1;
-            let regression = latest.saturating_sub(time);
-            if regression > max_regression {
-                (max_regression, line) = (regression, history.operation(event.0).line);
-            }
-        }
-        latest = latest.max(time);
-    }
-    if out_of_order > 0 {
-        notes.push(format!(
-            "{out_of_order} event times are out of order, by at most {} (operation on line {line}); using the event order \
-             (pass --order times to use the times)",
-            history.clock().show(max_regression)
-        ));
-    }
-    // Switch to nanoseconds to fit events between two clock ticks, so that displayed times stay accurate.
-    let to_ns = history.clock().tick_ns();
-    let fits = |time: Time| time.checked_mul(to_ns).is_some_and(|time| (TIME_MIN..NEVER).contains(&time));
-    let factor = if history.clock() != Clock::Ticks && times().all(fits) { to_ns } else { 1 };
-    let mut last = TIME_MIN;
-    let mut adjusted_times = Vec::with_capacity(timed.len());
-    for event in &timed {
-        let next = (time(history, *event) * factor).max(last + 1);
-        if next >= NEVER - 1 {
-            return Err(ReadError::at(
-                u64::from(history.operation(event.0).line),
-                "the time of this event is too large to order it",
-            ));
-        }
-        last = next;
-        adjusted_times.push(next);
-    }
-    if factor > 1 {
-        history.set_clock(Clock::Ns);
-    }
-    for ((id, is_return), time) in timed.into_iter().zip(adjusted_times) {
-        let operation = &mut history.operations_mut()[id as usize];
-        if is_return {
-            operation.ret = time;
-        } else {
-            operation.invoke = time;
-        }
-    }
-    Ok(())
 }
 
 /// Completes an open operation from its completion line. If line order is authoritative (`ordered`), the return time

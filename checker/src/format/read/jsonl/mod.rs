@@ -21,6 +21,7 @@
 
 mod chunks;
 mod joining;
+mod times;
 
 pub(crate) use chunks::{CHUNK_MEMORY_BYTES, for_each_chunk};
 use joining::HistoryAssembler;
@@ -28,6 +29,7 @@ pub(crate) use joining::{PresentFields, complete_operation};
 
 use std::io::{BufRead, Read};
 
+use super::clock_time::RawTime;
 use super::json::Scanner;
 use super::limits::{ReadLimits, drop_in_background};
 use super::objects::ObjectSplitter;
@@ -45,9 +47,14 @@ pub(crate) enum Item {
     Complete(Operation),
     Invoke(Operation),
     Return(Operation, PresentFields),
+    /// The exact times of the next item, which holds them rounded down. Only for times that are not plain integers.
+    Times(ExactTimes),
     Clock(Clock),
     Meaning(Meaning),
 }
+
+/// The invocation time and the return time of a line, where they are not plain integers.
+pub(crate) type ExactTimes = [Option<RawTime>; 2];
 
 /// Placeholder for a line without a client. Each such operation gets a client of its own.
 const NO_CLIENT: ClientId = ClientId(u32::MAX);
@@ -141,6 +148,7 @@ struct Fields {
     version: Option<Value>,
     invoke: Option<Time>,
     ret: Option<Time>,
+    exact_times: Option<Box<ExactTimes>>,
     outcome: Option<Outcome>,
     level: Level,
     is_final: bool,
@@ -243,7 +251,10 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         return Err("the written value is missing".to_string());
     }
     let invoke = fields.invoke.unwrap_or(TIME_MIN);
-    if invoke > ret || invoke < TIME_MIN {
+    if invoke > ret {
+        let [exact_invoke, exact_ret] = *fields.exact_times.unwrap_or_default();
+        let (invoke, ret) =
+            (exact_invoke.unwrap_or(RawTime::integer(invoke)), exact_ret.unwrap_or(RawTime::integer(ret)));
         return Err(format!("the operation returns at time {ret} but was invoked at time {invoke}"));
     }
     let is_invocation = !has_completion && !lacks_invoke;
@@ -274,6 +285,9 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     }
     if fields.version.is_some() {
         operation.set_version(fields.version);
+    }
+    if let Some(times) = fields.exact_times {
+        chunk.items.push(Item::Times(*times));
     }
     Ok(Some(match (lacks_invoke, has_completion) {
         (true, true) => Item::Return(operation, given),
@@ -333,11 +347,11 @@ fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chun
         }
         b"inv" | b"invoke" => {
             fields.mark_present(7, name)?;
-            fields.invoke = Some(time(scanner)?);
+            fields.invoke = Some(time(scanner, fields, false)?);
         }
         b"ret" | b"return" => {
             fields.mark_present(8, name)?;
-            fields.ret = Some(if scanner.is_null() { NEVER } else { time(scanner)? });
+            fields.ret = Some(if scanner.is_null() { NEVER } else { time(scanner, fields, true)? });
         }
         b"r" | b"result" => {
             fields.mark_present(9, name)?;
@@ -400,8 +414,15 @@ fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chun
     Ok(())
 }
 
-fn time(scanner: &mut Scanner<'_>) -> Result<Time, String> {
-    let time = scanner.integer()?;
+fn time(scanner: &mut Scanner<'_>, fields: &mut Fields, is_return: bool) -> Result<Time, String> {
+    let time = match scanner.plain_integer() {
+        Some(time) => time,
+        None => {
+            let exact = scanner.timestamp()?.ok_or("the time is out of range, rounded, or not a number or a date")?;
+            fields.exact_times.get_or_insert_default()[usize::from(is_return)] = Some(exact);
+            exact.whole
+        }
+    };
     if (TIME_MIN..NEVER).contains(&time) { Ok(time) } else { Err(format!("time {time} is out of range")) }
 }
 
