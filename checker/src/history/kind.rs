@@ -83,12 +83,22 @@ impl Kind {
         }
     }
 
-    /// Parses an operation name of the native format or of Jepsen.
+    /// Parses an operation name of any format, ignoring case and punctuation.
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
+        Kind::from_plain_name(name).or_else(|| Kind::from_plain_name(&plain_letters(name).collect::<Vec<u8>>()))
+    }
+
+    /// Returns whether the name is that of a write of [`Value::Absent`].
+    pub(crate) fn is_delete_name(name: &[u8]) -> bool {
+        ["del", "delete"].iter().any(|delete| plain_letters(name).eq(delete.bytes()))
+    }
+
+    fn from_plain_name(name: &[u8]) -> Option<Self> {
         Some(match name {
-            b"read" => Kind::Read,
-            b"write" | b"del" | b"delete" | b"set" => Kind::Write,
-            b"inc" | b"broadcast" => Kind::Add,
+            b"read" | b"r" => Kind::Read,
+            b"write" | b"w" | b"del" | b"delete" | b"set" => Kind::Write,
+            b"compareandset" | b"compareandswap" => Kind::Cas,
+            b"inc" | b"increment" | b"broadcast" => Kind::Add,
             name => return Kind::ALL.into_iter().find(|kind| kind.name().as_bytes() == name),
         })
     }
@@ -116,6 +126,10 @@ impl Kind {
     pub fn needs_no_value(self) -> bool {
         self == Kind::Release || self.value_comes_from_result() && !matches!(self, Kind::Txn | Kind::Send)
     }
+}
+
+fn plain_letters(name: &[u8]) -> impl Iterator<Item = u8> {
+    name.iter().filter(|byte| !byte.is_ascii_punctuation() && !byte.is_ascii_whitespace()).map(u8::to_ascii_lowercase)
 }
 
 /// The outcome of an operation.

@@ -20,6 +20,7 @@ pub(crate) use micro::{MicroOpKind, parse_micro_op};
 pub use names::Names;
 pub(crate) use notation::TimeNotation;
 pub use operation::Operation;
+pub(crate) use operation::is_no_error;
 
 /// A point in time, in the recorder's unit. Negative times are allowed.
 pub type Time = i64;
@@ -137,6 +138,11 @@ impl History {
     /// Returns whether any key has an operation of this kind. For a subset, the answer is that of the whole history.
     pub(crate) fn contains_kind(&self, kind: Kind) -> bool {
         self.kinds & kind.bit() != 0
+    }
+
+    pub(crate) fn set_every_kind(&mut self, kind: Kind) {
+        self.operations.iter_mut().for_each(|operation| operation.kind = kind);
+        self.kinds = kind.bit();
     }
 
     /// Returns the operation with this ID.

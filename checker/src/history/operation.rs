@@ -155,6 +155,12 @@ impl Operation {
         self.extras.as_deref().unwrap_or(&NO_EXTRAS)
     }
 
+    /// Returns the value, the expected value and the seen value.
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Value> {
+        let extras = self.extras.iter_mut().flat_map(|extras| [Some(&mut extras.expected), extras.seen.as_mut()]);
+        std::iter::once(&mut self.value).chain(extras.flatten())
+    }
+
     pub(crate) fn set_expected(&mut self, expected: Value) {
         self.extras_mut().expected = expected;
     }
@@ -168,6 +174,7 @@ impl Operation {
     }
 
     pub(crate) fn set_error(&mut self, error: Option<&str>) {
+        let error = error.filter(|error| !is_no_error(error));
         if error.is_some() || self.extras.is_some() {
             self.extras_mut().error = error.map(|error| Arc::new(error.to_string()));
         }
@@ -176,6 +183,12 @@ impl Operation {
     fn extras_mut(&mut self) -> &mut Extras {
         self.extras.get_or_insert_with(|| Box::new(NO_EXTRAS))
     }
+}
+
+/// Returns whether the text is what a program prints in the error field if there was no error.
+pub(crate) fn is_no_error(error: &str) -> bool {
+    const WORDS: [&str; 11] = ["", "-", "0", "[]", "false", "none", "null", "nil", "<nil>", "n/a", "ok"];
+    WORDS.iter().any(|word| error.trim().eq_ignore_ascii_case(word))
 }
 
 /// Error prefixes that mean a value mismatch. They are matched as whole words, ignoring case and punctuation.

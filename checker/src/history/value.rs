@@ -273,7 +273,9 @@ pub(crate) fn normalize_decimal(token: &str) -> Cow<'_, str> {
         return Cow::Borrowed(token);
     }
     if digits.contains(['e', 'E']) {
-        return digits.parse::<f64>().map_or(Cow::Borrowed(token), |number| format!("{number:?}{suffix}").into());
+        // Numbers beyond the range of a float must not all become infinity.
+        let number = digits.parse::<f64>().ok().filter(|number| number.is_finite());
+        return number.map_or(Cow::Borrowed(token), |number| format!("{number:?}{suffix}").into());
     }
     match digits.split_once('.') {
         Some((integer_part, fraction)) => {

@@ -23,11 +23,18 @@ pub(crate) struct ValueTracker {
 }
 
 impl ValueTracker {
-    /// Stores the value that an invocation specifies in `operation`.
-    pub(crate) fn on_invoke(&mut self, id: OperationId, operation: &mut Operation, value: Value, has_key: bool) {
+    /// Stores the value that an invocation specifies in `operation`. It is `None` for a delete.
+    pub(crate) fn on_invoke(
+        &mut self,
+        id: OperationId,
+        operation: &mut Operation,
+        value: Option<Value>,
+        has_key: bool,
+    ) {
         if has_key {
             self.with_key.insert(id);
         }
+        let Some(value) = value else { return };
         if operation.kind == Kind::Cas {
             let (old, new) = split_swap_value(value);
             operation.set_expected(old.unwrap_or(Value::Any));
@@ -178,16 +185,4 @@ fn complete_swap(
         (_, None) => {}
     }
     Ok(())
-}
-
-/// Infers the outcome of an operation that has an error field but no result. Returns `None` if the error does not say
-/// whether the operation took effect.
-pub(crate) fn outcome_of_error(error: &str) -> Option<Outcome> {
-    match error.trim().to_ascii_lowercase().as_str() {
-        "" | "-" | "0" | "false" | "none" | "null" | "nil" | "<nil>" | "ok" => Some(Outcome::Ok),
-        error if ["timeout", "timed out", "deadline exceeded"].iter().any(|word| error.contains(word)) => {
-            Some(Outcome::Unknown)
-        }
-        _ => None,
-    }
 }

@@ -1,6 +1,7 @@
 //! Parses a replica dump: one JSON object for each replica and key, in any layout that a history may have.
 
 use super::json::Scanner;
+use super::lookalike::{Lookalike, UnknownFields, misnamed_field};
 use super::objects::ObjectSplitter;
 use super::{Format, ReadError, text};
 use crate::Value;
@@ -31,6 +32,7 @@ pub(crate) fn for_each_entry(
 
 fn entry(scanner: &mut Scanner<'_>, notation: &TimeNotation) -> Result<DumpEntry, String> {
     let (mut at, mut replica, mut key, mut values) = (None, None, None, None::<Vec<Value>>);
+    let mut unknown = UnknownFields::default();
     scanner.object(|scanner, name| {
         match name {
             b"at" => at = Some(time(scanner, notation)?),
@@ -41,12 +43,18 @@ fn entry(scanner: &mut Scanner<'_>, notation: &TimeNotation) -> Result<DumpEntry
                 Value::List(items) => values.get_or_insert_default().extend(items.iter().cloned()),
                 _ => return Err("\"vs\" must be a list".to_string()),
             },
-            _ => scanner.skip_value()?,
+            _ => {
+                unknown.add(name);
+                scanner.skip_value()?;
+            }
         }
         Ok(())
     })?;
     let key = key.ok_or("\"k\" (the key) is missing")?;
     let replica = replica.ok_or("\"n\" (the replica) is missing")?;
+    if let (None, Some(name)) = (&values, unknown.resembling(Lookalike::Value)) {
+        return Err(misnamed_field(name, "v"));
+    }
     Ok(DumpEntry { at, replica, key, values: values.unwrap_or_default() })
 }
 

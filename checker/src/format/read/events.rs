@@ -6,12 +6,13 @@
 //! contradict it, a note says so. Only a file merged from multiple recorders is ordered by time alone
 //! ([`Order::Times`]).
 
-use std::borrow::Cow;
-
 use super::clock_time::RawTime;
 use super::completion::{ValueTracker, complete};
+use super::event::{Event, Phase, ValueField};
 use super::limits::ReadLimits;
 use super::micro_operations::{is_transaction, normalize_micro_operations};
+use super::missing_keys::{EmptyKey, check_keys};
+use super::missing_values::check_values;
 use super::time_scale::{TimeScale, TimeUnit};
 use super::{Keys, NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
@@ -19,69 +20,6 @@ use crate::history::value::FastMap;
 use crate::history::{
     Clock, History, Kind, Meaning, NEVER, Names, Operation, OperationId, Outcome, TIME_MIN, Time, TimeNotation,
 };
-
-/// The type of an event: an invocation, or a completion with its outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
-    Invoke,
-    Completed(Outcome),
-}
-
-impl Phase {
-    /// Parses one of Jepsen's four event types.
-    pub(crate) fn from_name(name: &str) -> Option<Self> {
-        Some(match name {
-            "invoke" => Phase::Invoke,
-            "ok" => Phase::Completed(Outcome::Ok),
-            "fail" => Phase::Completed(Outcome::Fail),
-            "info" => Phase::Completed(Outcome::Unknown),
-            _ => return None,
-        })
-    }
-}
-
-/// One event of one client.
-#[derive(Debug)]
-pub(crate) struct Event<'a> {
-    pub(crate) line: u64,
-    pub(crate) client: Cow<'a, str>,
-    pub(crate) phase: Phase,
-    pub(crate) kind: Kind,
-    pub(crate) is_final: bool,
-    /// The value, or `Value::Absent` if the event has none.
-    pub(crate) value: Value,
-    pub(crate) time: Option<RawTime>,
-    /// The event's `:index`.
-    pub(crate) index: Option<i64>,
-    pub(crate) extras: Option<Box<EventExtras<'a>>>,
-}
-
-/// Rarely used fields of an event.
-#[derive(Debug, Default)]
-pub(crate) struct EventExtras<'a> {
-    /// The key, if it is a separate field.
-    pub(crate) key: Option<Cow<'a, str>>,
-    /// The client, if it continues as another process.
-    pub(crate) client: Option<Cow<'a, str>>,
-    /// The error, as the input names it.
-    pub(crate) error: Option<String>,
-    pub(crate) version: Option<Value>,
-    pub(crate) seen: Option<Value>,
-    pub(crate) level: crate::Level,
-}
-
-impl Event<'_> {
-    /// Returns the approximate memory use of the event in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        let extras_bytes = |extras_bytes: &EventExtras<'_>| {
-            let error = extras_bytes.error.as_ref().map_or(0, String::len);
-            size_of::<EventExtras<'_>>()
-                + error
-                + extras_bytes.version.iter().chain(&extras_bytes.seen).map(Value::heap_bytes).sum::<usize>()
-        };
-        size_of::<Event<'_>>() + self.value.heap_bytes() + self.extras.as_deref().map_or(0, extras_bytes)
-    }
-}
 
 /// The history built from the events.
 pub(crate) struct PairedHistory {
@@ -112,15 +50,16 @@ pub(crate) fn pair_events(
     limits: &mut ReadLimits,
 ) -> Result<PairedHistory, ReadError> {
     let mut notes = Vec::new();
-    check_values(&events)?;
     recognize_transactions(&mut events);
     let nil = options.nil.unwrap_or(defaults.nil);
     if defaults.skipped_events > 0 {
         notes.push(format!("skipped {} :nemesis events", defaults.skipped_events));
     }
     let order = options.order.unwrap_or(defaults.order);
-    let has_keys = events.iter().any(|event| event.extras.as_ref().is_some_and(|extras| extras.key.is_some()));
+    let has_keys = events.iter().any(|event| event.key().is_some());
+    let names_empty_key = events.iter().any(|event| event.key() == Some(""));
     sort_events(&mut events, order, &mut notes)?;
+    check_values(&events)?;
     let (scale, event_times) = assign_times(&events, order, defaults.unit, &mut notes)?;
     limits.charge(size_of_val(&event_times[..]) + size_of_val(&scale.notation.moved[..]), 0)?;
     let tuples = !has_keys && are_tuples(&events, options.keys)?;
@@ -147,28 +86,17 @@ pub(crate) fn pair_events(
     }
     let Pairing { mut history, tracker, .. } = pairing;
     tracker.finish(&mut history, &mut notes)?;
+    if has_keys {
+        notes.extend(check_keys(&history, if names_empty_key { EmptyKey::Named } else { EmptyKey::Missing })?);
+    }
     note_named_processes(&history, &mut notes);
     Ok(PairedHistory { history, notes, nil })
-}
-
-/// Fails if there are writes but no event has a value, as when the value field is misspelt.
-fn check_values(events: &[Event<'_>]) -> Result<(), ReadError> {
-    if events.iter().any(|event| !event.value.is_absent()) {
-        return Ok(());
-    }
-    match events.iter().find(|event| matches!(event.kind, Kind::Write | Kind::Append | Kind::Enqueue)) {
-        Some(write) => Err(ReadError::at(
-            write.line,
-            "the write has no value, and neither has any other event; the field must be named \"value\"",
-        )),
-        None => Ok(()),
-    }
 }
 
 /// Turns reads and writes into transactions if every one is invoked with micro-operations. The read of a register is
 /// invoked without a value, so a history of writes alone stays as it is.
 fn recognize_transactions(events: &mut [Event<'_>]) {
-    let is_renamed = |event: &Event<'_>| matches!(event.kind, Kind::Read | Kind::Write);
+    let is_renamed = |event: &Event<'_>| matches!(event.kind, Kind::Read | Kind::Write | Kind::Append);
     let fits = |event: &Event<'_>| event.kind == Kind::Txn || is_renamed(event) && is_transaction(&event.value);
     let invocations = || events.iter().filter(|event| event.phase == Phase::Invoke);
     if invocations().all(fits) && invocations().any(|event| event.kind != Kind::Write) {
@@ -275,7 +203,19 @@ fn are_tuples(events: &[Event<'_>], keys: Keys) -> Result<bool, ReadError> {
     let mut invocations = events.iter().filter(|event| event.phase == Phase::Invoke).peekable();
     match keys {
         Keys::One => Ok(false),
-        Keys::Auto => Ok(invocations.peek().is_some() && invocations.all(is_tuple)),
+        Keys::Auto => {
+            let mut others = invocations.clone().filter(|event| !is_tuple(event));
+            let Some(first) = others.clone().next() else { return Ok(invocations.peek().is_some()) };
+            // A register may hold pairs, but only a key explains a read that is invoked with `[k nil]`.
+            if invocations.any(|event| event.kind == Kind::Read && is_tuple(event)) {
+                let line = others.find(|event| as_pair(&event.value).is_none()).unwrap_or(first).line;
+                return Err(ReadError::at(
+                    line,
+                    "the value is not a [k v] tuple, but others are; add its key, or pass --keys",
+                ));
+            }
+            Ok(false)
+        }
         // If tuples were requested explicitly, a read or swap may have any inner value.
         Keys::Tuples => match invocations.find(|event| as_pair(&event.value).is_none()) {
             None => Ok(true),
@@ -320,6 +260,7 @@ impl Pairing<'_> {
     }
 
     fn on_invoke(&mut self, event: Event<'_>, time: Time) -> Result<(), ReadError> {
+        let is_delete = event.value_field == ValueField::Unused;
         let mut extras = event.extras.unwrap_or_default();
         let client = self.history.client(extras.client.as_deref().unwrap_or(&event.client));
         let process = self.processes.number(&event.client);
@@ -337,7 +278,7 @@ impl Pairing<'_> {
         operation.set_version(extras.version.take());
         let id = self.history.len() as OperationId;
         let has_key = self.tuples || extras.key.is_some();
-        self.tracker.on_invoke(id, &mut operation, value, has_key);
+        self.tracker.on_invoke(id, &mut operation, (!is_delete).then_some(value), has_key);
         self.limits.charge_operation(&operation)?;
         self.limits.charge_names(&self.history, event.line)?;
         self.history.push(operation);
@@ -389,6 +330,9 @@ impl Pairing<'_> {
         }
         if extras.level != crate::Level::Unspecified {
             operation.level = extras.level;
+        }
+        if event.value_field == ValueField::Unused {
+            return Ok(());
         }
         complete(operation, id, value, self.nil, &mut self.tracker, event.line)
     }

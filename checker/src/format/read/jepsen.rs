@@ -15,9 +15,12 @@ use std::borrow::Cow;
 
 use super::clock_time::RawTime;
 use super::edn::{Edn, Reader};
-use super::events::{Event, EventExtras, FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, Phase, pair_events};
+use super::event::{Event, EventExtras, Phase, ValueField, event_kind};
+use super::events::{FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, pair_events};
 use super::limits::ReadLimits;
-use super::micro_operations::{is_transaction, normalize_micro_operations};
+use super::lookalike::UnknownFields;
+use super::micro_operations::normalize_micro_operations;
+use super::missing_values::check_field_names;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
 use crate::format::print::EDN_HEADER_PREFIX;
@@ -33,7 +36,7 @@ pub(crate) fn read(
     let mut reader = Reader::new(bytes);
     collect_events(&mut reader, &mut events)?;
     let EventCollector { parsed: parsed_events, skipped_events, .. } = events;
-    let has_keys = parsed_events.iter().any(|event| event.extras.as_ref().is_some_and(|extras| extras.key.is_some()));
+    let has_keys = parsed_events.iter().any(|event| event.key().is_some());
     let mut defaults = if has_keys {
         let meaning = Meaning { init: Value::text(""), failed_cas: FailedCas::Mismatch };
         FormatDefaults { nil: NilReads::Absent, meaning, skipped_events, order: Order::Events, unit: JEPSEN_TIME_UNIT }
@@ -47,7 +50,7 @@ pub(crate) fn read(
 
 /// Applies the settings in the header comment of a Quorate export, if there is one.
 fn apply_export_header(bytes: &[u8], defaults: &mut FormatDefaults) -> Result<(), ReadError> {
-    let first = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let first = bytes.trim_ascii_start().split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii_end();
     let Some(header) = first.strip_prefix(EDN_HEADER_PREFIX.as_bytes()) else { return Ok(()) };
     let invalid_header = || ReadError::at(1, "the header of this Quorate export has an unknown or malformed setting");
     let header = std::str::from_utf8(header).map_err(|_| invalid_header())?;
@@ -161,7 +164,8 @@ fn extract_history(form: Edn<'_>) -> Result<Vec<Edn<'_>>, Edn<'_>> {
 pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Option<Event<'a>>, ReadError> {
     let error_at = |reason: String| ReadError::at(line, reason);
     let (mut process, mut phase, mut function, mut time, mut index) = (None, None, None, None, None);
-    let (mut value, mut is_final, mut extras) = (Edn::Nil, false, None::<Box<EventExtras<'a>>>);
+    let (mut value, mut is_final, mut extras) = (None, false, None::<Box<EventExtras<'a>>>);
+    let mut unknown = UnknownFields::default();
     for (name, field_value) in pairs {
         let name = match &name {
             Edn::Keyword(name) | Edn::Text(name) => name.as_ref(),
@@ -173,7 +177,7 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
             "f" => function = Some(field_value),
             "time" => time = Some(field_value),
             "index" => index = Some(field_value),
-            "value" => value = field_value,
+            "value" => value = Some(field_value),
             "final?" => is_final = field_value == Edn::Token("true"),
             "seen" => extras.get_or_insert_default().seen = Some(field_value.value()),
             _ if field_value == Edn::Nil => {}
@@ -185,7 +189,7 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
                 let level = field_value.as_name().and_then(Level::from_name);
                 extras.get_or_insert_default().level = level.ok_or_else(|| error_at("unknown :level".to_string()))?;
             }
-            _ => {}
+            _ => unknown.add(name.as_bytes()),
         }
     }
     let client = match process {
@@ -195,28 +199,28 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
         Some(Edn::Text(name)) if name.parse::<i64>().is_ok() => format!("{name:?}").into(),
         Some(process) => name_of(process),
     };
-    let required_name = |form: &Option<Edn<'_>>, name: &str| match form.as_ref().and_then(Edn::as_name) {
-        Some(required_name) => Ok(required_name.to_string()),
-        None => Err(error_at(format!("{name} is missing"))),
-    };
-    let value = value.value();
-    let phase_name = required_name(&phase, ":type")?;
-    let call_name =
-        if function.is_none() && is_transaction(&value) { "txn".to_string() } else { required_name(&function, ":f")? };
-    let phase = Phase::from_name(&phase_name).ok_or_else(|| error_at(format!("unknown :type :{phase_name}")))?;
-    let kind = Kind::from_name(call_name.as_bytes()).ok_or_else(|| error_at(format!("unknown :f :{call_name}")))?;
+    let function = function.as_ref().and_then(Edn::as_name);
+    let value_field = ValueField::new(function.unwrap_or_default(), value.is_some(), unknown.has_any);
+    let value = value.map_or(Value::Absent, |value| value.value());
+    let phase = phase.as_ref().and_then(Edn::as_name).ok_or_else(|| error_at(":type is missing".to_string()))?;
+    let phase = Phase::from_name(phase).ok_or_else(|| error_at(format!("unknown :type :{phase}")))?;
+    let kind = event_kind(function, phase, &value)
+        .ok_or_else(|| error_at(function.map_or(":f is missing".to_string(), |name| format!("unknown :f :{name}"))))?;
     let value = if kind == Kind::Txn { normalize_micro_operations(value) } else { value };
-    Ok(Some(Event {
+    let event = Event {
         line,
         client,
         phase,
         kind,
         is_final,
         value,
+        value_field,
         time: time.as_ref().and_then(timestamp),
         index: index.as_ref().and_then(timestamp).and_then(RawTime::as_integer),
         extras,
-    }))
+    };
+    check_field_names(&event, &unknown).map_err(error_at)?;
+    Ok(Some(event))
 }
 
 /// Parses a time or index.

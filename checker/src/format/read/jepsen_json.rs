@@ -5,10 +5,13 @@
 //! of Jepsen's EDN.
 
 use super::clock_time::RawTime;
-use super::events::{Event, EventExtras, FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, Phase, pair_events};
+use super::event::{Event, EventExtras, Phase, ValueField, event_kind};
+use super::events::{FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, pair_events};
 use super::json::Scanner;
 use super::limits::ReadLimits;
-use super::micro_operations::{is_transaction, normalize_micro_operations};
+use super::lookalike::UnknownFields;
+use super::micro_operations::normalize_micro_operations;
+use super::missing_values::check_field_names;
 use super::objects::ObjectSplitter;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
@@ -41,8 +44,9 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
 /// Parses one event. Returns `None` for a nemesis event.
 fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, String> {
     let (mut process, mut phase, mut function) = (None, None, None);
-    let (mut time, mut index, mut value) = (None, None, Value::Absent);
+    let (mut time, mut index, mut value) = (None, None, None);
     let (mut is_final, mut extras) = (false, None::<Box<EventExtras<'a>>>);
+    let mut unknown = UnknownFields::default();
     scanner.object(|scanner, name| {
         if matches!(name, b"time" | b"index") {
             *(if name == b"time" { &mut time } else { &mut index }) = scanner.timestamp()?;
@@ -53,7 +57,7 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
             b"process" => process = Some(field_value),
             b"type" => phase = Some(field_value),
             b"f" => function = Some(field_value),
-            b"value" => value = field_value,
+            b"value" => value = Some(field_value),
             b"final?" | b"final" => is_final = field_value == Value::token("true"),
             _ if field_value.is_absent() => {}
             b"key" => extras.get_or_insert_default().key = Some(name_of(&field_value).into()),
@@ -64,7 +68,7 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
                 let level = Level::from_name(&name_of(&field_value));
                 extras.get_or_insert_default().level = level.ok_or_else(|| format!("unknown level {field_value}"))?;
             }
-            _ => {}
+            _ => unknown.add(name),
         }
         Ok(())
     })?;
@@ -83,13 +87,18 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
         Some(word) => Ok(String::from_utf8_lossy(word.strip_prefix(b":").unwrap_or(word)).into_owned()),
         None => Err(format!("\"{name}\" is missing")),
     };
-    let function = function.or_else(|| is_transaction(&value).then(|| Value::text("txn")));
-    let (phase, function) = (word(phase, "type")?, word(function, "f")?);
+    let (phase, function) = (word(phase, "type")?, word(function, "f"));
+    let value_field = ValueField::new(function.as_deref().unwrap_or_default(), value.is_some(), unknown.has_any);
+    let value = value.unwrap_or(Value::Absent);
     let phase = Phase::from_name(&phase).ok_or_else(|| format!("unknown \"type\": {phase}"))?;
-    let kind = Kind::from_name(function.as_bytes()).ok_or_else(|| format!("unknown \"f\": {function}"))?;
+    let Some(kind) = event_kind(function.as_deref().ok(), phase, &value) else {
+        return Err(format!("unknown \"f\": {}", function?));
+    };
     let value = if kind == Kind::Txn { normalize_micro_operations(strip_keyword_colons(value)) } else { value };
     let index = index.and_then(RawTime::as_integer);
-    Ok(Some(Event { line, client: client.into(), phase, kind, is_final, value, time, index, extras }))
+    let event = Event { line, client: client.into(), phase, kind, is_final, value, value_field, time, index, extras };
+    check_field_names(&event, &unknown)?;
+    Ok(Some(event))
 }
 
 /// Strips the keyword colon from the names of micro-operations.

@@ -11,7 +11,8 @@
 //! names another error.
 
 use super::edn::{Edn, Reader};
-use super::events::{Event, EventExtras, FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, Phase, pair_events};
+use super::event::{Event, EventExtras, Phase, ValueField, event_kind};
+use super::events::{FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, pair_events};
 use super::limits::ReadLimits;
 use super::micro_operations::normalize_micro_operations;
 use super::{NilReads, Order, ReadError, ReadOptions};
@@ -184,31 +185,45 @@ fn event<'a>(line: &'a [u8], number: u64, seen_processes: &FastSet<&str>) -> Res
     let after = at + phase.len();
     let function = text[after..].split_ascii_whitespace().next().unwrap_or_default();
     let function_at = after + text[after..].find(function).unwrap_or(0);
-    let kind = Kind::from_name(function.trim_start_matches(':').trim_matches('"').as_bytes());
+    let kind = Kind::from_name(function.as_bytes());
     let is_invocation = phase == ":invoke";
     if process == ":nemesis" {
         return Ok(Line::Nemesis);
     }
     // A completion needs an invocation, so other lines that happen to contain a type keyword are not events.
     let may_be_event = is_invocation || seen_processes.contains(process) || kind.is_some() && function.starts_with(':');
-    if !may_be_event || !is_invocation && kind.is_none() && !function.starts_with([':', '"']) {
+    if !may_be_event || !is_invocation && kind.is_none() && function != "nil" && !function.starts_with([':', '"']) {
         return Ok(Line::Other);
     }
-    let Some(kind) = kind else { return Err(error_at(function_at, format!("unknown operation {function}"))) };
     if process.is_empty() {
         return Err(error_at(at, "the event has no process".to_string()));
     }
     let mut reader = Reader::for_line(line, function_at + function.len(), number);
-    let value = reader.form()?.unwrap_or(Edn::Nil).value();
+    let value = reader.form()?;
+    let value_field = ValueField::new(function, value.is_some(), false);
+    let value = value.unwrap_or(Edn::Nil).value();
+    let phase = Phase::from_name(&phase[1..]).expect("the keyword is one of the four event types");
+    let kind = event_kind(Some(function).filter(|name| *name != "nil"), phase, &value)
+        .ok_or_else(|| error_at(function_at, format!("unknown operation {function}")))?;
     let error = std::str::from_utf8(reader.rest()).unwrap_or_default().trim();
     let value = if kind == Kind::Txn { normalize_micro_operations(value) } else { value };
     let extras = (!error.is_empty())
         .then(|| Box::new(EventExtras { error: Some(first_word(error).to_string()), ..EventExtras::default() }));
-    let phase = Phase::from_name(&phase[1..]).expect("the keyword is one of the four event types");
     let client = process.into();
     Ok(Line::Event(
         process,
-        Event { line: number, client, phase, kind, is_final: false, value, time: None, index: None, extras },
+        Event {
+            line: number,
+            client,
+            phase,
+            kind,
+            is_final: false,
+            value,
+            value_field,
+            time: None,
+            index: None,
+            extras,
+        },
     ))
 }
 

@@ -373,9 +373,7 @@ impl<'a> Scanner<'a> {
         } else if let Some(number) = self.plain_integer() {
             return Ok(Some(RawTime::integer(number)));
         } else {
-            let begin = self.rest;
-            self.skip_value()?;
-            Cow::Borrowed(&begin[..begin.len() - self.rest.len()])
+            Cow::Borrowed(self.raw_value()?)
         };
         Ok(RawTime::parse(&String::from_utf8_lossy(&text), false))
     }
@@ -385,6 +383,19 @@ impl<'a> Scanner<'a> {
     pub(crate) fn plain_integer(&mut self) -> Option<i64> {
         let begin = self.rest;
         self.integer().inspect_err(|_| self.rest = begin).ok()
+    }
+
+    /// Consumes any value and returns its text.
+    pub(crate) fn raw_value(&mut self) -> ScanResult<&'a [u8]> {
+        self.skip_space();
+        let begin = self.rest;
+        self.skip_value()?;
+        Ok(&begin[..begin.len() - self.rest.len()])
+    }
+
+    pub(crate) fn is_empty_string(&mut self) -> bool {
+        self.skip_space();
+        self.rest.starts_with(b"\"\"")
     }
 
     pub(crate) fn is_string(&mut self) -> bool {
@@ -416,6 +427,9 @@ impl<'a> Scanner<'a> {
         match self.peek() {
             b'"' => Ok(Value::bytes(&self.string()?)),
             b'n' if self.is_null() => Ok(Value::Absent),
+            b'-' | b'0' if matches!(self.rest, [b'0', b'0'..=b'9', ..] | [b'-', b'0', b'0'..=b'9', ..]) => {
+                Err("a JSON number has no leading zeros; remove them, or put the value in quotes".to_string())
+            }
             b'-' | b'0'..=b'9' => self.plain_integer().map_or_else(|| self.token(), |number| Ok(Value::Int(number))),
             b'{' => self.object_value(depth),
             b'[' => {

@@ -9,6 +9,8 @@ mod completion;
 mod csv;
 pub(crate) mod dump;
 mod edn;
+mod error_field;
+mod event;
 mod events;
 mod folder;
 mod fressian;
@@ -19,8 +21,10 @@ mod jepsen_store;
 mod json;
 mod jsonl;
 mod limits;
+mod lookalike;
 mod micro_operations;
 mod missing_keys;
+mod missing_values;
 mod objects;
 mod stream;
 mod text;
@@ -323,7 +327,7 @@ pub(crate) fn read_within(
     limits: &mut ReadLimits,
 ) -> Result<Recorded, ReadError> {
     let mut recorded = parse(input, options, limits)?;
-    recorded.notes.extend(missing_keys::check_keys(&recorded.history)?);
+    recorded.notes.extend(error_field::contradiction(&recorded.history));
     Ok(recorded)
 }
 

@@ -9,6 +9,7 @@ use std::io::Read;
 use super::clock_time::RawTime;
 use super::jsonl::{self, Chunk, ExactTimes, Item, PresentFields};
 use super::limits::ReadLimits;
+use super::missing_keys::missing_key;
 use super::{ReadError, archive};
 use crate::Value;
 use crate::history::value::FastMap;
@@ -54,6 +55,9 @@ struct StreamChecker<'a> {
     /// The first illegal returns, each with its time as the input has it.
     illegal: Vec<(Illegal, String)>,
     operations: u64,
+    /// The first line with the empty key.
+    keyless_line: Option<u64>,
+    names_empty_key: bool,
     tie_breaker: TieBreaker,
 }
 
@@ -78,6 +82,8 @@ pub(crate) fn check_stream_with(
         open: FastMap::default(),
         illegal: Vec::new(),
         operations: 0,
+        keyless_line: None,
+        names_empty_key: false,
         tie_breaker: TieBreaker { last_recorded: i128::MIN, last_assigned: TIME_MIN },
     };
     // A stream has no time limit.
@@ -112,6 +118,8 @@ impl StreamChecker<'_> {
             (0..chunk.clients.len()).map(|at| ClientId(self.clients.number(chunk.clients.name(at as u32)))).collect();
         let key_of: Vec<KeyId> =
             (0..chunk.keys.len()).map(|at| KeyId(self.keys.number(chunk.keys.name(at as u32)))).collect();
+        let empty_key = self.keys.find("").map(KeyId);
+        self.names_empty_key |= chunk.names_empty_key;
         let [mut exact_invoke, mut exact_ret] = ExactTimes::default();
         for item in chunk.items.drain(..) {
             match item {
@@ -128,6 +136,9 @@ impl StreamChecker<'_> {
                     let line = first_line + u64::from(operation.line);
                     operation.client = client_of[operation.client.0 as usize];
                     operation.key = key_of[operation.key.0 as usize];
+                    if Some(operation.key) == empty_key {
+                        self.keyless_line.get_or_insert(line);
+                    }
                     let time = exact_invoke.take().unwrap_or(RawTime::integer(operation.invoke));
                     self.on_invoke(operation, time, line)?;
                 }
@@ -142,7 +153,10 @@ impl StreamChecker<'_> {
                 }
             }
         }
-        Ok(())
+        match self.keyless_line {
+            Some(line) if self.keys.len() > 1 && !self.names_empty_key => Err(missing_key(line)),
+            _ => Ok(()),
+        }
     }
 
     fn on_header(&mut self, meaning: Meaning) -> Result<(), ReadError> {

@@ -3,7 +3,6 @@
 use super::columns::{SEPARATORS, column, header};
 use crate::Value;
 use crate::format::read::ReadError;
-use crate::history::value::normalize_decimal;
 
 pub(super) struct Field {
     pub(super) text: String,
@@ -11,11 +10,6 @@ pub(super) struct Field {
 }
 
 impl Field {
-    /// Returns the value, taking any spelling of an integer as that integer.
-    pub(super) fn number(&self) -> Value {
-        self.text.parse().ok().filter(|_| !self.quoted).map_or_else(|| self.value(), Value::Int)
-    }
-
     pub(super) fn value(&self) -> Value {
         let text = &self.text;
         if self.quoted {
@@ -24,13 +18,9 @@ impl Field {
         if text.is_empty() {
             return Value::Absent;
         }
-        // Values are opaque: `007` and `+7` differ from `7`.
-        let is_padded = matches!(text.trim_start_matches('-').as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..]);
-        let plain = normalize_decimal(text);
-        match plain.strip_suffix(".0").unwrap_or(&plain).parse() {
-            Ok(number) if !is_padded => Value::Int(number),
-            Ok(_) | Err(_) => Value::text(text),
-        }
+        // Values are opaque: `007`, `+7` and `7.0` differ from `7`.
+        let is_plain = !matches!(text.as_bytes(), [b'+', ..] | [b'-', b'0', ..] | [b'0', _, ..]);
+        text.parse().ok().filter(|_| is_plain).map_or_else(|| Value::text(text), Value::Int)
     }
 }
 

@@ -8,7 +8,7 @@
 //! Case, spaces and unit suffixes (`start_ms`, `End (ns)`) are ignored when matching names. If all relevant columns are
 //! present, unknown ones are skipped with a note.
 //!
-//! An empty field is absent, a quoted empty field is the empty string, and an unquoted number is a number. Times are
+//! An empty field is absent, a quoted empty field is the empty string, and an unquoted integer is a number. Times are
 //! integers, decimals or ISO 8601 dates. An empty `return` means that the operation never ended. Without a `result`
 //! column, an operation that ended without an error is ok. A row without a client is its own client.
 
@@ -16,6 +16,7 @@ mod columns;
 mod digit_grouping;
 mod fields;
 mod row;
+mod spellings;
 
 use std::borrow::Cow;
 
@@ -24,13 +25,15 @@ use columns::{Column, Table, declared_separator, header};
 use digit_grouping::DigitGrouping;
 use fields::{Field, Rows};
 use row::Row;
+use spellings::{Spellings, parse_numbers};
 
 use super::clock_time::RawTime;
 use super::events::{FormatDefaults, pair_events};
 use super::limits::ReadLimits;
+use super::missing_keys::{EmptyKey, check_keys};
 use super::time_scale::TimeScale;
 use super::{NilReads, Order, ParsedHistory, ReadError, ReadOptions};
-use crate::history::{History, Kind, Meaning, NEVER, Outcome};
+use crate::history::{History, Meaning, NEVER, Outcome};
 
 pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
     let mut rows = Rows::new(bytes);
@@ -76,25 +79,28 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
     for name in &table.skipped_columns {
         notes.push(format!("skipped column \"{name}\""));
     }
-    let mut read = if is_event_table {
+    let (mut read, spellings) = if is_event_table {
         read_events(&mut rows, &table, options, limits)
     } else {
         read_operations(&mut rows, &table, limits)
     }?;
+    read.notes.extend(spellings.resolve(&mut read.history));
+    parse_numbers(&mut read.history, table.allows_decimal_comma)?;
     read.notes.splice(0..0, notes);
     Ok(read)
 }
 
-/// Calls `each` for every non-empty row.
+/// Calls `each` for every non-empty row. Returns the spellings of the values.
 fn for_each_row(
     rows: &mut Rows<'_>,
     table: &Table,
     mut each: impl FnMut(Row<'_>, u64) -> Result<(), ReadError>,
-) -> Result<(), ReadError> {
+) -> Result<Spellings, ReadError> {
+    let mut spellings = Spellings::default();
     let mut grouping = DigitGrouping::default();
     loop {
         let line = rows.line;
-        let Some(mut fields) = rows.next_row()? else { return grouping.finish("time") };
+        let Some(mut fields) = rows.next_row()? else { return grouping.finish("time").map(|()| spellings) };
         let is_empty = |field: &Field| field.text.is_empty() && !field.quoted;
         if fields.iter().all(is_empty) {
             continue;
@@ -110,15 +116,20 @@ fn for_each_row(
         if table.allows_decimal_comma {
             row.time_texts().into_iter().for_each(|text| grouping.observe(text, line));
         }
+        row.value_fields().for_each(|field| spellings.observe(field));
         each(row, line)?;
     }
 }
 
-fn read_operations(rows: &mut Rows<'_>, table: &Table, limits: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
+fn read_operations(
+    rows: &mut Rows<'_>,
+    table: &Table,
+    limits: &mut ReadLimits,
+) -> Result<(ParsedHistory, Spellings), ReadError> {
     let mut history = History::new();
     let (mut raw_times, mut anonymous_rows) = (Vec::new(), 0u64);
-    let mut null_reads = Vec::new();
-    for_each_row(rows, table, |row, line| {
+    let (mut empty_key, mut first_write_line) = (EmptyKey::Blank, None);
+    let spellings = for_each_row(rows, table, |row, line| {
         let client = row.text(Column::Client);
         anonymous_rows += u64::from(client.is_empty());
         let name = if client.is_empty() { Cow::Owned(format!("line {line}")) } else { client.into() };
@@ -129,15 +140,23 @@ fn read_operations(rows: &mut Rows<'_>, table: &Table, limits: &mut ReadLimits) 
         limits.charge_operation(&operation)?;
         limits.charge(size_of::<[RawTime; 2]>(), line)?;
         limits.charge_names(&history, line)?;
-        if operation.kind == Kind::Read && row.has_null_word(Kind::Read) {
-            null_reads.push(history.len());
+        if row.is_given(Column::Key) && row.text(Column::Key).is_empty() {
+            empty_key = EmptyKey::Named;
+        }
+        if !operation.kind.needs_no_value() && !row.is_delete() {
+            first_write_line.get_or_insert(line);
         }
         history.push(operation);
         raw_times.push(times);
         Ok(())
     })?;
-    let mut notes = Vec::new();
-    notes.extend(resolve_null_reads(&mut history, null_reads));
+    if let Some(line) = first_write_line
+        && history.operations().iter().all(|operation| operation.value.is_absent())
+    {
+        let reason = "the write has no value, and neither has any other row; the column must be named \"value\"";
+        return Err(ReadError::at(line, reason));
+    }
+    let mut notes = Vec::from_iter(check_keys(&history, empty_key)?);
     if anonymous_rows > 0 {
         notes.push(format!("{anonymous_rows} rows have no client; each is treated as its own client"));
     }
@@ -155,25 +174,7 @@ fn read_operations(rows: &mut Rows<'_>, table: &Table, limits: &mut ReadLimits) 
         }
         operation.ret = ret.filter(|_| operation.outcome != Outcome::Unknown).unwrap_or(NEVER);
     }
-    Ok(ParsedHistory { history, notes })
-}
-
-/// Treats reads of a word such as `null` as reads of an absent value, unless that word was written. Returns a note.
-fn resolve_null_reads(history: &mut History, mut reads: Vec<usize>) -> Option<String> {
-    let operations = history.operations_mut();
-    let words: std::collections::BTreeSet<_> = reads.iter().map(|at| operations[*at].value.clone()).collect();
-    for word in words {
-        if operations.iter().any(|operation| operation.kind != Kind::Read && operation.value == word) {
-            reads.retain(|at| operations[*at].value != word);
-        }
-    }
-    let first = &operations[*reads.first()?];
-    let note = format!(
-        "guessed that an unquoted {} means absent, because it was never written (first on line {})",
-        first.value, first.line
-    );
-    reads.iter().for_each(|at| operations[*at].value = crate::Value::Absent);
-    Some(note)
+    Ok((ParsedHistory { history, notes }, spellings))
 }
 
 fn read_events(
@@ -181,9 +182,9 @@ fn read_events(
     table: &Table,
     options: &ReadOptions,
     limits: &mut ReadLimits,
-) -> Result<ParsedHistory, ReadError> {
+) -> Result<(ParsedHistory, Spellings), ReadError> {
     let (mut events, mut skipped_events) = (Vec::new(), 0);
-    for_each_row(rows, table, |row, line| {
+    let spellings = for_each_row(rows, table, |row, line| {
         match row.event(line).map_err(|reason| ReadError::at(line, reason))? {
             Some(event) => {
                 limits.charge(event.bytes(), line)?;
@@ -201,5 +202,5 @@ fn read_events(
         unit: table.unit,
     };
     let paired = pair_events(events, defaults, options, limits)?;
-    Ok(ParsedHistory { history: paired.history, notes: paired.notes })
+    Ok((ParsedHistory { history: paired.history, notes: paired.notes }, spellings))
 }

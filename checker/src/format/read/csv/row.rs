@@ -4,8 +4,8 @@ use super::columns::{Column, Table};
 use super::fields::Field;
 use crate::Value;
 use crate::format::read::clock_time::RawTime;
-use crate::format::read::completion::outcome_of_error;
-use crate::format::read::events::{Event, EventExtras, Phase};
+use crate::format::read::error_field::outcome_of_error;
+use crate::format::read::event::{Event, EventExtras, Phase, ValueField};
 use crate::history::{Kind, Level, Operation, Outcome};
 
 pub(super) struct Row<'a> {
@@ -26,7 +26,7 @@ impl<'a> Row<'a> {
         self.field(wanted).map_or(Value::Absent, Field::value)
     }
 
-    fn is_given(&self, wanted: Column) -> bool {
+    pub(super) fn is_given(&self, wanted: Column) -> bool {
         self.field(wanted).is_some_and(|field| field.quoted || !field.text.is_empty())
     }
 
@@ -51,27 +51,21 @@ impl<'a> Row<'a> {
         [Column::Invoke, Column::Return, Column::Time].map(|column| self.text(column))
     }
 
-    /// Returns whether the value is an unquoted word that other programs print for a missing value.
-    pub(super) fn has_null_word(&self, kind: Kind) -> bool {
-        let uses_output = kind.value_comes_from_result() && self.table.has(Column::Output);
-        self.field(if uses_output { Column::Output } else { Column::Value }).is_some_and(|field| {
-            !field.quoted && ["null", "nil", "none", "(nil)"].iter().any(|word| field.text.eq_ignore_ascii_case(word))
-        })
+    /// Returns the fields that hold values.
+    pub(super) fn value_fields(&self) -> impl Iterator<Item = &'a Field> {
+        [Column::Value, Column::Output, Column::Expected, Column::Seen]
+            .into_iter()
+            .filter_map(|column| self.field(column))
+    }
+
+    pub(super) fn is_delete(&self) -> bool {
+        Kind::is_delete_name(self.text(Column::Function).as_bytes())
     }
 
     fn kind(&self) -> Result<Kind, String> {
         let function = self.text(Column::Function).trim_start_matches(':');
-        let normalized: String =
-            function.to_ascii_lowercase().chars().filter(|character| character.is_alphanumeric()).collect();
-        let kind = match normalized.as_str() {
-            "r" => Some(Kind::Read),
-            "w" => Some(Kind::Write),
-            "compareandset" | "compareandswap" => Some(Kind::Cas),
-            "increment" => Some(Kind::Add),
-            normalized => Kind::from_name(normalized.as_bytes()),
-        };
-        let kind =
-            kind.ok_or_else(|| self.column_error(Column::Function, &format!("unknown operation \"{function}\"")))?;
+        let kind = Kind::from_name(function.as_bytes())
+            .ok_or_else(|| self.column_error(Column::Function, &format!("unknown operation \"{function}\"")))?;
         let has_value_column = self.table.has(Column::Value) || self.table.has(Column::Output);
         if !has_value_column && (kind == Kind::Read || !kind.needs_no_value()) {
             return Err("there is no column \"value\"".to_string());
@@ -97,13 +91,12 @@ impl<'a> Row<'a> {
     /// Returns the operation's value: from the output column if there is one and the value comes from the result,
     /// otherwise from the value column.
     fn value_of(&self, kind: Kind) -> Value {
-        let uses_output = kind.value_comes_from_result() && self.table.has(Column::Output);
-        let column = if uses_output { Column::Output } else { Column::Value };
-        // An explicit sign marks the amount that is added to a counter.
-        if kind == Kind::Add && self.text(column).starts_with('+') {
-            return self.field(column).map_or(Value::Absent, Field::number);
+        // The value of a delete, such as the old value or a count, is not written.
+        if self.is_delete() {
+            return Value::Absent;
         }
-        self.value(column)
+        let uses_output = kind.value_comes_from_result() && self.table.has(Column::Output);
+        self.value(if uses_output { Column::Output } else { Column::Value })
     }
 
     /// Converts the row to an operation. Its times are returned separately, not yet scaled.
@@ -170,17 +163,14 @@ impl<'a> Row<'a> {
         }
         let given = |column| self.is_given(column).then(|| self.value(column));
         let extras = EventExtras {
-            key: self.table.has(Column::Key).then(|| self.text(Column::Key).to_string().into()),
+            key: self.is_given(Column::Key).then(|| self.text(Column::Key).to_string().into()),
             error: self.is_given(Column::Error).then(|| self.text(Column::Error).to_string()),
             version: given(Column::Version),
             seen: given(Column::Seen),
             level: self.level()?,
             client: None,
         };
-        let index = match self.field(Column::Index).map_or(Value::Absent, Field::number) {
-            Value::Int(index) => Some(index),
-            _ => None,
-        };
+        let index = RawTime::parse(self.text(Column::Index), false).and_then(RawTime::as_integer);
         let event = Event {
             line,
             client: client.to_string().into(),
@@ -188,6 +178,7 @@ impl<'a> Row<'a> {
             kind,
             is_final: self.text(Column::Final).eq_ignore_ascii_case("true"),
             value,
+            value_field: ValueField::new(self.text(Column::Function), true, false),
             time: self.time(Column::Time)?,
             index,
             extras: Some(Box::new(extras)),

@@ -4,6 +4,8 @@ use super::times::{enforce_event_order, scale_times};
 use super::{Chunk, ExactTimes, Item, NO_CLIENT};
 use crate::Value;
 use crate::format::read::limits::ReadLimits;
+use crate::format::read::micro_operations::rename_transactions;
+use crate::format::read::missing_keys::{EmptyKey, check_keys};
 use crate::format::read::{Order, ParsedHistory, ReadError};
 use crate::history::value::FastMap;
 use crate::history::{ClientId, Clock, History, KeyId, Kind, NEVER, Operation, OperationId, Outcome};
@@ -13,12 +15,24 @@ use crate::history::{ClientId, Clock, History, KeyId, Kind, NEVER, Operation, Op
 pub(crate) struct PresentFields {
     pub(crate) key: bool,
     pub(super) value: bool,
+    /// Whether the value is missing, and an unknown field resembles it.
+    pub(super) misnamed_value: bool,
     pub(super) expected: bool,
     pub(super) version: bool,
     pub(super) seen: bool,
     pub(super) level: bool,
     pub(super) is_final: bool,
     pub(super) error: bool,
+}
+
+impl PresentFields {
+    /// Fails if the operation's result seems to be in a misnamed field.
+    pub(super) fn check_result(self, kind: Kind, outcome: Outcome) -> Result<(), &'static str> {
+        if self.misnamed_value && outcome == Outcome::Ok && kind.value_comes_from_result() {
+            return Err("the result has no value, but an unknown field resembles one; name it \"v\"");
+        }
+        Ok(())
+    }
 }
 
 /// Builds a history from the lines of successive chunks.
@@ -34,6 +48,7 @@ pub(super) struct HistoryAssembler {
     complete_lines: u64,
     anonymous_clients: u64,
     comments: u64,
+    empty_key: EmptyKey,
     clock: Option<Clock>,
 }
 
@@ -48,6 +63,7 @@ impl HistoryAssembler {
             complete_lines: 0,
             anonymous_clients: 0,
             comments: 0,
+            empty_key: EmptyKey::Missing,
             clock: None,
         }
     }
@@ -63,6 +79,9 @@ impl HistoryAssembler {
             (0..chunk.clients.len()).map(|n| history.client(chunk.clients.name(n as u32))).collect();
         let keys: Vec<KeyId> = (0..chunk.keys.len()).map(|n| history.key(chunk.keys.name(n as u32))).collect();
         budget.charge_names(history, first_line + 1)?;
+        if chunk.names_empty_key {
+            self.empty_key = EmptyKey::Named;
+        }
         self.comments += std::mem::take(&mut chunk.comments);
         history.operations_mut().reserve(chunk.items.len());
         let mut exact = None;
@@ -188,7 +207,8 @@ impl HistoryAssembler {
             resolve_missing_values(open).map_err(|reason| ReadError::at(line, reason))?;
         }
         budget.charge(self.events.len() * size_of::<(OperationId, bool)>(), 0)?;
-        let mut notes = Vec::new();
+        rename_transactions(&mut self.history);
+        let mut notes = Vec::from_iter(check_keys(&self.history, self.empty_key)?);
         if self.anonymous_clients > 0 {
             notes.push(format!(
                 "{} operations have no client: each is treated as a separate client",
@@ -223,6 +243,7 @@ pub(crate) fn complete_operation(
             completion.ret, open.invoke
         ));
     }
+    present.check_result(open.kind, completion.outcome)?;
     open.outcome = completion.outcome;
     open.ret = if completion.outcome == Outcome::Unknown { NEVER } else { completion.ret };
     if present.level {

@@ -30,8 +30,10 @@ pub(crate) use joining::{PresentFields, complete_operation};
 use std::io::{BufRead, Read};
 
 use super::clock_time::RawTime;
+use super::error_field::{error_text, outcome_of_error};
 use super::json::Scanner;
 use super::limits::{ReadLimits, drop_in_background};
+use super::lookalike::{Lookalike, UnknownFields, misnamed_field};
 use super::objects::ObjectSplitter;
 use super::{Order, ParsedHistory, ReadError};
 use crate::Value;
@@ -65,6 +67,8 @@ pub(crate) struct Chunk {
     pub(crate) items: Vec<Item>,
     pub(crate) clients: Names,
     pub(crate) keys: Names,
+    /// Whether a line names the empty string as its key.
+    pub(crate) names_empty_key: bool,
     lines: u64,
     /// Number of comment or padding lines skipped.
     comments: u64,
@@ -153,6 +157,8 @@ struct Fields {
     level: Level,
     is_final: bool,
     error: Option<Value>,
+    /// Unknown fields that resemble known ones.
+    lookalikes: Option<Box<UnknownFields>>,
     /// Fields that are only valid in the header line.
     header: Option<Box<Header>>,
     /// Whether the first field is an extension field (`x-` prefix).
@@ -171,6 +177,21 @@ struct Header {
 }
 
 impl Fields {
+    fn resembling(&self, wanted: Lookalike) -> Option<&str> {
+        self.lookalikes.as_ref()?.resembling(wanted)
+    }
+
+    /// Returns the outcome of an operation that returned without a result.
+    fn implied_outcome(&self) -> Result<Outcome, String> {
+        let ambiguous = |name| format!("the operation has \"{name}\" but no \"r\" (result); add ok, fail or info");
+        let lookalike = self.resembling(Lookalike::Result).or(self.resembling(Lookalike::Error));
+        match (self.error.as_ref().map_or(Some(Outcome::Ok), |error| outcome_of_error(&error_text(error))), lookalike) {
+            (None, _) => Err(ambiguous("error")),
+            (Some(Outcome::Ok), Some(name)) => Err(ambiguous(name)),
+            (Some(outcome), _) => Ok(outcome),
+        }
+    }
+
     #[cold]
     fn header(&mut self) -> &mut Header {
         self.header.get_or_insert_default()
@@ -217,6 +238,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         key: fields.key.is_some(),
         expected: fields.expected.is_some(),
         value: fields.value.is_some(),
+        misnamed_value: fields.value.is_none() && fields.resembling(Lookalike::Value).is_some(),
         version: fields.version.is_some(),
         seen: fields.seen.is_some(),
         level: fields.level != Level::Unspecified,
@@ -227,18 +249,15 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         Some(key) => key,
         // A completion needs no key: it inherits the key of its invocation.
         None if lacks_invoke => 0,
-        None => chunk.keys.number(""),
+        None => match fields.resembling(Lookalike::Key) {
+            Some(name) => return Err(format!("the operation has no key, and {}", misnamed_field(name, "k"))),
+            None => chunk.keys.number(""),
+        },
     };
     let ret = fields.ret.unwrap_or(NEVER);
     let outcome = match fields.outcome {
         Some(outcome) => outcome,
-        None if ret < NEVER => match &fields.error {
-            Some(error) => super::completion::outcome_of_error(&String::from_utf8_lossy(
-                error.as_bytes().unwrap_or(error.to_string().as_bytes()),
-            ))
-            .ok_or("the operation has an \"error\" but no \"r\" (result); add ok, fail or info")?,
-            None => Outcome::Ok,
-        },
+        None if ret < NEVER => fields.implied_outcome()?,
         None => Outcome::Unknown,
     };
     if ret == NEVER && outcome == Outcome::Ok && has_completion {
@@ -249,6 +268,9 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     }
     if !kind.needs_no_value() && !fields.delete && fields.value.is_none() && has_completion && !lacks_invoke {
         return Err("the written value is missing".to_string());
+    }
+    if !lacks_invoke {
+        given.check_result(kind, outcome)?;
     }
     let invoke = fields.invoke.unwrap_or(TIME_MIN);
     if invoke > ret {
@@ -261,12 +283,14 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     // The completion may still supply the value.
     let default_value =
         if is_invocation && !kind.needs_no_value() && !fields.delete { Value::Any } else { Value::Absent };
-    let mut operation = Operation::new(client, KeyId(key), kind, fields.value.unwrap_or(default_value), invoke, ret);
+    // The value of a delete, such as the old value or a count, is not written.
+    let value = fields.value.filter(|_| !fields.delete).unwrap_or(default_value);
+    let mut operation = Operation::new(client, KeyId(key), kind, value, invoke, ret);
     operation.line = chunk.lines as u32;
     operation.level = fields.level;
     operation.is_final = fields.is_final;
     if let Some(error) = fields.error {
-        operation.set_error(Some(&error.to_string()));
+        operation.set_error(Some(&error_text(&error)));
     }
     operation.outcome = outcome;
     if outcome == Outcome::Unknown {
@@ -318,12 +342,13 @@ fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chun
         }
         b"k" | b"key" => {
             fields.mark_present(1, name)?;
+            chunk.names_empty_key |= scanner.is_empty_string();
             fields.key = Some(parse_name(scanner, &mut chunk.keys)?);
         }
         b"f" | b"op" => {
             fields.mark_present(2, name)?;
             let kind_name = scanner.string()?;
-            fields.delete = matches!(&*kind_name, b"del" | b"delete");
+            fields.delete = Kind::is_delete_name(&kind_name);
             fields.kind = Some(
                 Kind::from_name(&kind_name)
                     .ok_or_else(|| format!("unknown \"f\" (operation type): {}", kind_name.escape_ascii()))?,
@@ -408,8 +433,24 @@ fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chun
         }
         _ => {
             fields.is_extension |= fields.field_count == 1 && name.starts_with(b"x-");
-            scanner.skip_value()?;
+            skip_unknown_field(scanner, name, fields)?;
         }
+    }
+    Ok(())
+}
+
+/// Skips an unknown field, but remembers it if ignoring it could change the operation.
+fn skip_unknown_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields) -> Result<(), String> {
+    let is_complete = fields.outcome.is_some() && fields.value.is_some() && fields.key.is_some();
+    let Some(lookalike) = (if is_complete { None } else { Lookalike::of(name) }) else { return scanner.skip_value() };
+    let text = String::from_utf8_lossy(scanner.raw_value()?).trim_matches('"').to_ascii_lowercase();
+    let is_harmless = match lookalike {
+        Lookalike::Value | Lookalike::Key => text == "null",
+        Lookalike::Result => matches!(text.as_str(), "ok" | "success" | "succeeded" | "true" | "200"),
+        Lookalike::Error => outcome_of_error(&text) == Some(Outcome::Ok),
+    };
+    if !is_harmless {
+        fields.lookalikes.get_or_insert_default().add(name);
     }
     Ok(())
 }
