@@ -7,6 +7,8 @@ use zip::unstable::read::ZipIterable;
 use zip::{CompressionMethod, ZipReadOptions};
 
 use super::limits::ReadLimits;
+use super::text::BYTE_ORDER_MARK;
+use super::zstd::MultiFrameDecoder;
 use super::{DETECTION_BYTES, Interrupted, ReadError, folder, jepsen_store, read_whole};
 use crate::options::{Budget, Options};
 
@@ -15,8 +17,8 @@ const LAYERS_MAX: usize = 4;
 
 type Input<'a> = Box<dyn Read + 'a>;
 
-/// Reads a whole input as the history readers do: decompressed, extracted from its archive, and with UTF-16 converted
-/// to UTF-8.
+/// Reads a whole input as the history readers do: decompressed, extracted from its archive, with UTF-16 converted
+/// to UTF-8, and without a byte order mark.
 ///
 /// # Errors
 /// Fails if the input cannot be read or unpacked, or if its layers together exceed `bytes_max`.
@@ -43,16 +45,11 @@ pub(crate) fn unpack<'a>(
     for _ in 0..LAYERS_MAX {
         let prefix = peek(&mut input)?;
         let container = Container::detect(&prefix);
-        let full_input: Input<'a> = Box::new(Cursor::new(prefix).chain(input));
+        let full_input: Input<'a> = Box::new(without_byte_order_mark(prefix).chain(input));
         let Some(container) = container else { return Ok(full_input) };
         input = match container {
             Container::Gzip => Box::new(Decompressor { decoder: MultiGzDecoder::new(full_input), name: "gzip" }),
-            Container::Zstd => {
-                let decoder = ruzstd::decoding::StreamingDecoder::new(full_input);
-                let decoder =
-                    decoder.map_err(|error| ReadError::at(0, format!("cannot read the input as zstd: {error}")))?;
-                Box::new(Decompressor { decoder, name: "zstd" })
-            }
+            Container::Zstd => Box::new(Decompressor { decoder: MultiFrameDecoder::new(full_input), name: "zstd" }),
             Container::Zip | Container::Tar => {
                 let mut full_input = full_input;
                 let bytes = read_whole(&mut full_input, limits)?;
@@ -65,7 +62,7 @@ pub(crate) fn unpack<'a>(
                 let mut full_input = full_input;
                 let bytes = read_whole(&mut full_input, limits)?;
                 notes.push("read as UTF-16".to_string());
-                return Ok(Box::new(Cursor::new(from_utf16(&bytes, little_endian)?)));
+                return Ok(Box::new(without_byte_order_mark(from_utf16(&bytes, little_endian)?)));
             }
             Container::Unsupported(name) => {
                 return Err(ReadError::at(0, format!("the {name} format is not supported; unpack the file first")));
@@ -81,6 +78,14 @@ pub(crate) fn unpack<'a>(
         }
     }
     Err(ReadError::at(0, format!("the input has more than {LAYERS_MAX} layers of compression or archiving")))
+}
+
+fn without_byte_order_mark(text: Vec<u8>) -> Cursor<Vec<u8>> {
+    let mut text = Cursor::new(text);
+    if text.get_ref().starts_with(BYTE_ORDER_MARK) {
+        text.set_position(BYTE_ORDER_MARK.len() as u64);
+    }
+    text
 }
 
 enum Container {
@@ -109,7 +114,7 @@ impl Container {
         let is_text = |byte: u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
         Some(match prefix {
             [0x1f, 0x8b, ..] => Container::Gzip,
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => Container::Zstd,
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Container::Zstd,
             [b'P', b'K', 3 | 5, 4 | 6, ..] => Container::Zip,
             [0xff, 0xfe, ..] => Container::Utf16 { little_endian: true },
             [0xfe, 0xff, ..] => Container::Utf16 { little_endian: false },

@@ -8,27 +8,23 @@ use std::path::{Path, PathBuf};
 use super::ReadError;
 
 /// History file names in order of preference. EDN keeps everything that the text and log formats omit.
-const HISTORY_FILE_NAMES: [&str; 9] = [
-    "history.edn",
-    "history.edn.gz",
-    "history.json",
-    "history.jsonl",
-    "history.csv",
-    "history.txt",
-    "history.txt.gz",
-    "jepsen.log",
-    "test.jepsen",
-];
+const HISTORY_FILE_NAMES: [&str; 7] =
+    ["history.edn", "history.json", "history.jsonl", "history.csv", "history.txt", "jepsen.log", "test.jepsen"];
 
 /// The file names to list in error messages.
 const EXPECTED_NAMES: &str =
     "history.edn, history.json, history.jsonl, history.csv, history.txt, jepsen.log, test.jepsen";
 
+/// Returns every accepted file name, plain or compressed, in order of preference.
+fn file_names() -> impl Iterator<Item = String> {
+    HISTORY_FILE_NAMES.into_iter().flat_map(|name| ["", ".gz", ".zst"].map(|suffix| format!("{name}{suffix}")))
+}
+
 /// Selects the history file of an archive: the one nearest to the root, then the one in the preferred format.
 pub(crate) fn select_history_file<'a>(paths: impl Iterator<Item = &'a str>) -> Result<&'a str, ReadError> {
     let rank = |path: &str| {
         let name = path.rsplit('/').next().unwrap_or(path);
-        HISTORY_FILE_NAMES.iter().position(|known| *known == name).map(|rank| (path.matches('/').count(), rank))
+        file_names().position(|known| known == name).map(|rank| (path.matches('/').count(), rank))
     };
     let mut all: Vec<&str> = paths.collect();
     let ranked = all.iter().filter_map(|path| Some((rank(path)?, *path))).min();
@@ -53,13 +49,13 @@ pub(crate) fn find_history_file(folder: &Path) -> Result<PathBuf, ReadError> {
     for folder in [folder.to_path_buf(), folder.join("latest"), folder.join("current")] {
         let is_non_empty_file =
             |path: &PathBuf| path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0);
-        if let Some(path) = HISTORY_FILE_NAMES.iter().map(|name| folder.join(name)).find(is_non_empty_file) {
+        if let Some(path) = file_names().map(|name| folder.join(name)).find(is_non_empty_file) {
             return Ok(path);
         }
     }
     let mut subdirectories: Vec<PathBuf> =
         std::fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.path())).collect();
-    subdirectories.retain(|path| path.is_dir() && HISTORY_FILE_NAMES.iter().any(|name| path.join(name).is_file()));
+    subdirectories.retain(|path| path.is_dir() && file_names().any(|name| path.join(name).is_file()));
     subdirectories.sort();
     match subdirectories.as_slice() {
         [] => Err(ReadError::at(0, format!("no history found in this directory; expected one of {EXPECTED_NAMES}"))),

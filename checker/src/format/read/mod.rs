@@ -29,7 +29,9 @@ mod objects;
 mod stream;
 mod text;
 mod time_scale;
+mod zstd;
 
+use std::error::Error;
 use std::io::{self, Read};
 
 use crate::Value;
@@ -75,7 +77,10 @@ pub(crate) struct Interrupted(pub(crate) &'static str);
 impl Interrupted {
     /// Returns the interruption inside `error`, if there is one.
     fn from_io_error(error: &io::Error) -> Option<Self> {
-        error.get_ref()?.downcast_ref().copied()
+        let inner: &(dyn Error + 'static) = error.get_ref()?;
+        std::iter::successors(Some(inner), |cause| (*cause).source()).find_map(|cause| {
+            cause.downcast_ref().copied().or_else(|| Interrupted::from_io_error(cause.downcast_ref()?))
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use super::{Format, ReadError};
 
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Trailing padding: the DOS end-of-file byte, and the zeros that file systems leave after an incomplete write.
 const PADDING: [u8; 2] = [0x1a, 0];
 
@@ -43,8 +43,8 @@ fn trim_leading_noise(text: &[u8]) -> &[u8] {
 /// If `text` starts with a terminal escape sequence, returns its length and the text after it.
 fn split_escape_sequence(text: &[u8]) -> Option<(usize, &[u8])> {
     let inside = text.strip_prefix(b"\x1b[")?;
-    let final_byte = inside.iter().position(u8::is_ascii_alphabetic)?;
-    Some((final_byte + 3, &inside[final_byte + 1..]))
+    let final_byte = inside.iter().position(|byte| !matches!(byte, b'0'..=b'?'))?;
+    inside[final_byte].is_ascii_alphabetic().then(|| (final_byte + 3, &inside[final_byte + 1..]))
 }
 
 /// Returns whether the line is a Markdown code fence.
@@ -92,32 +92,36 @@ pub(crate) fn strip_noise<'a>(
         Cow::Borrowed(bytes) => &bytes[..end],
         Cow::Owned(_) => unreachable!("the text has not been copied yet"),
     });
-    if text.windows(2).any(|pair| pair == b"\x1b[") {
-        notes.push("skipped terminal colour codes".to_string());
-        text = Cow::Owned(without_escapes(&text));
+    // A table's values need no quotes, so only a code at the start of a line shows that it was copied from a terminal.
+    let starts_a_line = || text.split(|byte| *byte == b'\n').any(|line| split_escape_sequence(line).is_some());
+    if text.contains(&0x1b) && (format != Format::Csv || starts_a_line()) {
+        let plain = without_escapes(&text);
+        if plain.len() < text.len() {
+            notes.push("skipped terminal colour codes".to_string());
+            text = Cow::Owned(plain);
+        }
     }
     if text.contains(&b'\r') && !text.contains(&b'\n') {
         notes.push("lines end with a bare CR".to_string());
         text.to_mut().iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
     }
-    if format == Format::JepsenLog {
-        // A log is not unwrapped, so strip the byte order mark here: the first word of a line may be a process name.
-        if text.starts_with(BYTE_ORDER_MARK) {
-            text = Cow::Owned(text[BYTE_ORDER_MARK.len()..].to_vec());
-        }
-    } else {
+    if format != Format::JepsenLog {
         blank_wrapping(&mut text, notes)?;
     }
     Ok(text)
 }
 
+/// Removes terminal escape sequences, except inside quotes, where they belong to a value.
 fn without_escapes(text: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(text.len());
     let mut rest = text;
+    let (mut is_quoted, mut is_escaped) = (false, false);
     while let Some(byte) = rest.first() {
-        match split_escape_sequence(rest) {
+        match split_escape_sequence(rest).filter(|_| !is_quoted) {
             Some((_, after)) => rest = after,
             None => {
+                is_quoted = *byte != b'\n' && is_quoted != (*byte == b'"' && !is_escaped);
+                is_escaped = *byte == b'\\' && !is_escaped;
                 plain.push(*byte);
                 rest = &rest[1..];
             }
