@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::Value;
+use crate::escape::{changes_layout, starts_log_command};
 use crate::format::base64::encode_base64;
 
 /// Prefix of the comment line that starts an EDN export. The line holds metadata that EDN cannot express.
@@ -60,17 +61,19 @@ fn is_tag(token: &str) -> bool {
     token.as_bytes().get(1).is_some_and(u8::is_ascii_alphabetic)
 }
 
-/// Appends `text` as a JSON string literal, which is also a valid EDN string.
+/// Appends `text` as a JSON string literal, which is also a valid EDN string, and safe to print.
 pub(crate) fn push_quoted(text: &str, line: &mut String) {
     line.push('"');
-    for character in text.chars() {
+    for (at, character) in text.char_indices() {
         match character {
             '"' => line.push_str("\\\""),
             '\\' => line.push_str("\\\\"),
             '\n' => line.push_str("\\n"),
             '\t' => line.push_str("\\t"),
             '\r' => line.push_str("\\r"),
-            control if control < ' ' => line.push_str(&format!("\\u{:04x}", u32::from(control))),
+            control if control.is_control() || changes_layout(control) || starts_log_command(&text[at..]) => {
+                line.push_str(&format!("\\u{:04x}", u32::from(control)))
+            }
             other => line.push(other),
         }
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-use crate::escape;
+use crate::escape::{escape, escape_leading_name};
 use crate::explain::describe;
 use crate::explain::timeline::{label, timeline};
 use crate::format::print::{format_duration, pluralize};
@@ -87,7 +87,7 @@ impl HistoryView<'_> {
         let _ = writeln!(
             text,
             "{}  {}  {}, {}, {}  (near-linear {zones}, search {search})",
-            escape(self.name),
+            escape_leading_name(self.name),
             self.format.name(),
             pluralize(history.len(), "operation"),
             pluralize(report.keys.len(), "key"),
@@ -371,7 +371,7 @@ pub(crate) fn error_json(name: &str, exit_code: u8, error: &str) -> String {
 
 /// Renders the result of a streaming check as text. `times` has the time of each illegal return.
 pub(crate) fn stream_text(name: &str, report: &StreamReport, times: &[String], elapsed: Duration) -> String {
-    let name = escape(name);
+    let name = escape_leading_name(name);
     let mut text = String::new();
     let _ = writeln!(
         text,

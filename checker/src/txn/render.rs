@@ -101,7 +101,8 @@ impl TxnReportView<'_> {
     }
 
     pub(crate) fn text(&self) -> String {
-        let mut text = format!("{}  {}  {}\n", crate::escape(self.name), self.format.name(), self.counts());
+        let mut text =
+            format!("{}  {}  {}\n", crate::escape::escape_leading_name(self.name), self.format.name(), self.counts());
         for note in self.notes {
             let _ = writeln!(text, "  {note}");
         }

@@ -381,7 +381,7 @@ impl ProgressDisplay {
         let mut display = self.0.lock().expect("the progress display does not panic");
         let (done, bar) = &mut *display;
         *done += u64::from(matches!(progress, Progress::Done(..)));
-        bar.update(*done, || match progress {
+        let status = || match progress {
             Progress::Reading(name, read, Some(all)) => {
                 format!("{name}: read {} of {} MB", units::grouped(read / MEGABYTE), units::grouped(all / MEGABYTE))
             }
@@ -393,7 +393,8 @@ impl ProgressDisplay {
                 format!("{name}: {} of {} keys", units::grouped(keys as u64), units::grouped(all as u64))
             }
             Progress::Done(name, verdict) => format!("{name}: {}", verdict.name()),
-        });
+        };
+        bar.update(*done, || escape(&status()));
     }
 
     fn end(self) {
