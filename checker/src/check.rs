@@ -268,7 +268,11 @@ fn never_written_conflict(
     };
     let aborted = ids.iter().copied().find(|other| {
         let other = history.operation(*other);
-        other.outcome == Outcome::Fail && matches!(other.kind, Kind::Write | Kind::Cas) && other.value == *value
+        // A write that began after the result cannot be its source.
+        other.invoke <= history.operation(last).end()
+            && other.outcome == Outcome::Fail
+            && matches!(other.kind, Kind::Write | Kind::Cas)
+            && other.value == *value
     });
     path.dedup();
     path.reverse();

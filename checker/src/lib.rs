@@ -53,8 +53,8 @@ pub use explain::describe;
 pub use explain::timeline::{label, timeline};
 pub use format::read::archive::read_unpacked;
 pub use format::read::{
-    Format, Keys, NilReads, Order, ReadError, ReadOptions, Recorded, StreamReport, check_stream, read, read_jsonl,
-    read_with,
+    Format, Keys, NilReads, Order, ReadError, ReadOptions, Recorded, StreamReport, check_stream, read, read_edn_value,
+    read_jsonl, read_with,
 };
 pub use format::write::{write_jepsen_edn, write_jsonl};
 pub use history::value::{Short, Value};

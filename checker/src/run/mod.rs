@@ -6,10 +6,12 @@
 
 mod checked;
 pub(crate) mod criterion;
+mod initial_value;
 mod outcome;
 mod remarks;
 pub(crate) mod render;
 mod source;
+mod unused_options;
 
 pub use checked::{CheckedHistory, Finding};
 pub use outcome::{FileReport, FileVerdict, RunError, RunReport};
@@ -28,7 +30,7 @@ use crate::Value;
 use crate::check::{check_history, check_history_with, verify_all};
 use crate::format::read::{self, ReadError, ReadLimits, ReadOptions, Recorded, drop_in_background};
 use crate::format::write;
-use crate::history::{History, Meaning};
+use crate::history::{History, Kind, Meaning};
 use crate::levels;
 use crate::levels::Ladder;
 use crate::levels::eventual::{Conflicts, Dump, EndReport, check_end};
@@ -71,6 +73,21 @@ pub struct RunOptions {
     pub export_edn: Option<PathBuf>,
     /// Whether to return the history and its findings, for visualization. Has no effect with `stream`.
     pub keep: bool,
+}
+
+impl RunOptions {
+    /// Returns whether the history is checked for transaction isolation, and not key by key.
+    fn checks_isolation(&self, history: &History) -> bool {
+        let as_multi_register =
+            self.options.model == ModelKind::MultiRegister && !matches!(self.asked, RequestedLevel::Isolation(_));
+        history.contains_kind(Kind::Txn) && !as_multi_register
+    }
+
+    /// Returns the options for checking again with another initial value, in the time that is left.
+    fn for_recheck(&self, effective: &Options, init: Value, started: Instant) -> Options {
+        let time = self.options.budget.time.map(|time| time.saturating_sub(started.elapsed()));
+        Options { init, budget: Budget { time, ..effective.budget }, certificates: false, ..effective.clone() }
+    }
 }
 
 /// A progress event. The first field is the source's name.
@@ -140,11 +157,11 @@ fn check_source(
     let mut memory = ReadLimits::new(&options.options);
     let mut recorded = read::read_within(input, &options.reading, &mut memory)?;
     recorded.notes.splice(0..0, opened.notes);
-    recorded.notes.extend(remarks::unused_options(&recorded.history, options));
-    recorded.notes.iter_mut().for_each(|note| *note = crate::escape(note));
     if options.options.model == ModelKind::MultiRegister {
         recorded.reinterpret_nil_in_transactions();
     }
+    recorded.notes.extend(unused_options::warnings(&recorded, options));
+    recorded.notes.iter_mut().for_each(|note| *note = crate::escape(note));
     let mut outcome = check_recorded(&recorded, name, options, &memory, started, progress);
     if let Ok(FileVerdict { judged: Some(effective), .. }) = &mut outcome {
         effective.history = std::mem::take(&mut recorded.history);
@@ -171,9 +188,7 @@ fn check_recorded(
     if let Some(file) = &options.export_edn {
         export(history, &effective, file)?;
     }
-    let as_multi_register =
-        effective.model == ModelKind::MultiRegister && !matches!(options.asked, RequestedLevel::Isolation(_));
-    let is_transactional = txn::is_transactional(history) && !as_multi_register;
+    let is_transactional = options.checks_isolation(history);
     if let (RequestedLevel::Weaker(level), false) = (options.asked, is_transactional) {
         levels::defined(history, options.options.model, level)
             .map_err(|undefined| RunError::NotDefined(undefined.to_string()))?;
@@ -218,7 +233,8 @@ fn check_recorded(
         _ => report.verdict,
     };
     let verdict = end.as_ref().map_or(operations_verdict, |end| operations_verdict.max(end.verdict));
-    let remarks = remarks(recorded, options, &effective, operations_verdict, started);
+    let evidence = report.first_violation(history).map_or(&[][..], |violation| &violation.operations);
+    let remarks = remarks(recorded, options, &effective, operations_verdict, evidence, started);
     let took = started.elapsed();
     let (ladder, end) = (ladder.as_ref(), end.as_ref());
     let shown = render::HistoryView {
@@ -274,7 +290,7 @@ fn check_transactional_history(
     if options.dump.is_some() {
         return undefined("a replica dump");
     }
-    let (history, format, notes) = (&recorded.history, recorded.format, &recorded.notes[..]);
+    let (history, format, mut notes) = (&recorded.history, recorded.format, recorded.notes.clone());
     let txn_options = TxnOptions {
         order: txn::Order::Realtime,
         init: effective.init.clone(),
@@ -284,10 +300,17 @@ fn check_transactional_history(
     };
     let report = txn::check_transactions(history, &txn_options)?;
     let verified = if options.verify { txn::verify(history, &report, &txn_options)? } else { 0 };
+    let evidence: Vec<_> = report.against(asked.level()).flat_map(|finding| &finding.operations).copied().collect();
+    notes.extend(initial_value::suggest_init(history, &evidence, &effective.init, |init| {
+        let other = options.for_recheck(effective, init.clone(), started);
+        let again = txn::check_transactions(history, &TxnOptions { init, budget: other.budget, ..txn_options });
+        again.is_ok_and(|again| again.verdict(asked.level()) == Verdict::Ok)
+            && !has_no_serial_order(history, options.asked, &other)
+    }));
     let shown = txn::TxnReportView {
         name,
         format,
-        notes,
+        notes: &notes,
         history,
         report: &report,
         query: asked,
@@ -377,7 +400,7 @@ pub fn strongest(history: &History, options: &Options) -> Ladder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Kind, Operation, check_history};
+    use crate::{Operation, check_history};
     use std::io;
 
     #[test]

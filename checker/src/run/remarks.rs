@@ -1,9 +1,10 @@
 //! Caveats printed next to the verdict on the summary line.
 
 use super::RunOptions;
+use super::initial_value::suggest_init;
 use crate::check::check_history;
 use crate::format::read::{NilReads, ReadLimits, Recorded};
-use crate::history::{History, Kind, Operation, Outcome};
+use crate::history::{History, Kind, Operation, OperationId, Outcome};
 use crate::model::rules::FailedCas;
 use crate::options::{Budget, Options};
 use crate::report::Verdict;
@@ -12,12 +13,13 @@ use crate::{Value, levels};
 use std::time::{Duration, Instant};
 
 /// Returns the caveats for the summary line: whether any result could have revealed a violation, and how the
-/// interpretation of nil reads affects the verdict.
+/// initial value and the interpretation of nil reads affect the verdict. `evidence` is the first counterexample.
 pub(super) fn remarks(
     recorded: &Recorded,
     options: &RunOptions,
     effective: &Options,
     verdict: Verdict,
+    evidence: &[OperationId],
     started: Instant,
 ) -> Vec<String> {
     let mut remarks = Vec::new();
@@ -27,8 +29,10 @@ pub(super) fn remarks(
     {
         remarks.push("no answer was observed".to_string());
     }
-    if verdict == Verdict::Violation && options.init.is_none() {
-        remarks.extend(suggest_init(history, options, effective, started));
+    if verdict == Verdict::Violation {
+        remarks.extend(suggest_init(history, evidence, &effective.init, |init| {
+            operations_verdict(history, &options.for_recheck(effective, init, started), options.asked) == Verdict::Ok
+        }));
     }
     let count = recorded.nil_reads();
     let Some(nil) = recorded.nil.filter(|_| count > 0) else { return remarks };
@@ -54,53 +58,6 @@ pub(super) fn remarks(
     }
     remarks.push(remark);
     remarks
-}
-
-/// Suggests `--init` if the history is valid when every key starts with the value of the earliest read.
-fn suggest_init(history: &History, options: &RunOptions, effective: &Options, started: Instant) -> Option<String> {
-    let reads = history
-        .operations()
-        .iter()
-        .filter(|read| read.kind == Kind::Read && is_observation(read, effective.failed_cas));
-    let first = reads.min_by_key(|read| read.ret).filter(|read| read.value != effective.init)?;
-    let is_written = |write: &Operation| {
-        write.key == first.key
-            && write.kind != Kind::Read
-            && write.outcome != Outcome::Fail
-            && write.invoke <= first.ret
-            && write.value == first.value
-    };
-    if history.operations().iter().any(is_written) {
-        return None;
-    }
-    let text = match &first.value {
-        Value::Int(number) => number.to_string(),
-        Value::Absent => "null".to_string(),
-        value => {
-            // Only suggest text that needs no shell quoting and that the flag does not parse as another type.
-            let text = std::str::from_utf8(value.as_bytes()?).ok()?;
-            let is_plain = text.starts_with(char::is_alphabetic) && text.chars().all(char::is_alphanumeric);
-            (is_plain && text != "null").then(|| text.to_string())?
-        }
-    };
-    let time = options.options.budget.time.map(|time| time.saturating_sub(started.elapsed()));
-    let budget = Budget { time, ..effective.budget };
-    let alternative = Options { init: first.value.clone(), budget, certificates: false, ..effective.clone() };
-    (operations_verdict(history, &alternative, options.asked) == Verdict::Ok)
-        .then(|| format!("with --init {text} the verdict is ok"))
-}
-
-/// Returns a warning for each option that cannot affect this history.
-pub(super) fn unused_options(history: &History, options: &RunOptions) -> Vec<String> {
-    let has_registers_option = !matches!(options.registers, crate::txn::RegisterOrder::Free);
-    [
-        (options.failed_cas.is_some(), Kind::Cas, "--failed-cas", "compare-and-set"),
-        (has_registers_option, Kind::Txn, "--registers", "transaction"),
-    ]
-    .into_iter()
-    .filter(|(is_given, kind, ..)| *is_given && !history.contains_kind(*kind))
-    .map(|(_, _, flag, needed)| format!("warning: {flag} has no effect, because the history has no {needed}"))
-    .collect()
 }
 
 /// Returns only the verdict on the client operations, without evidence.

@@ -15,7 +15,7 @@ use quorate_checker::levels::eventual::Conflicts;
 use quorate_checker::txn::RegisterOrder;
 use quorate_checker::{
     Budget, FailedCas, FileReport, FileVerdict, Format as HistoryFormat, Keys, ModelKind, NilReads, Options, Order,
-    Progress, ReadOptions, RequestedLevel, RunOptions, RunReport, Source, Stop, Value, escape, run,
+    Progress, ReadOptions, RequestedLevel, RunOptions, RunReport, Source, Stop, Value, escape, read_edn_value, run,
 };
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -71,8 +71,11 @@ pub(crate) struct Check {
     #[arg(long, value_enum, default_value_t = KeysFlag::Auto, value_name = "HOW")]
     keys: KeysFlag,
     /// Initial value of every key: null, a number or a string; the default depends on the input format
-    #[arg(long, value_name = "VALUE")]
+    #[arg(long, allow_negative_numbers = true, value_name = "VALUE")]
     init: Option<String>,
+    /// Like --init, for any value in EDN, such as '"7"', :empty or '[1 2]'
+    #[arg(long, allow_negative_numbers = true, value_parser = read_edn_value, conflicts_with = "init", value_name = "EDN")]
+    init_edn: Option<Value>,
     /// What a failed compare-and-set means: the key held another value, unless its error says otherwise (mismatch), or
     /// the operation never happened (never); the default depends on the input format
     #[arg(long, value_enum, value_name = "MEANING")]
@@ -211,6 +214,7 @@ impl Check {
             .writes("--html", &self.html)
             .check()?;
         let mut out = console.result_writer(&self.file)?;
+        self.warn_about_stream_flags(console);
         let display = ProgressDisplay::new(console, sources.len());
         let signals = Signals::install()?;
         let mut options = self.options();
@@ -227,6 +231,16 @@ impl Check {
         }
         ignore_broken_pipe(out.write_all(render_report(&report, console).as_bytes()).and_then(|()| out.flush()))?;
         Ok(signals.exit(exit(&report)))
+    }
+
+    fn warn_about_stream_flags(&self, console: &Console) {
+        let changed = [
+            ("--time", Some(self.time) != Budget::default().time),
+            ("--registers", self.registers != RegistersFlag::Free),
+        ];
+        for (flag, _) in changed.into_iter().filter(|(_, is_changed)| self.stream && *is_changed) {
+            console.print_diagnostic("warning", format_args!("{flag} has no effect with --stream"));
+        }
     }
 
     fn read_options(&self) -> ReadOptions {
@@ -262,7 +276,7 @@ impl Check {
                 ..Options::default()
             },
             reading: self.read_options(),
-            init: self.init.as_deref().map(parse_value),
+            init: self.init.as_deref().map(parse_value).or_else(|| self.init_edn.clone()),
             failed_cas: self.failed_cas.map(|meaning| match meaning {
                 FailedCasFlag::Mismatch => FailedCas::Mismatch,
                 FailedCasFlag::Never => FailedCas::Never,
@@ -287,9 +301,10 @@ impl Check {
     }
 }
 
-/// Parses a value given in a flag: an integer, `null` for no value, or otherwise a string.
+/// Parses a value given in a flag: an integer, `null` for no value, or otherwise a string, such as `007`.
 fn parse_value(text: &str) -> Value {
     match text.parse::<i64>() {
+        Ok(_) if text.len() > 1 && text.starts_with('0') => Value::text(text),
         Ok(number) => Value::Int(number),
         Err(_) if text == "null" => Value::Absent,
         Err(_) => Value::text(text),
@@ -431,6 +446,7 @@ mod tests {
             ("-1", Value::Int(-1)),
             ("null", Value::Absent),
             ("", Value::text("")),
+            ("007", Value::text("007")),
             ("v7", Value::text("v7")),
         ] {
             assert_eq!(parse_value(text), expected, "{text}");

@@ -14,7 +14,7 @@ use super::micro_operations::{is_transaction, normalize_micro_operations};
 use super::missing_keys::{EmptyKey, check_keys};
 use super::missing_values::check_values;
 use super::time_scale::{TimeScale, TimeUnit};
-use super::{Keys, NilReads, Order, ReadError, ReadOptions};
+use super::{Keys, NilReads, Order, ReadError, ReadOptions, no_effect};
 use crate::Value;
 use crate::history::value::FastMap;
 use crate::history::{
@@ -63,6 +63,9 @@ pub(crate) fn pair_events(
     let (scale, event_times) = assign_times(&events, order, defaults.unit, &mut notes)?;
     limits.charge(size_of_val(&event_times[..]) + size_of_val(&scale.notation.moved[..]), 0)?;
     let tuples = !has_keys && are_tuples(&events, options.keys)?;
+    if has_keys && options.keys != Keys::Auto {
+        notes.push(no_effect("--keys", "the key is a field of its own"));
+    }
     if tuples {
         notes.push("keys from [k v] tuples".to_string());
     }

@@ -333,7 +333,30 @@ pub(crate) fn read_within(
 ) -> Result<Recorded, ReadError> {
     let mut recorded = parse(input, options, limits)?;
     recorded.notes.extend(error_field::contradiction(&recorded.history));
+    if options.columns.is_some() && recorded.format != Format::Csv {
+        recorded.notes.push(no_effect("--columns", "the format is not csv"));
+    }
+    if options.keys != Keys::Auto && recorded.format == Format::Jsonl {
+        recorded.notes.push(no_effect("--keys", "the key is a field of its own"));
+    }
     Ok(recorded)
+}
+
+/// Returns the warning for an option that cannot affect a history.
+pub(crate) fn no_effect(flag: &str, reason: &str) -> String {
+    format!("warning: {flag} has no effect, because {reason}")
+}
+
+/// Parses one value in EDN, such as `"7"`, `:empty` or `[1 2]`.
+///
+/// # Errors
+/// Fails unless the text is exactly one valid form.
+pub fn read_edn_value(text: &str) -> Result<Value, ReadError> {
+    let mut reader = edn::Reader::new(text.as_bytes());
+    match (reader.form()?, reader.form()?) {
+        (Some(form), None) => Ok(form.value()),
+        _ => Err(ReadError::at(0, "expected exactly one EDN value")),
+    }
 }
 
 fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Result<Recorded, ReadError> {
@@ -345,7 +368,7 @@ fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Re
     let mut input = io::Cursor::new(&prefix).chain(input);
     let is_test = json::has_history_field(&prefix);
     if !is_test && recognised == Some(Format::Jsonl) && json::is_one_object_per_line(&prefix) {
-        let mut read = jsonl::read(input, options.order.unwrap_or_default(), limits)?;
+        let mut read = jsonl::read(input, options.order, limits)?;
         notes.append(&mut read.notes);
         return Ok(finish(read.history, Format::Jsonl, notes, options));
     }
@@ -366,7 +389,7 @@ fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Re
     let bytes = text::strip_noise(&bytes, format, &mut notes)?;
     let (joined, format) = match format {
         Format::Jsonl => {
-            let mut read = jsonl::read_objects(&bytes, options.order.unwrap_or_default(), limits)?;
+            let mut read = jsonl::read_objects(&bytes, options.order, limits)?;
             notes.append(&mut read.notes);
             return Ok(finish(read.history, Format::Jsonl, notes, options));
         }
@@ -396,7 +419,7 @@ fn finish(mut history: History, format: Format, notes: Vec<String>, options: &Re
 
 /// Reads a history in the native format, one JSON object per line. Times with a unit are shown in seconds.
 pub fn read_jsonl(input: impl Read) -> Result<History, ReadError> {
-    let mut history = jsonl::read(input, Order::Events, &mut ReadLimits::unlimited())?.history;
+    let mut history = jsonl::read(input, None, &mut ReadLimits::unlimited())?.history;
     if history.clock() != Clock::Ticks {
         history.set_clock(history.clock());
     }

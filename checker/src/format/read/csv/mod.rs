@@ -32,7 +32,7 @@ use super::events::{FormatDefaults, pair_events};
 use super::limits::ReadLimits;
 use super::missing_keys::{EmptyKey, check_keys};
 use super::time_scale::TimeScale;
-use super::{NilReads, Order, ParsedHistory, ReadError, ReadOptions};
+use super::{Keys, NilReads, Order, ParsedHistory, ReadError, ReadOptions, no_effect};
 use crate::history::{History, Meaning, NEVER, Outcome};
 
 pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
@@ -82,6 +82,10 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
     let (mut read, spellings) = if is_event_table {
         read_events(&mut rows, &table, options, limits)
     } else {
+        let given = [("--order", options.order.is_some()), ("--keys", options.keys != Keys::Auto)];
+        for (flag, _) in given.into_iter().filter(|(_, is_given)| *is_given) {
+            notes.push(no_effect(flag, "every row is a whole operation"));
+        }
         read_operations(&mut rows, &table, limits)
     }?;
     read.notes.extend(spellings.resolve(&mut read.history));

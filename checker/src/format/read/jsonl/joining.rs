@@ -6,7 +6,7 @@ use crate::Value;
 use crate::format::read::limits::ReadLimits;
 use crate::format::read::micro_operations::rename_transactions;
 use crate::format::read::missing_keys::{EmptyKey, check_keys};
-use crate::format::read::{Order, ParsedHistory, ReadError};
+use crate::format::read::{Order, ParsedHistory, ReadError, no_effect};
 use crate::history::value::FastMap;
 use crate::history::{ClientId, Clock, History, KeyId, Kind, NEVER, Operation, OperationId, Outcome};
 
@@ -38,7 +38,7 @@ impl PresentFields {
 /// Builds a history from the lines of successive chunks.
 pub(super) struct HistoryAssembler {
     history: History,
-    order: Order,
+    order: Option<Order>,
     open_operations: FastMap<ClientId, OperationId>,
     /// Events in file order: the operation, and whether the event is its return.
     events: Vec<(OperationId, bool)>,
@@ -53,7 +53,7 @@ pub(super) struct HistoryAssembler {
 }
 
 impl HistoryAssembler {
-    pub(super) fn new(order: Order) -> Self {
+    pub(super) fn new(order: Option<Order>) -> Self {
         HistoryAssembler {
             history: History::new(),
             order,
@@ -192,7 +192,7 @@ impl HistoryAssembler {
         if completion.ret != NEVER {
             self.events.push((id, true));
         }
-        let ordered = self.order == Order::Events && self.complete_lines == 0;
+        let ordered = self.order != Some(Order::Times) && self.complete_lines == 0;
         let open = &mut self.history.operations_mut()[id as usize];
         complete_operation(open, completion, present, ordered).map_err(|reason| ReadError::at(line, reason))?;
         Ok(id)
@@ -218,9 +218,12 @@ impl HistoryAssembler {
         if self.comments > 0 {
             notes.push(format!("{} comment or padding lines skipped", self.comments));
         }
-        let is_ordered = self.order == Order::Events && self.complete_lines == 0;
+        if self.order.is_some() && self.complete_lines > 0 {
+            notes.push(no_effect("--order", "one-line operations are always ordered by time"));
+        }
+        let is_ordered = self.order != Some(Order::Times) && self.complete_lines == 0;
         let mut scale = scale_times(&mut self.history, &self.exact_times, self.clock, is_ordered)?;
-        if self.order == Order::Events {
+        if self.order != Some(Order::Times) {
             enforce_event_order(&mut self.history, &mut scale, &self.events, self.complete_lines, &mut notes)?;
         }
         budget.charge(size_of_val(&scale.notation.moved[..]), 0)?;

@@ -76,7 +76,11 @@ pub(crate) struct Chunk {
 }
 
 /// Reads a history with one object per line.
-pub(crate) fn read(input: impl Read, order: Order, budget: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
+pub(crate) fn read(
+    input: impl Read,
+    order: Option<Order>,
+    budget: &mut ReadLimits,
+) -> Result<ParsedHistory, ReadError> {
     let mut assembler = HistoryAssembler::new(order);
     let max_chunks = budget.max_chunks_in_flight(CHUNK_MEMORY_BYTES);
     match for_each_chunk(input, max_chunks, |chunk, first_line| assembler.add_chunk(chunk, first_line, budget)) {
@@ -91,7 +95,11 @@ pub(crate) fn read(input: impl Read, order: Order, budget: &mut ReadLimits) -> R
 }
 
 /// Reads a history from JSON objects in any layout.
-pub(crate) fn read_objects(bytes: &[u8], order: Order, budget: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
+pub(crate) fn read_objects(
+    bytes: &[u8],
+    order: Option<Order>,
+    budget: &mut ReadLimits,
+) -> Result<ParsedHistory, ReadError> {
     let mut objects = ObjectSplitter::new(bytes);
     let mut chunk = Chunk::default();
     while let Some((line, object)) = objects.next_object()? {
