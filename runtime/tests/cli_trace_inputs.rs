@@ -143,6 +143,14 @@ fn all_reports_of_a_sweep_show_the_same_failure() {
 }
 
 #[test]
+fn shrinking_removes_an_operation_that_only_delays_its_client() {
+    // The first read times out across the partition, so the second one starts after the write.
+    let blocked = r#"{"at":76000,"op":1,"c":"c1","do":"get","key":"lww/other","via":"n2","level":"all"}"#;
+    let folder = folder_with(TRACE.replace("{\"at\":172091", &format!("{blocked}\n{{\"at\":77000")));
+    expect(&folder, "sim shrink t --time 1h", 1, "from 3 operations and 1 faults to 2 and");
+}
+
+#[test]
 fn edited_trace_is_reported_as_changed() {
     let folder = folder_with(TRACE);
     expect(&folder, "sim shrink t --time 0s -o saved", 1, "shrunk from");

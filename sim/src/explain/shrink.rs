@@ -16,6 +16,7 @@ use crate::report::Report;
 use crate::run::{record_directives, run};
 use quorate_traces::names::Blob;
 use quorate_traces::{ClockPlan, FaultKind, Latency, Level, Plan, Scheduler, WorkloadStep};
+use std::collections::BTreeMap;
 
 /// Values of up to this many bytes are not shortened.
 const SHORT_BYTES_MAX: usize = 12;
@@ -67,6 +68,7 @@ fn shrink_failure(
         shrinker.remove_records();
         shrinker.replace_rates_with_directives();
         shrinker.simplify();
+        shrinker.pin_invocation_times();
         if shrinker.size() == before {
             shrinker.remove_with_reseeding();
         }
@@ -128,6 +130,20 @@ impl Shrinker<'_> {
         self.remove_chunks(|plan| plan.faults.len(), |plan, at| drop(plan.faults.drain(at)));
         self.remove_chunks(|plan| plan.ops.len(), |plan, at| drop(plan.ops.drain(at)));
         self.remove_chunks(|plan| plan.directives.len(), |plan, at| drop(plan.directives.drain(at)));
+    }
+
+    /// Schedules each operation at the time when its client really invoked it. Earlier operations that only kept the
+    /// client busy can then be removed.
+    fn pin_invocation_times(&mut self) {
+        let invoked: BTreeMap<u32, u64> =
+            self.report.history.iter().rev().map(|record| (record.op, record.invoke)).collect();
+        let is_pinned = self.attempt(|plan| {
+            plan.ops.iter_mut().for_each(|op| op.at = invoked.get(&op.op).copied().unwrap_or(op.at));
+            plan.ops.sort_by_key(|op| op.at);
+        });
+        if is_pinned {
+            self.remove_records();
+        }
     }
 
     /// Replaces random fault rates with directives for the few messages that matter, if that makes the plan smaller.
