@@ -149,7 +149,7 @@ function bar(c, [x0, x1], y, height, outcome, text, isFlagged) {
 }
 const BAR_LEGEND = [['', 'okfill', 'operation: ok', 'solid var(--ok)'], ['', 'bg', 'failed', 'dashed var(--ok)'], ['▨', 'unknown', 'outcome unknown'], ['', 'badfill', 'part of a violation', 'solid var(--bad)']];
 // Fills the legend from [symbol, theme colour, text, border] entries. An entry with a border is a box.
-const legend = (entries) => $('legend').append(...entries.filter(Boolean).map(([sign, colour, text, border]) => el('li', null, el('b', { style: border ? `padding: 0 9px; border: 1px ${border}; background: var(--${colour})` : `color: var(--${colour})` }, sign), ' ' + text)));
+const legend = (entries) => $('legend').append(...entries.filter(Boolean).map(([sign, colour, text, border]) => el('li', null, el('b', { style: border ? `padding: 0 9px; margin-right: 4px; border: 1px ${border}; background: var(--${colour})` : `color: var(--${colour})` }, sign), ' ' + text)));
 // Returns up to about `most` round tick values for an axis.
 function ticks(from, to, most) {
   const rough = (to - from) / most;
