@@ -349,6 +349,15 @@ impl Demo {
         if regions == 1 && kinds.iter().eq([Kind::Region]) {
             return Err(Failure::usage("region faults need more than one region: --regions 2 or more"));
         }
+        if self.kills.is_some_and(|kills| kills > 0) && !kinds.is_sequential() && !kinds.has(Kind::Kill) {
+            console.print_diagnostic(
+                "warning",
+                "--kills is never reached, because --faults has no kill; stop with Ctrl-C",
+            );
+        }
+        if self.chaos && self.rate == 0 {
+            console.print_diagnostic("warning", "--rate 0 does not stop the load; using 1 operation per second");
+        }
         let clock = find_libfaketime().filter(|_| self.chaos && kinds.has(Kind::Clock));
         let (keyspaces, non_atomic_multi) = (Keyspaces { default_mode: self.default_mode }, self.non_atomic_multi);
         Ok((Layout { nodes, regions, rf, r, w, keyspaces, non_atomic_multi, clock, tls: self.tls }, kinds))
