@@ -94,6 +94,14 @@ fn each_invocation_has_the_expected_exit_code_and_message() {
         ("test --nil absent", 1, "1 processes have names"),
         ("test --nil absent --order times", 0, "linearizable"),
         ("test --keys tuples", 2, "line 3: the value is not a [k v] tuple"),
+        ("ok.jsonl --init -1", 0, "linearizable"),
+        ("ok.jsonl --init-edn :empty", 0, "linearizable"),
+        ("ok.jsonl --init-edn [1", 2, "']' is missing"),
+        ("ok.jsonl --mem 0", 3, "the verdict is unknown"),
+        ("ok.jsonl --time 0s", 3, "the verdict is unknown"),
+        ("ok.jsonl --mem 18446744073709551615", 0, "linearizable"),
+        ("ok.jsonl --mem 18446744073709551616", 2, "--mem"),
+        ("events.jsonl --stream --time 1s", 0, "--time has no effect"),
         ("test --nil perhaps", 2, "perhaps"),
         ("events.jsonl --stream --order times", 2, "--order"),
     ] {
@@ -187,5 +195,25 @@ fn dump_may_be_compressed_and_have_control_characters_in_keys() {
         encoder.finish().unwrap();
         let (exit, out, err) = check(folder.path(), "history --dump dump");
         assert!(exit == code && out.contains(says), "{out}{err}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn running_out_of_memory_below_the_flag_is_unknown() {
+    let folder = TempDir::new().unwrap();
+    let items = "1,".repeat(3_000_000);
+    for (text, says) in [
+        (format!("{{:process 0 :type :invoke :f :write :value [{items}]}}"), "--mem was lowered"),
+        (format!(r#"{{"p":0,"f":"put","inv":0,"v":[{items}]}}"#), "--mem was lowered"),
+        (format!("0\t:invoke\t:write\t[{items}]"), "memory"),
+    ] {
+        std::fs::write(folder.path().join("input"), text).unwrap();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", r#"ulimit -d 80000 && exec "$0" check input"#, env!("CARGO_BIN_EXE_quorate")]);
+        let output =
+            shell.env("RAYON_NUM_THREADS", "1").env("RUST_BACKTRACE", "0").current_dir(&folder).output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(3) && stderr.contains(says), "{}: {stderr}", output.status);
     }
 }

@@ -217,14 +217,24 @@ impl Check {
         self.warn_about_stream_flags(console);
         let display = ProgressDisplay::new(console, sources.len());
         let signals = Signals::install()?;
+        memory::exit_as_unknown_on_abort().or_exit(Exit::Io)?;
         let mut options = self.options();
         options.options.stop = Stop::when(Arc::clone(&signals.stop));
         let report = run(&sources, &options, &|progress| display.update(progress));
         display.end();
         for file in &report.files {
             if let Err(error) = &file.outcome {
-                console.print_diagnostic("error", escape(&format!("{}: {error}", file.name)));
+                let verdict = if file.verdict().is_some() { "; the verdict is unknown" } else { "" };
+                console.print_diagnostic("error", escape(&format!("{}: {error}{verdict}", file.name)));
             }
+        }
+        let bytes = options.options.budget.bytes as u64;
+        if bytes < self.mem && exit(&report) == Exit::Unknown {
+            let bytes = units::grouped(bytes);
+            console.print_diagnostic(
+                "warning",
+                format_args!("--mem was lowered to {bytes} bytes to fit the available memory"),
+            );
         }
         if let (Some(file), [FileReport { name, outcome: Ok(file_verdict) }]) = (&self.html, &report.files[..]) {
             write_html_report(name, file_verdict, file, self.html_budget)?;

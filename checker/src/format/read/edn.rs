@@ -9,6 +9,7 @@
 use std::borrow::Cow;
 
 use super::ReadError;
+use super::limits::ReadLimits;
 use crate::Value;
 use crate::format::base64::decode_base64;
 use crate::format::print::{BYTES_TAG, FILL_TAG};
@@ -146,16 +147,25 @@ pub(crate) struct Reader<'a> {
     at: usize,
     counted_until: usize,
     lines: u64,
+    /// The number of forms that still fit in memory, and the budget that this follows from.
+    forms_left: usize,
+    bytes_max: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Reader { bytes, at: 0, counted_until: 0, lines: 1 }
+        Reader::for_line(bytes, 0, 1)
     }
 
     /// Creates a parser for line `number` of a file, starting at byte `at` of that line.
     pub(crate) fn for_line(line: &'a [u8], at: usize, number: u64) -> Self {
-        Reader { bytes: line, at, counted_until: 0, lines: number }
+        Reader { bytes: line, at, counted_until: 0, lines: number, forms_left: usize::MAX, bytes_max: usize::MAX }
+    }
+
+    /// Limits the forms that are parsed from now on to the remaining memory. One form may hold a whole history.
+    pub(crate) fn limit_memory(&mut self, limits: &ReadLimits) {
+        self.forms_left = limits.remaining_bytes() / (size_of::<Edn<'_>>() + size_of::<Value>());
+        self.bytes_max = limits.bytes_max();
     }
 
     /// Returns the 1-based line number of the next byte.
@@ -168,6 +178,9 @@ impl<'a> Reader<'a> {
 
     /// Converts a syntax error to a `ReadError` with its line and column. The parser must not be used afterwards.
     fn locate_error(&mut self, (at, reason): SyntaxError) -> ReadError {
+        if self.forms_left == 0 {
+            return ReadError::Memory { line: self.lines, bytes_max: self.bytes_max };
+        }
         let at = at.min(self.bytes.len());
         let before = &self.bytes[..at];
         let line = if at >= self.counted_until {
@@ -232,6 +245,7 @@ impl<'a> Reader<'a> {
 
     fn parse_form(&mut self, depth: usize) -> ParseResult<Option<Edn<'a>>> {
         let Some(byte) = self.next_byte() else { return Ok(None) };
+        self.forms_left = self.forms_left.checked_sub(1).ok_or_else(|| (self.at, "out of memory".to_string()))?;
         if depth > DEPTH_MAX {
             return Err((self.at, format!("forms are nested deeper than {DEPTH_MAX}")));
         }

@@ -108,6 +108,7 @@ impl<'a> EventCollector<'a, '_> {
 fn collect_events<'a>(reader: &mut Reader<'a>, events: &mut EventCollector<'a, '_>) -> Result<(), ReadError> {
     let mut open: Vec<(u8, usize)> = Vec::new();
     loop {
+        reader.limit_memory(events.limits);
         let byte = reader.next_byte();
         let line = reader.line();
         match (byte, open.last()) {

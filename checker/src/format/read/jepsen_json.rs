@@ -21,6 +21,7 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
     let (mut events, mut skipped_events) = (Vec::new(), 0);
     let mut objects = ObjectSplitter::new(bytes);
     while let Some((line, object)) = objects.next_object()? {
+        limits.check_json_fits(object, line)?;
         let mut scanner = Scanner::new(object);
         match event(&mut scanner, line).map_err(|reason| objects.locate_error(line, object, &scanner, &reason))? {
             Some(event) => {

@@ -6,6 +6,7 @@
 //! makes them work for every format.
 
 use super::ReadError;
+use crate::Value;
 use crate::history::{History, Operation};
 use crate::linearizable::search::Clock;
 use crate::options::{Budget, Options};
@@ -40,6 +41,11 @@ impl ReadLimits {
         ReadLimits { clock: Clock::start(budget), used_bytes: 0, next_check_at: usize::MAX, name_bytes: 0 }
     }
 
+    /// Returns the memory budget in bytes.
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.clock.budget.bytes
+    }
+
     /// Returns the remaining memory in bytes.
     pub(crate) fn remaining_bytes(&self) -> usize {
         self.clock.budget.bytes - self.used_bytes.min(self.clock.budget.bytes)
@@ -60,6 +66,16 @@ impl ReadLimits {
         }
         self.next_check_at = self.used_bytes.saturating_add(CLOCK_CHECK_INTERVAL_BYTES).min(bytes_max);
         self.clock.exhausted_limit(0, 0).map_or(Ok(()), |cause| Err(ReadError::Ended(cause)))
+    }
+
+    /// Fails if the values in a long JSON text may not fit. They are charged only after they have been built.
+    pub(crate) fn check_json_fits(&self, text: &[u8], line: u64) -> Result<(), ReadError> {
+        const UNCHECKED_BYTES_MAX: usize = 512 << 10;
+        let values = || text.iter().filter(|byte| **byte == b',').count();
+        if text.len() > UNCHECKED_BYTES_MAX && text.len() + values() * size_of::<Value>() > self.remaining_bytes() {
+            return Err(self.memory_error(line));
+        }
+        Ok(())
     }
 
     /// Charges the memory of one operation.

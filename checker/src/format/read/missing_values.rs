@@ -54,8 +54,9 @@ pub(super) fn check_values(events: &[Event<'_>]) -> Result<(), ReadError> {
     Ok(())
 }
 
+/// Returns whether the event must say what it writes. The pair of a compare-and-set is validated when it completes.
 fn is_write(event: &Event<'_>) -> bool {
-    !event.kind.needs_no_value() && event.value_field != ValueField::Unused
+    event.kind != Kind::Cas && !event.kind.needs_no_value() && event.value_field != ValueField::Unused
 }
 
 fn reports_result(event: &Event<'_>) -> bool {

@@ -61,7 +61,7 @@ pub enum ReadError {
         /// The memory budget, [`crate::Budget::bytes`].
         bytes_max: usize,
     },
-    /// Reading was interrupted by the time limit or by a signal. There is no verdict.
+    /// Reading was interrupted by the time limit, a signal or a failed allocation. There is no verdict.
     #[error("reading was stopped by {0}")]
     Ended(&'static str),
     /// The input could not be read.
@@ -86,6 +86,9 @@ impl Interrupted {
 
 impl From<io::Error> for ReadError {
     fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::OutOfMemory {
+            return ReadError::Ended("memory");
+        }
         Interrupted::from_io_error(&error).map_or(ReadError::Io(error), |Interrupted(cause)| ReadError::Ended(cause))
     }
 }

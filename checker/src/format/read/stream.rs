@@ -90,7 +90,7 @@ pub(crate) fn check_stream_with(
     let mut limits = ReadLimits::new(&Options { budget: Budget { time: None, ..options.budget }, ..options });
     let mut held_max = 0;
     let read = archive::unpack(Box::new(input), &mut Vec::new(), &mut limits).and_then(|input| {
-        jsonl::for_each_chunk(input, limits.max_chunks_in_flight(jsonl::CHUNK_MEMORY_BYTES), |chunk, first_line| {
+        jsonl::for_each_chunk(input, &limits, |chunk, first_line| {
             checker.on_chunk(chunk, first_line)?;
             let held = checker.online.status().held;
             held_max = held_max.max(held);

@@ -2,6 +2,7 @@
 
 use super::{Chunk, scan};
 use crate::format::read::ReadError;
+use crate::format::read::limits::ReadLimits;
 use rayon::prelude::*;
 use std::io::{ErrorKind, Read};
 
@@ -10,15 +11,15 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Chunks per thread in each batch. Also the number of chunks scanned sequentially before the thread pool is started.
 const CHUNKS_PER_THREAD: usize = 4;
 /// Approximate maximum memory of a scanned chunk, before its contents are charged to the budget.
-pub(crate) const CHUNK_MEMORY_BYTES: usize = 2 << 20;
+const CHUNK_MEMORY_BYTES: usize = 2 << 20;
 /// Maximum line length. Ample for a 1 MiB value in base64.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
-/// Calls `each`, in input order, with every scanned chunk and the number of lines before it. Scans at most
-/// `max_concurrent` chunks at a time.
+/// Calls `each`, in input order, with every scanned chunk and the number of lines before it. Scans only as
+/// much at a time as `limits` allow.
 pub(crate) fn for_each_chunk(
     mut input: impl Read,
-    max_concurrent: usize,
+    limits: &ReadLimits,
     mut each: impl FnMut(&mut Chunk, u64) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
     // Reuse the buffers for the whole file: faulting in fresh pages costs as much as scanning them.
@@ -29,12 +30,13 @@ pub(crate) fn for_each_chunk(
     while !ended {
         let mut filled = 0;
         let batch_size = if chunks < CHUNKS_PER_THREAD { 1 } else { rayon::current_num_threads() * CHUNKS_PER_THREAD };
-        let batch_size = batch_size.min(max_concurrent);
+        let batch_size = batch_size.min(limits.max_chunks_in_flight(CHUNK_MEMORY_BYTES));
         while !ended && filled < batch_size {
             if filled == buffers.len() {
                 buffers.push(Default::default());
             }
             ended = buffers[filled].0.fill(&mut input, &mut rest)?;
+            limits.check_json_fits(buffers[filled].0.bytes(), 0)?;
             filled += 1;
         }
         chunks += filled;

@@ -23,7 +23,7 @@ mod chunks;
 mod joining;
 mod times;
 
-pub(crate) use chunks::{CHUNK_MEMORY_BYTES, for_each_chunk};
+pub(crate) use chunks::for_each_chunk;
 use joining::HistoryAssembler;
 pub(crate) use joining::{PresentFields, complete_operation};
 
@@ -82,8 +82,7 @@ pub(crate) fn read(
     budget: &mut ReadLimits,
 ) -> Result<ParsedHistory, ReadError> {
     let mut assembler = HistoryAssembler::new(order);
-    let max_chunks = budget.max_chunks_in_flight(CHUNK_MEMORY_BYTES);
-    match for_each_chunk(input, max_chunks, |chunk, first_line| assembler.add_chunk(chunk, first_line, budget)) {
+    match for_each_chunk(input, &budget.clone(), |chunk, first_line| assembler.add_chunk(chunk, first_line, budget)) {
         Ok(()) => assembler.finish(budget),
         Err(error) => {
             if matches!(error, ReadError::Ended(_)) {
@@ -100,15 +99,21 @@ pub(crate) fn read_objects(
     order: Option<Order>,
     budget: &mut ReadLimits,
 ) -> Result<ParsedHistory, ReadError> {
+    /// Items are charged to the budget only when their chunk is added.
+    const CHUNK_ITEMS_MAX: usize = 1024;
+    let mut assembler = HistoryAssembler::new(order);
     let mut objects = ObjectSplitter::new(bytes);
     let mut chunk = Chunk::default();
     while let Some((line, object)) = objects.next_object()? {
+        budget.check_json_fits(object, line)?;
         chunk.lines = line;
         let mut scanner = Scanner::new(object);
         let item = scan_line(&mut scanner, &mut chunk);
         chunk.items.extend(item.map_err(|reason| objects.locate_error(line, object, &scanner, &reason))?);
+        if chunk.items.len() >= CHUNK_ITEMS_MAX {
+            assembler.add_chunk(&mut std::mem::take(&mut chunk), 0, budget)?;
+        }
     }
-    let mut assembler = HistoryAssembler::new(order);
     assembler.add_chunk(&mut chunk, 0, budget)?;
     let mut read = assembler.finish(budget)?;
     read.notes.extend(objects.note());
