@@ -329,6 +329,13 @@ fn push_json_items(items: &[Value], line: &mut String) {
     line.push(']');
 }
 
+/// Appends the field that relates the integer times of a JSON report to the file's times, if they differ in scale.
+pub(crate) fn push_json_time_decimals(history: &History, json: &mut String) {
+    if let Some(notation) = history.notation().filter(|notation| notation.decimals > 0) {
+        json.push_str(&format!(",\"time_decimals\":{}", notation.decimals));
+    }
+}
+
 /// Appends one operation as a JSON object, including its ID and source line.
 pub(crate) fn push_json_operation(history: &History, id: OperationId, json: &mut String) {
     let operation = history.operation(id);

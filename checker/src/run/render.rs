@@ -12,7 +12,7 @@ use crate::explain::describe;
 use crate::explain::timeline::{label, timeline};
 use crate::format::print::{format_duration, pluralize};
 use crate::format::read::{Format, StreamReport};
-use crate::format::write::{push_json_operation, push_quoted};
+use crate::format::write::{push_json_operation, push_json_time_decimals, push_quoted};
 use crate::history::{History, KeyId, NEVER, OperationId};
 use crate::levels::Ladder;
 use crate::levels::eventual::EndReport;
@@ -225,6 +225,7 @@ impl HistoryView<'_> {
             self.history.clock().name(),
             self.elapsed.as_micros()
         );
+        push_json_time_decimals(self.history, &mut json);
         let method = |wanted: Method| count_keys(self.report, |key| key.method == wanted);
         let verdict = |wanted: Verdict| count_keys(self.report, |key| key.verdict == wanted);
         let _ = write!(

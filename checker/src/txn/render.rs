@@ -19,7 +19,7 @@ use std::time::Duration;
 use crate::Value;
 use crate::format::print::{format_duration, pluralize};
 use crate::format::read::Format;
-use crate::format::write::{push_json_operation, push_json_value, push_quoted};
+use crate::format::write::{push_json_operation, push_json_time_decimals, push_json_value, push_quoted};
 use crate::history::{History, OperationId, Outcome};
 use crate::report::Verdict;
 
@@ -239,6 +239,7 @@ impl TxnReportView<'_> {
             self.took.as_micros(),
             self.verified,
         );
+        push_json_time_decimals(self.history, &mut json);
         json.push_str(",\"notes\":[");
         put_list(self.notes, &mut json, |note, json| push_quoted(note, json));
         json.push(']');

@@ -1,7 +1,9 @@
 //! Parses command-line options for table-driven tests.
 
 use quorate_checker::txn::RegisterOrder;
-use quorate_checker::{FailedCas, Format, Keys, ModelKind, NilReads, Order, RequestedLevel, RunOptions};
+use quorate_checker::{
+    FailedCas, Format, Keys, ModelKind, NilReads, Order, RequestedLevel, RunOptions, read_edn_value,
+};
 
 /// Parses a string of command-line flags into run options.
 pub(crate) fn options(args: &str) -> RunOptions {
@@ -12,6 +14,11 @@ pub(crate) fn options(args: &str) -> RunOptions {
         match flag {
             "--level" => options.asked = RequestedLevel::from_name(value()).expect("a valid level name"),
             "--model" => options.options.model = ModelKind::from_name(value()).expect("a valid model name"),
+            "--stream" => options.stream = true,
+            "--minimize" => options.minimize = true,
+            "--versions-grow" => options.options.versions_grow = true,
+            "--columns" => options.reading.columns = Some(value().to_string()),
+            "--init-edn" => options.init = Some(read_edn_value(value()).expect("a valid EDN value")),
             "--from" => options.reading.format = Some(Format::from_name(value()).expect("a valid format name")),
             "--order" => options.reading.order = Some(if value() == "times" { Order::Times } else { Order::Events }),
             "--nil" => options.reading.nil = Some(if value() == "any" { NilReads::Any } else { NilReads::Absent }),
