@@ -142,6 +142,12 @@ fn values_are_opaque_unless_the_model_needs_numbers() {
 }
 
 #[test]
+fn spelling_does_not_matter_outside_keys_and_values() {
+    expect("value,op,start,end\n1,\x1b[32mput\x1b[0m,1,2", "", 0, "1 operation");
+    expect(format!("{{\"quorate_history\":1.0}}\n{}", native(&["'f':'PUT','v':1"])), "", 0, "1 operation");
+}
+
+#[test]
 fn delete_does_not_write_its_value() {
     for (input, flags) in stale_read(TIMES) {
         expect(input.replace("put", "DEL").replace("2,", "1,").replace(":value 2", ":value 1"), flags, 1, "FAIL");

@@ -16,7 +16,8 @@ pub(super) fn warnings(recorded: &Recorded, options: &RunOptions) -> Vec<String>
     if options.failed_cas.is_some() && !history.contains_kind(Kind::Cas) {
         warn("--failed-cas", "the history has no compare-and-set");
     }
-    if !matches!(options.registers, RegisterOrder::Free) && !(is_transactional && has_registers(history)) {
+    let assumes_order = !matches!(options.registers, RegisterOrder::Free);
+    if assumes_order && !(is_transactional && has_registers(history)) {
         warn("--registers", "no transaction on registers is checked for isolation");
     }
     if options.reading.nil.is_some() && is_transactional {

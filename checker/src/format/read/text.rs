@@ -112,7 +112,7 @@ pub(crate) fn strip_noise<'a>(
 }
 
 /// Removes terminal escape sequences, except inside quotes, where they belong to a value.
-fn without_escapes(text: &[u8]) -> Vec<u8> {
+pub(super) fn without_escapes(text: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(text.len());
     let mut rest = text;
     let (mut is_quoted, mut is_escaped) = (false, false);

@@ -419,7 +419,7 @@ fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chun
         b"quorate_history" => {
             fields.mark_present(13, name)?;
             fields.header().has_version = true;
-            match scanner.integer()? {
+            match scanner.timestamp()?.and_then(RawTime::as_integer).ok_or("\"quorate_history\" must be 1")? {
                 1 => {}
                 version => return Err(format!("unsupported history format version {version}; expected 1")),
             }
