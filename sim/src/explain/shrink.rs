@@ -63,12 +63,14 @@ fn shrink_failure(
     let property = report.first()?.property;
     let deadline = stopwatch.elapsed_ms().saturating_add(budget_ms);
     let mut shrinker = Shrinker { best: plan.clone(), report, property, key, runs: 1, stopwatch, deadline };
+    shrinker.remove_records();
     loop {
         let before = shrinker.size();
-        shrinker.remove_records();
         shrinker.replace_rates_with_directives();
         shrinker.simplify();
         shrinker.pin_invocation_times();
+        // Removal comes last, because any simplification can make a record unnecessary.
+        shrinker.remove_records();
         if shrinker.size() == before {
             shrinker.remove_with_reseeding();
         }
@@ -137,13 +139,10 @@ impl Shrinker<'_> {
     fn pin_invocation_times(&mut self) {
         let invoked: BTreeMap<u32, u64> =
             self.report.history.iter().rev().map(|record| (record.op, record.invoke)).collect();
-        let is_pinned = self.attempt(|plan| {
+        self.attempt(|plan| {
             plan.ops.iter_mut().for_each(|op| op.at = invoked.get(&op.op).copied().unwrap_or(op.at));
             plan.ops.sort_by_key(|op| op.at);
         });
-        if is_pinned {
-            self.remove_records();
-        }
     }
 
     /// Replaces random fault rates with directives for the few messages that matter, if that makes the plan smaller.
