@@ -8,14 +8,10 @@ const client = (i) => D.clients[O.client[i]] || '–';
 const key = (i) => K[O.key[i]][0];
 const [PLACES, HAS_SECONDS] = [Math.round(-Math.log10(D.tick)), D.clock !== 'ticks'];
 const UNIT = 10 ** PLACES;
-// Moves the decimal point in the text, because a division would lose the last digits of a time since 1970.
-function time(ticks) {
-  if (ticks === Infinity) return 'never';
-  const [whole, fraction = ''] = String(Math.abs(Number(ticks.toFixed(3)))).split('.');
-  const digits = whole.padStart(PLACES + 1, '0');
-  const point = digits.length - PLACES;
-  return `${ticks < 0 ? '-' : ''}${digits.slice(0, point)}.${digits.slice(point)}${fraction}`.replace(/\.?0*$/, '') + (HAS_SECONDS ? 's' : '');
-}
+// An operation's times are shown as in the report. Only the marks of a time axis are formatted here.
+const recordedTimes = new Map(O.times.map((text, at) => [(at % 2 ? to : from)[at >> 1], text]));
+const time = (ticks) => recordedTimes.get(ticks);
+const axisTime = (ticks) => Number((ticks / UNIT).toFixed(PLACES + 2)) + (HAS_SECONDS ? 's' : '');
 const duration = (ticks) => {
   const seconds = ticks / UNIT;
   return seconds >= 1 ? Number(seconds.toPrecision(3)) + ' s' : seconds >= 1e-3 ? Number((seconds * 1e3).toPrecision(3)) + ' ms' : Math.round(seconds * 1e6) + ' µs';
@@ -103,8 +99,9 @@ function bars(id, calls, { byTime, here, order, byKey }) {
   for (const tick of byTime ? ticks(first, last, width / 120) : moments) {
     if (X(tick) < free || X(tick) > width - 50) continue;
     line(c, X(tick), 14, X(tick), lanes.length * 24 + 22, C.line, 1, [1, 3]);
-    c.fillText(time(tick), X(tick) + 2, 8);
-    free = X(tick) + c.measureText(time(tick)).width + 16;
+    const text = byTime ? axisTime(tick) : time(tick);
+    c.fillText(text, X(tick) + 2, 8);
+    free = X(tick) + c.measureText(text).width + 16;
   }
   lanes.forEach((lane, at) => {
     c.fillStyle = C.ink;
@@ -168,7 +165,7 @@ function plot(id, series, top, bottom, show, log) {
     line(c, 60, Y(mark), width - 70, Y(mark), C.line);
     c.fillText(show(mark), 2, Y(mark));
   }
-  for (const tick of ticks(P.from, P.from + size * P.step, Math.max(2, width / 140))) c.fillText(time(tick), X((tick - P.from) / P.step), 180);
+  for (const tick of ticks(P.from, P.from + size * P.step, Math.max(2, width / 140))) c.fillText(axisTime(tick), X((tick - P.from) / P.step), 180);
   const taken = [];
   series.forEach(({ name, values, colour, dash }) => {
     c.strokeStyle = C[colour];
@@ -264,7 +261,7 @@ startPage(() => {
   const calls = shown.slice(first, first + size);
   findings();
   drawn = bars('diagram', calls, { byTime: view.axis === 'time', here, order: view.order, byKey: view.client && wantedKey() < 0 });
-  $('chosen').textContent = here < 0 ? '' : `${client(here)}  ${key(here)}  ${label(here)}  ${OUTCOMES[O.outcome[here]]}  ${time(from[here])} – ${time(to[here])}${lines[here] ? `  line ${lines[here]}` : ''}${D.origin ? `  (times are relative to ${D.origin})` : ''}`;
+  $('chosen').textContent = here < 0 ? '' : `${client(here)}  ${key(here)}  ${label(here)}  ${OUTCOMES[O.outcome[here]]}  ${time(from[here])} – ${time(to[here])}${lines[here] ? `  line ${lines[here]}` : ''}${D.origin ? `  (time axes are relative to ${D.origin})` : ''}`;
   list(calls, here);
   plots();
   $('status').textContent = `${counted(calls.length, 'operation')} of ${grouped(shown.length)}${wantedKey() < 0 ? '' : ` on key ${K[wantedKey()][0]}`}`;

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use quorate_checker::{CheckedHistory, Finding, KeyId, KeyReport, NEVER, Operation, OperationId, Time, Verdict, label};
+use quorate_checker::{
+    CheckedHistory, Clock, Finding, History, KeyId, KeyReport, NEVER, Operation, OperationId, Time, Verdict, label,
+};
 use quorate_console::format::grouped;
 use serde_json::{Value, json};
 
@@ -123,8 +125,7 @@ impl HistoryPage<'_> {
         let mut data = self.columns(shared, &ids, &key_indices);
         data["clock"] = json!(history.clock().name());
         data["origin"] = json!((shared.origin != 0).then(|| history.show_time(shared.origin)));
-        // One tick is the last decimal place of the file's times.
-        data["tick"] = json!(history.show_time(1).trim_end_matches('s').parse::<f64>().unwrap_or(1.0));
+        data["tick"] = json!(tick_length(history));
         data["findings"] = json!(findings);
         data["keys"] = json!(keys);
         data["key_count"] = json!(history.keys().len());
@@ -178,6 +179,7 @@ impl HistoryPage<'_> {
                     NEVER => -1,
                     end => end - operation.invoke,
                 }).collect::<Vec<_>>(),
+                "times": operations().flat_map(|operation| [operation.invoke, operation.end()]).map(|time| history.show_time(time)).collect::<Vec<_>>(),
                 "outcome": operations().map(|operation| operation.outcome as u8).collect::<Vec<_>>(),
                 "key": operations().map(|operation| keys[&operation.key]).collect::<Vec<_>>(),
                 "client": operations().map(|operation| clients.intern(history.client_name(operation.client))).collect::<Vec<_>>(),
@@ -204,6 +206,12 @@ impl HistoryPage<'_> {
             )
         })
     }
+}
+
+/// Returns the length of one tick in seconds or, if the clock has no unit, in the scale of the file.
+fn tick_length(history: &History) -> f64 {
+    let tick = if history.clock() == Clock::Ticks { history.show_time(1) } else { history.clock().show(1) };
+    tick.trim_end_matches('s').parse().ok().filter(|tick| *tick > 0.0).unwrap_or(1.0)
 }
 
 /// Returns the operations of a finding that fit in a diagram, most relevant first.
