@@ -17,7 +17,8 @@ pub(crate) fn escape_json(json: &str) -> String {
             escaped.push(character);
         }
     }
-    escaped.replace("##[", "#\\u0023[")
+    // CI systems obey commands such as `##[error]` and `##vso[…]` anywhere in a line.
+    escaped.replace("##", "#\\u0023")
 }
 
 /// Escapes text for the middle of a Markdown line or for a table cell.
