@@ -217,3 +217,17 @@ fn running_out_of_memory_below_the_flag_is_unknown() {
         assert!(output.status.code() == Some(3) && stderr.contains(says), "{}: {stderr}", output.status);
     }
 }
+
+#[cfg(unix)]
+#[test]
+fn file_name_cannot_forge_a_line() {
+    let (folder, name) = (TempDir::new().unwrap(), "OK \nOK \x1b[1m");
+    std::fs::write(folder.path().join(name), STALE).unwrap();
+    for (flags, code) in [(&[][..], 1), (&["-o", name], 2), (&["--from", "csv"], 2)] {
+        let mut command = Command::cargo_bin("quorate").unwrap();
+        let output = command.current_dir(&folder).args(["check", name]).args(flags).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{text}");
+        assert!(!text.lines().any(|line| line.starts_with("OK") || line.contains('\x1b')), "{text}");
+    }
+}

@@ -21,7 +21,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use super::console::{Console, Format, ResultFile, create, ignore_broken_pipe};
-use super::exit::{CommandResult, Exit, Failure, OrExit};
+use super::exit::{CommandResult, Exit, Failure, OrExit, error_message};
 use super::files::{Files, STDIN};
 use super::units;
 use crate::html::history::HistoryPage;
@@ -198,6 +198,12 @@ fn level(name: &str) -> Result<RequestedLevel, String> {
 
 impl Check {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        // Every failure is one line, so a line break in it comes from a file name.
+        self.check_files(console)
+            .map_err(|failure| Failure { error: anyhow::Error::msg(escape(&error_message(&failure.error))), ..failure })
+    }
+
+    fn check_files(&self, console: &Console) -> CommandResult {
         let sources: Vec<Source> = self.files.iter().map(|file| Source::from_argument(file)).collect();
         if sources.iter().filter(|source| **source == Source::Stdin).count() > 1 {
             return Err(Failure::usage("stdin (-) can be given only once"));
