@@ -46,17 +46,6 @@ pub(crate) fn run_cancellable(plan: &Plan, events_max: u64, is_cancelled: &dyn F
     match result {
         Err(violation) => world.cx.violations.push(Violation { at: world.cx.now, ..*violation }),
         Ok(()) if world.events == until && until < events_max && !world.is_over() => return None,
-        Ok(()) if world.events >= EVENTS_MAX => {
-            let message = format!("the run did not finish within {EVENTS_MAX} events: probable livelock");
-            let at = world.cx.now;
-            world.cx.violations.push(Violation {
-                property: Property::Liveness,
-                key: None,
-                words: message,
-                at,
-                ops: vec![],
-            });
-        }
         Ok(()) => {}
     }
     Some(build_report(plan, world))
@@ -107,6 +96,11 @@ pub(crate) fn catch_panic<T>(seed: u64, run: impl FnOnce() -> T) -> Result<T, Bo
 }
 
 pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
+    if world.events >= EVENTS_MAX && !world.is_over() {
+        let (words, at) =
+            (format!("the run did not finish within {EVENTS_MAX} events: probable livelock"), world.cx.now);
+        world.cx.violations.push(Violation { property: Property::Liveness, key: None, words, at, ops: vec![] });
+    }
     if let Err(violation) = catch_panic(plan.shape.seed, || world.run_final_checks()) {
         world.cx.violations.push(*violation);
     }

@@ -72,7 +72,8 @@ pub fn escape(text: &str) -> String {
             '"' => escaped.push_str("&quot;"),
             '\'' => escaped.push_str("&#39;"),
             '\n' | '\t' => escaped.push(character),
-            control if control.is_control() => escaped.push('?'),
+            // XML allows none of these, even as a character reference.
+            invalid if invalid.is_control() || matches!(invalid, '\u{fffe}' | '\u{ffff}') => escaped.push('?'),
             plain => escaped.push(plain),
         }
     }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use quorate_checker::{
-    CheckedHistory, Clock, Finding, History, KeyId, KeyReport, NEVER, Operation, OperationId, Time, Verdict, label,
+    CheckedHistory, Finding, History, KeyId, KeyReport, NEVER, Operation, OperationId, Time, Verdict, label,
 };
 use quorate_console::format::grouped;
 use serde_json::{Value, json};
@@ -210,7 +210,7 @@ impl HistoryPage<'_> {
 
 /// Returns the length of one tick in seconds or, if the clock has no unit, in the scale of the file.
 fn tick_length(history: &History) -> f64 {
-    let tick = if history.clock() == Clock::Ticks { history.show_time(1) } else { history.clock().show(1) };
+    let tick = history.show_duration(1);
     tick.trim_end_matches('s').parse().ok().filter(|tick| *tick > 0.0).unwrap_or(1.0)
 }
 

@@ -207,6 +207,9 @@ fn read_during_partition(plan: &mut Plan, rng: &mut Stream, from_all: bool) {
 fn isolate_reader(plan: &mut Plan, rng: &mut Stream, isolated: u32, from_all: bool) {
     let (nodes, election) = (plan.shape.cluster.nodes, plan.shape.patience.election);
     let others: Vec<NodeId> = (0..nodes).filter(|node| *node != isolated).map(|node| NodeId(node + 1)).collect();
+    if others.is_empty() {
+        return;
+    }
     let (isolated, mut at) = (NodeId(isolated + 1), plan.ops.iter().map(|op| op.at).min().unwrap_or(0) + 10 * election);
     for (number, op) in plan.ops.iter_mut().filter(|op| is_chained(op)).enumerate() {
         if number % 12 == 0 {

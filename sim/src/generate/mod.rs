@@ -393,6 +393,14 @@ mod tests {
     }
 
     #[test]
+    fn smallest_cluster_and_workload_can_be_generated() {
+        for (scenario, nodes) in Scenario::ALL.into_iter().flat_map(|scenario| [(scenario, 1), (scenario, 2)]) {
+            let options = GenerateOptions { nodes: Some(nodes), ops: Some(1), ..GenerateOptions::of(scenario) };
+            assert!((0..100).all(|seed| generate(seed, &options).shape.cluster.nodes == nodes));
+        }
+    }
+
+    #[test]
     fn every_fault_kind_is_generated_often() {
         let mut audit = crate::Audit::default();
         let mut seeds_with = [0; FaultKind::ALL.len()];
