@@ -5,6 +5,7 @@ use crate::harness::{TestCluster, get, put, value, with_context, with_version};
 use quorate_core::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::ClientRequest;
 use quorate_core::io::message::{Body, ReplicaRequest, Round, Route, TimestampRule};
+use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Consistency;
 use quorate_core::types::time::Duration;
 use quorate_core::types::version::{CausalContext, Content, Hlc, Record, Version};
@@ -23,6 +24,17 @@ fn version(cluster: &TestCluster, ahead: u64, template: &Version) -> Version {
 
 /// Stores an existing version on node `to`, as a repair would.
 pub(crate) fn store_as_repair(cluster: &mut TestCluster, to: u32, k: &str, version: Version, value: &'static str) {
+    store_for(cluster, (to, Vec::new()), k, version, value);
+}
+
+/// Like [`store_as_repair`]. If there are `targets`, node `to` stores the value as their fallback.
+pub(crate) fn store_for(
+    cluster: &mut TestCluster,
+    (to, targets): (u32, Vec<NodeId>),
+    k: &str,
+    version: Version,
+    value: &'static str,
+) {
     let from = if to == 1 { 2 } else { 1 };
     let request = quorate_core::types::id::RequestId {
         incarnation: Default::default(),
@@ -42,7 +54,7 @@ pub(crate) fn store_as_repair(cluster: &mut TestCluster, to: u32, k: &str, versi
             key: crate::harness::key(k),
             record,
             stamp: timestamp,
-            keep_for: vec![],
+            keep_for: targets,
             route: Route::Direct,
         }),
     );

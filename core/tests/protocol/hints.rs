@@ -1,11 +1,12 @@
 //! Hinted handoff tests: writes that a replica missed are replayed to it.
 
-use crate::clocks::store_as_repair;
+use crate::clocks::{store_as_repair, store_for};
 use crate::harness::{TestCluster, delete, get, key, put, scripted_config, value};
 use quorate_core::cluster::Change;
 use quorate_core::io::effect::{HintNotice, Notice, Outcome, Unavailable};
 use quorate_core::io::input::ClientRequest;
 use quorate_core::io::message::{Body, HintMessage};
+use quorate_core::io::storage_op::StoreOp;
 use quorate_core::types::config::Config;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Consistency;
@@ -334,6 +335,39 @@ fn fallbacks_accept_writes_and_hand_them_off() {
         let remaining = others.iter().map(|id| cluster.hosts[id].disk.count(RowKind::Hint)).sum::<usize>();
         assert_eq!(remaining, 0, "the fallback replicas deleted their copies");
         assert_eq!(value(&cluster.get(replicas[0], k)), "v");
+    }
+}
+
+#[test]
+fn fallback_write_that_is_not_yet_durable_outlives_a_replay_of_its_key() {
+    let config = Config { hint_window_bytes: 1, repair_interval: Duration::ZERO, ..scripted_config() };
+    let (mut cluster, keys) = (TestCluster::with(4, config), ["any/{p}a", "any/{p}b", "any/{p}c"]);
+    let replicas = cluster.replicas(keys[0]);
+    let (target, fallback) = (replicas[0], (1..=4).find(|id| !replicas.contains(id)).unwrap());
+    // When the new write arrives, its key is in flight, has been read, or is still to be read.
+    for rewritten in keys {
+        let [old, new] = [(); 2].map(|()| cluster.put(1, "other", "v").version);
+        cluster.hold(|_, body| matches!(body, Body::Hint(HintMessage::Taken { .. })));
+        keys.iter().for_each(|k| store_for(&mut cluster, (fallback, vec![NodeId(target)]), k, old, "old"));
+        while !cluster.is_holding() {
+            cluster.run_for(Duration::from_millis(50));
+        }
+        cluster.hosts.get_mut(&fallback).unwrap().is_storage_stalled = true;
+        store_for(&mut cluster, (fallback, vec![NodeId(target)]), rewritten, new, "new");
+        cluster.hold(|_, _| false);
+        cluster.deliver();
+        // As on a real disk, reads overtake the write.
+        while let Some((_, StoreOp::Read { .. })) = cluster.hosts[&fallback].pending_storage.back() {
+            cluster.hosts.get_mut(&fallback).unwrap().pending_storage.rotate_right(1);
+            cluster.complete_next_storage_op(fallback);
+            cluster.deliver();
+        }
+        cluster.hosts.get_mut(&fallback).unwrap().is_storage_stalled = false;
+        cluster.release_storage(fallback);
+        cluster.run_for(Duration::from_secs(5));
+        let expected = Record::versioned(new, Content::Value("new".into()));
+        assert_eq!(cluster.stored_record(target, rewritten), Some(&expected), "{rewritten}");
+        assert_eq!(cluster.hosts[&fallback].disk.count(RowKind::Hint), 0);
     }
 }
 

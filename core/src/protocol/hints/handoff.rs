@@ -79,7 +79,7 @@ impl Handoff {
     pub(super) fn on_hint(&mut self, target: HintTarget, hint: &KeyHint) -> bool {
         let Some(transfer) = self.transfer.as_mut().filter(|transfer| transfer.target == target) else { return false };
         transfer.needs_rescan = true;
-        transfer.delivered.retain(|delivered| delivered != hint);
+        transfer.missed_since.insert((target.home, hint.key.clone()));
         self.in_flight.values_mut().filter(|sent| sent.hint == *hint).for_each(|sent| sent.is_stale = true);
         if transfer.phase == TransferPhase::HintedKeys {
             transfer.queue.iter_mut().filter(|next| next.hint == *hint).for_each(|next| next.record = None);
@@ -101,7 +101,7 @@ impl Handoff {
             && transfer.target != target
             && transfer.target == (HintTarget { home: transfer.target.home, ..target })
         {
-            transfer.fanout_exclusions.insert((target.home, key.clone()));
+            transfer.missed_since.insert((target.home, key.clone()));
         }
     }
 
@@ -211,7 +211,7 @@ impl Hints {
                 Some(QueuedRecord { hint, mut region_peers, record: Some(record) }) => {
                     let bytes = hint.key.bytes().len() + record.encoded_bytes();
                     let target @ HintTarget { group, partition, .. } = transfer.target;
-                    region_peers.retain(|&replica| !transfer.fanout_exclusions.contains(&(replica, hint.key.clone())));
+                    region_peers.retain(|&replica| !transfer.missed_since.contains(&(replica, hint.key.clone())));
                     if !handoff.fits_window(bytes) {
                         let transfer =
                             handoff.transfer.as_mut().expect("the handoff and its transfer were looked up above");
@@ -362,7 +362,7 @@ impl Hints {
         }
         if transfer.delivered.len() >= HINT_DELETE_BATCH {
             let target = transfer.target;
-            let delivered = core::mem::take(&mut transfer.delivered);
+            let delivered = transfer.take_delivered();
             self.delete_hints(cx, target, delivered);
         }
         self.advance_handoff(cx, replica);
@@ -373,7 +373,7 @@ impl Hints {
         let handoff = self.handoffs.get_mut(&replica).expect("the caller checked that the handoff has a transfer");
         let mut transfer = handoff.transfer.take().expect("the caller checked that the handoff has a transfer");
         let target = transfer.target;
-        self.delete_hints(cx, target, core::mem::take(&mut transfer.delivered));
+        self.delete_hints(cx, target, transfer.take_delivered());
         match transfer.phase {
             TransferPhase::AllRecords(RecordLocation::DataRows) => {
                 transfer.start_phase(TransferPhase::AllRecords(RecordLocation::HintRows))

@@ -46,10 +46,10 @@ pub(super) struct PartitionTransfer {
     /// handoff to the same replica, and are ignored.
     pub(super) pending_store: Option<StoreToken>,
     pub(super) queue: VecDeque<QueuedRecord>,
-    /// Keys that other replicas have missed since the transfer began. These are replayed to them directly instead of
-    /// being forwarded.
-    pub(super) fanout_exclusions: BTreeSet<(NodeId, Key)>,
-    /// Hints that have been delivered and can be deleted.
+    /// The keys that each replica has missed since the transfer began. The record that this transfer reads may be older, so
+    /// it neither deletes the target's hint for them nor forwards them to another replica.
+    pub(super) missed_since: BTreeSet<(NodeId, Key)>,
+    /// Hints that have been delivered.
     pub(super) delivered: Vec<KeyHint>,
     /// Whether new hints arrived during the transfer, so that another scan is needed.
     pub(super) needs_rescan: bool,
@@ -80,13 +80,20 @@ impl PartitionTransfer {
             matching_leaves: Some([0; 4]),
             pending_store: None,
             queue: VecDeque::new(),
-            fanout_exclusions: BTreeSet::new(),
+            missed_since: BTreeSet::new(),
             delivered: Vec::new(),
             needs_rescan: false,
             has_dropped_hints: false,
             uses_anti_entropy,
             cleanup_cursor: None,
         }
+    }
+
+    /// Takes the delivered hints that can be deleted. The others wait for the next pass, which starts with a barrier.
+    pub(super) fn take_delivered(&mut self) -> Vec<KeyHint> {
+        let mut delivered = core::mem::take(&mut self.delivered);
+        delivered.retain(|hint| !self.missed_since.contains(&(self.target.home, hint.key.clone())));
+        delivered
     }
 
     pub(super) fn start_phase(&mut self, phase: TransferPhase) {
