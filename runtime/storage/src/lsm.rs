@@ -35,7 +35,7 @@ use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, SequenceNumberCounter};
 use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
@@ -51,6 +51,7 @@ use crate::expiring::ExpiringKeys;
 use crate::fault::{Fault, catch_faults};
 use crate::loss::LostRange;
 use crate::metadata_backup::{MetadataBackup, POSITION_MAX};
+use crate::packed::pack_key;
 pub(crate) use cache::Prefetched;
 use cache::RowCache;
 pub(super) use snapshot::{Cursor, TreeSnapshot};
@@ -113,8 +114,6 @@ pub struct LsmTree {
     has_tables: Cell<bool>,
     /// The number of rows and pages that were read through [`Tree`], and may have needed the disk.
     blocking_reads: Cell<u64>,
-    /// Scratch buffer for encoding a row key during a lookup.
-    key_buffer: RefCell<BytesMut>,
     applied: LogPosition,
     /// The number of rows and values that were deleted since the tree was opened.
     deletions: u64,
@@ -158,7 +157,6 @@ impl LsmTree {
             cache: RefCell::new(RowCache::new(options.record_cache_bytes)),
             has_tables: Cell::new(false),
             blocking_reads: Cell::new(0),
-            key_buffer: RefCell::default(),
             applied,
             deletions: 0,
         };
@@ -267,14 +265,17 @@ impl LsmTree {
         if row.range.kind.is_own() {
             return Some(Ok(self.metadata_rows.get(row).cloned().map(RowValue::Bytes)));
         }
-        let mut name = self.key_buffer.borrow_mut();
-        name.clear();
-        row.put(&mut *name);
+        let name = pack_key(row);
         if self.lost.values().any(|loss| loss.affects(row.range, &name, &name)) {
             return Some(Err(StoreError::Corrupt));
         }
         let cached = self.cache.borrow().get(&name);
         cached.map(Ok).or_else(|| (!self.has_tables()).then(|| self.get_from_library(row.range.kind, &name)))
+    }
+
+    /// Returns whether the record cache has this row.
+    pub(crate) fn is_cached(&self, row: &Row) -> bool {
+        self.cache.borrow().has_record(&pack_key(row))
     }
 
     fn get_from_library(&self, kind: RowKind, name: &[u8]) -> Result<Option<RowValue>, StoreError> {
@@ -283,14 +284,14 @@ impl LsmTree {
 
     /// Returns a row that was written since the last flush. Call it only after [`Self::get_from_memory`] has missed.
     pub(crate) fn get_unflushed(&self, row: &Row) -> Option<Result<Option<RowValue>, StoreError>> {
-        let name = row.encode();
+        let name = pack_key(row);
         let found = self.backend.get_unflushed(&name)?.map(|bytes| decode(row.range.kind, bytes)).transpose();
         Some(found.inspect(|value| self.cache_record(&name, value.as_ref())))
     }
 
     fn cache_record(&self, name: &[u8], value: Option<&RowValue>) {
         if let Some(RowValue::Record(record)) = value {
-            self.cache.borrow_mut().set(&Bytes::copy_from_slice(name), Some(record.clone()));
+            self.cache.borrow_mut().insert(name, record.clone());
         }
     }
 
@@ -490,11 +491,7 @@ impl Tree for LsmTree {
             match value {
                 Some(RowValue::Record(record)) => {
                     let bytes = record.encode();
-                    // Decode again so that the cache shares the encoded bytes instead of keeping the client's read
-                    // buffer alive.
-                    let shared = || Record::decode(bytes.clone()).expect("a record that was just encoded decodes");
-                    let is_cached = cache.is_in_use(&name, record.is_deleted());
-                    cache.set(&name, is_cached.then(shared));
+                    cache.on_written(&name, &bytes, record.is_deleted());
                     (name, Some(bytes))
                 }
                 Some(RowValue::Bytes(bytes)) => {
@@ -505,7 +502,7 @@ impl Tree for LsmTree {
                 }
                 None => {
                     if row.range.kind.holds_records() {
-                        cache.set(&name, None);
+                        cache.remove(&name);
                     } else if row.range.kind.is_own() {
                         own.remove(&row);
                     }

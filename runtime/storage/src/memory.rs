@@ -7,17 +7,18 @@
 //! Rows are kept in a hash map, and are sorted only when a scan needs it. In a sorted map of 100,000 keys with a common
 //! prefix, key comparisons would be a fifth of the cost of a write.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use quorate_core::storage::store::{Piece, Tree, TreeBatch, execute};
 use quorate_core::types::id::LogPosition;
 use quorate_core::types::row::{Row, RowRange, RowValue};
-use quorate_core::types::version::Content;
 
 use crate::expiring::ExpiringKeys;
+use crate::packed::{PackedKey, PackedValue, pack_key};
 
 /// A longer value has its own read buffer and is stored without copying. A shorter one is copied out of the buffer that
 /// it shares with other requests.
@@ -34,11 +35,11 @@ pub struct MemoryStore {
 
 #[derive(Default)]
 struct Rows {
-    by_key: HashMap<Row, RowValue>,
+    by_key: HashMap<PackedKey, PackedValue>,
     /// The sorted keys of all rows, except those in `unsorted`.
-    order: BTreeSet<Row>,
+    order: BTreeSet<PackedKey>,
     /// Keys inserted since `order` was last updated. Some may have been deleted again.
-    unsorted: Vec<Row>,
+    unsorted: Vec<PackedKey>,
     applied: LogPosition,
     /// The number of keys that have a value.
     keys: u64,
@@ -47,10 +48,9 @@ struct Rows {
 
 impl MemoryStore {
     /// Executes an operation.
-    pub fn submit(&mut self, mut op: StoreOp) -> StoreOutcome {
+    pub fn submit(&mut self, op: StoreOp) -> StoreOutcome {
         let mut needs_order = matches!(op, StoreOp::Scan { .. });
-        if let StoreOp::Apply { steps } = &mut op {
-            std::iter::once(&mut steps.first).chain(&mut steps.more).for_each(detach);
+        if let StoreOp::Apply { steps } = &op {
             needs_order = steps.iter().any(|step| matches!(step, Step::DeleteRange { .. } | Step::Expire { .. }));
         }
         // Also sort when `unsorted` grows large, so that rows that are inserted and deleted cannot fill the memory.
@@ -71,6 +71,17 @@ impl MemoryStore {
 }
 
 impl Rows {
+    fn set(&mut self, key: PackedKey, value: RowValue) {
+        let Some(stored) = self.by_key.get_mut(&key) else {
+            self.unsorted.push(key.clone());
+            self.by_key.insert(key, PackedValue::new(value, detach));
+            return;
+        };
+        if !value.record().is_some_and(|record| stored.overwrite(record.encoded_bytes(), || record.encode())) {
+            *stored = PackedValue::new(value, detach);
+        }
+    }
+
     fn sort(&mut self) {
         let stored = &self.by_key;
         self.order.extend(self.unsorted.drain(..).filter(|row| stored.contains_key(row)));
@@ -79,18 +90,19 @@ impl Rows {
 
 impl Tree for Rows {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
-        Ok(self.by_key.get(row).cloned())
+        Ok(self.by_key.get(&pack_key(row)).map(PackedValue::unpack))
     }
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
         assert!(self.unsorted.is_empty(), "the keys must be sorted before a scan");
         let mut piece = Piece::default();
+        let prefix = range.encode();
         let from = match after {
-            Some(after) => Bound::Excluded(range.row(after.clone())),
-            None => Bound::Included(range.row(Bytes::new())),
+            Some(after) => Bound::Excluded(pack_key(&range.row(after.clone()))),
+            None => Bound::Included(PackedKey::from_slice(&prefix)),
         };
-        for row in self.order.range((from, Bound::Unbounded)).take_while(|row| row.range == range) {
-            if piece.push(row.key.clone(), self.by_key[row].clone(), bytes_max) {
+        for key in self.order.range((from, Bound::Unbounded)).take_while(|key| key.starts_with(&prefix)) {
+            if piece.push(Bytes::copy_from_slice(&key[prefix.len()..]), self.by_key[key].unpack(), bytes_max) {
                 break;
             }
         }
@@ -99,18 +111,13 @@ impl Tree for Rows {
 
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         for (row, value) in batch.rows {
-            self.expiring.update(&row, value.is_some(), || self.by_key.contains_key(&row));
+            let key = pack_key(&row);
+            self.expiring.update(&row, value.is_some(), || self.by_key.contains_key(&key));
             match value {
-                Some(value) => match self.by_key.get_mut(&row) {
-                    Some(stored) => *stored = value,
-                    None => {
-                        self.unsorted.push(row.clone());
-                        self.by_key.insert(row, value);
-                    }
-                },
+                Some(value) => self.set(key, value),
                 None => {
-                    self.by_key.remove(&row);
-                    self.order.remove(&row);
+                    self.by_key.remove(&key);
+                    self.order.remove(&key);
                 }
             }
         }
@@ -124,29 +131,10 @@ impl Tree for Rows {
     }
 }
 
-/// Copies the bytes of a step, so that stored data does not keep a read buffer alive.
-fn detach(step: &mut Step) {
-    let copy_key = |row: &mut Row| row.key = Bytes::copy_from_slice(&row.key);
-    match step {
-        Step::Merge { row, record } => {
-            copy_key(row);
-            *record = record.clone().detached(COPY_BELOW);
-        }
-        Step::Mint { row, put } => {
-            copy_key(row);
-            if let Content::Value(value) = &mut put.content {
-                *value = Bytes::copy_from_slice(value);
-            }
-        }
-        Step::Put { row, value } => {
-            copy_key(row);
-            *value = Bytes::copy_from_slice(value);
-        }
-        Step::Delete { .. }
-        | Step::DeleteRange { .. }
-        | Step::Expire { .. }
-        | Step::Settle { .. }
-        | Step::Fact(_)
-        | Step::WriteOff(_) => {}
+/// Copies a value, so that stored data does not keep a read buffer alive.
+fn detach(value: RowValue) -> RowValue {
+    match value {
+        RowValue::Record(record) => RowValue::Record(record.detached(COPY_BELOW)),
+        RowValue::Bytes(bytes) => RowValue::Bytes(Bytes::copy_from_slice(&bytes)),
     }
 }

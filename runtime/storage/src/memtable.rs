@@ -11,6 +11,8 @@ use std::ops::Bound;
 use bytes::{Buf, BufMut, Bytes};
 use quorate_core::types::id::LogPosition;
 
+use crate::index_log::IndexLogs;
+
 /// The bytes of a key that are stored inline.
 const HEAD_BYTES: usize = 31;
 /// The memory of a key in the B-tree, whose nodes are about two thirds full.
@@ -24,6 +26,8 @@ const DELETED: u32 = u32::MAX;
 /// See the module documentation.
 #[derive(Default)]
 pub(crate) struct Memtable {
+    /// Its writes are newer than those in the B-tree.
+    pub(crate) index_logs: IndexLogs,
     newest: BTreeMap<SortKey, Address>,
     /// The arena. A chunk never grows, so no write copies earlier ones.
     chunks: Vec<Vec<u8>>,
@@ -56,11 +60,19 @@ struct Address {
 impl Memtable {
     /// Returns the approximate memory in use, which is zero only if there are no rows.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes + self.index_logs.bytes() as u64
     }
 
     /// Sets or deletes a key. Positions must not decrease.
     pub(crate) fn insert(&mut self, key: &[u8], value: Option<&[u8]>, position: LogPosition) {
+        if IndexLogs::is_index_row(key) {
+            let Err(full) = self.index_logs.append((key, value, position)) else { return };
+            full.writes().for_each(|(key, value, position)| self.insert_sorted(key, value, position));
+        }
+        self.insert_sorted(key, value, position);
+    }
+
+    fn insert_sorted(&mut self, key: &[u8], value: Option<&[u8]>, position: LogPosition) {
         let mut bytes = VERSION_HEADER_BYTES + value.map_or(0, <[u8]>::len);
         let address = self.reserve(bytes);
         let previous = match self.newest.entry(SortKey::of(key)) {
@@ -92,11 +104,14 @@ impl Memtable {
     }
 
     /// Returns the newest value of a key, `Some(None)` if it was deleted, and `None` if it was not written.
-    pub(crate) fn get(&self, key: &SortKey) -> Option<Option<Bytes>> {
-        self.version_at(*self.newest.get(key)?, LogPosition(u64::MAX)).map(|(_, value)| value)
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        if let Some((_, value, _)) = self.index_logs.get(key) {
+            return Some(value.map(Bytes::copy_from_slice));
+        }
+        self.version_at(*self.newest.get(&SortKey::of(key))?, LogPosition(u64::MAX)).map(|(_, value)| value)
     }
 
-    /// Returns each key within the bounds, with its version as of `at` if it had one.
+    /// Returns each key of the B-tree within the bounds, with its version as of `at` if it had one.
     pub(crate) fn range(
         &self,
         bounds: (Bound<&SortKey>, Bound<&SortKey>),
@@ -163,7 +178,7 @@ mod tests {
         let mut memtable = Memtable::default();
         for length in [0, 100, CHUNK_BYTES / 2, 7, CHUNK_BYTES * 3, 1].repeat(5) {
             memtable.insert(b"key", Some(&vec![7; length]), LogPosition(1));
-            assert_eq!(memtable.get(&SortKey::of(b"key")), Some(Some(vec![7; length].into())));
+            assert_eq!(memtable.get(b"key"), Some(Some(vec![7; length].into())));
             let allocated: usize = memtable.chunks.iter().map(Vec::capacity).sum();
             assert!(allocated <= memtable.bytes() as usize + CHUNK_BYTES);
         }

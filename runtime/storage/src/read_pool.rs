@@ -79,7 +79,7 @@ impl ReadPool {
             match step {
                 Step::Delete { row } | Step::Put { row, .. } if row.range.kind != RowKind::Data => {}
                 Step::Merge { row, .. } | Step::Mint { row, .. } | Step::Delete { row } | Step::Put { row, .. } => {
-                    rows.extend(tree.get_from_memory(row).is_none().then(|| row.clone()));
+                    rows.extend((!tree.is_cached(row)).then(|| row.clone()));
                 }
                 Step::DeleteRange { .. } | Step::Expire { .. } | Step::Settle { .. } => {
                     self.send_prefetch(Job::Rehearse(tree.snapshot(), step.clone()));

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, Guard, InternalValue, Result, SeqNo, ValueType};
 use quorate_core::types::id::LogPosition;
 
+use crate::index_log::IndexLog;
 use crate::memtable::{Memtable, RowVersion, SortKey};
 
 /// A scan copies this many rows or bytes at a time, because the writer waits meanwhile.
@@ -57,8 +58,7 @@ impl Unflushed {
 
     /// Returns the newest value of a key, or `None` if only the tables know it.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        let key = SortKey::of(key);
-        read(&self.memtables).iter().rev().find_map(|memtable| read(memtable).get(&key))
+        read(&self.memtables).iter().rev().find_map(|memtable| read(memtable).get(key))
     }
 
     /// Returns the newest value of a key, from memory or from the rows of `tree` with a sequence number below `below`.
@@ -77,8 +77,7 @@ impl Unflushed {
         let flushed = tree.range(from..to, at.0.saturating_add(1), None).map(move |row| {
             row.into_inner().map(|(key, value)| RowVersion { key: key.into(), value: Some(value.into()), position: at })
         });
-        let bounds = (Bound::Included(SortKey::of(from)), Bound::Excluded(SortKey::of(to)));
-        let newer = memtables.into_iter().map(|memtable| scan(memtable, bounds.clone(), at));
+        let newer = memtables.into_iter().map(|memtable| scan(memtable, from, Some(to), at));
         let versions = newer.fold(Box::new(flushed) as Versions, overlay);
         versions.filter_map(|row| row.map(|row| Some((row.key, row.value?))).transpose())
     }
@@ -89,7 +88,7 @@ impl Unflushed {
         let _only_flush = tree.get_flush_lock();
         let mut sealed = read(&self.memtables).clone();
         sealed.pop();
-        let all = |memtable| scan(Arc::clone(memtable), (Bound::Unbounded, Bound::Unbounded), LogPosition(u64::MAX));
+        let all = |memtable| scan(Arc::clone(memtable), &[], None, LogPosition(u64::MAX));
         let Some(versions) = sealed.iter().map(all).reduce(overlay) else { return Ok(()) };
         let to_library = |RowVersion { key, value, position }| {
             let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
@@ -105,7 +104,33 @@ impl Unflushed {
 }
 
 /// Scans a memtable that may be written meanwhile.
-fn scan(memtable: SharedMemtable, (mut from, to): (Bound<SortKey>, Bound<SortKey>), at: LogPosition) -> Versions {
+fn scan(memtable: SharedMemtable, from: &[u8], to: Option<&[u8]>, at: LogPosition) -> Versions {
+    // The logs are taken first, because their rows may move to the B-tree.
+    let logs = read(&memtable).index_logs.between(from, to);
+    let end = to.map_or(Bound::Unbounded, |to| Bound::Excluded(SortKey::of(to)));
+    let sorted = scan_sorted(memtable, (Bound::Included(SortKey::of(from)), end), at);
+    if logs.is_empty() {
+        return sorted;
+    }
+    let (from, to) = (from.to_vec(), to.map(<[u8]>::to_vec));
+    let rows_of = move |log: IndexLog| -> Vec<RowVersion> {
+        let writes = log.sorted(|&(key, _, position)| {
+            position <= at && key >= &from[..] && to.as_deref().is_none_or(|to| key < to)
+        });
+        let copy = Bytes::copy_from_slice;
+        writes
+            .into_iter()
+            .map(|(key, value, position)| RowVersion { key: copy(key), value: value.map(copy), position })
+            .collect()
+    };
+    overlay(sorted, Box::new(logs.into_iter().flat_map(rows_of).map(Ok)))
+}
+
+fn scan_sorted(
+    memtable: SharedMemtable,
+    (mut from, to): (Bound<SortKey>, Bound<SortKey>),
+    at: LogPosition,
+) -> Versions {
     let copy_more = move || {
         let memtable = read(&memtable);
         let (mut rows, mut bytes, mut last) = (Vec::new(), 0, None);
@@ -151,14 +176,17 @@ mod tests {
     use lsm_tree::{Config, SequenceNumberCounter};
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use quorate_core::types::row::RowKind;
     use std::collections::BTreeMap;
 
     fn open(folder: &std::path::Path) -> AnyTree {
         Config::new(folder, SequenceNumberCounter::default(), SequenceNumberCounter::default()).open().unwrap()
     }
 
+    /// Returns keys in ascending order. The first 200 are the rows of two partition indexes.
     fn key(number: u8) -> Bytes {
-        vec![number; usize::from(number % 40) + 1].into()
+        let range: &[u8] = if number < 200 { &[RowKind::Floor as u8, 0, 0, 0, number / 150] } else { &[] };
+        [range, &vec![number; usize::from(number % 40) + 1]].concat().into()
     }
 
     proptest! {
@@ -172,7 +200,7 @@ mod tests {
             let (tree, unflushed) = (open(folder.path()), Unflushed::default());
             let (mut model, mut scans) = (BTreeMap::new(), Vec::new());
             for (position, (rows, [rotates, flushes])) in (100..).map(LogPosition).zip(batches) {
-                let value = |length: u8| Bytes::from(vec![length; usize::from(length) * 8]);
+                let value = |length: u8| Bytes::from(vec![length; usize::from(length) * 24]);
                 let rows = rows.into_iter().map(|(number, length)| (key(number), length.map(value)));
                 model.extend(rows.clone());
                 unflushed.write(rows, position);

@@ -4,6 +4,7 @@
 //! that row that is still in progress. Prefetched rows are valid only until the tree next changes.
 
 use std::collections::hash_map::Entry;
+use std::convert::identity;
 
 use bytes::Bytes;
 use foldhash::HashMap;
@@ -15,14 +16,16 @@ use quorate_core::types::id::StoreToken;
 use quorate_core::types::row::{RowRange, RowValue};
 use quorate_core::types::version::Record;
 
-/// Approximate memory overhead of a cached record beyond its key and value: handles, the cache entry and its queue
+use crate::packed::{PackedKey, PackedValue};
+
+/// Approximate memory overhead of a cached record beyond its key and its encoding: the cache entry and its queue
 /// slot.
-const OVERHEAD_BYTES: u64 = 160;
+const OVERHEAD_BYTES: u64 = 128;
 const AVERAGE_RECORD_BYTES: u64 = 512;
 
 /// Rows by their encoded key. See the module documentation.
 pub(super) struct RowCache {
-    records: Cache<Bytes, Record, RecordWeigher, RandomState>,
+    records: Cache<PackedKey, PackedValue, RecordWeigher, RandomState>,
     /// For each row that other threads are reading, the one read whose result may enter `records`.
     filling: HashMap<Bytes, StoreToken>,
     prefetched: Prefetched,
@@ -42,9 +45,9 @@ pub(crate) type PageRequest = (RowRange, Option<Bytes>, u32);
 #[derive(Clone)]
 struct RecordWeigher;
 
-impl Weighter<Bytes, Record> for RecordWeigher {
-    fn weight(&self, name: &Bytes, record: &Record) -> u64 {
-        name.len() as u64 + record.value_bytes() as u64 + OVERHEAD_BYTES
+impl Weighter<PackedKey, PackedValue> for RecordWeigher {
+    fn weight(&self, name: &PackedKey, record: &PackedValue) -> u64 {
+        name.len() as u64 + record.heap_bytes() as u64 + OVERHEAD_BYTES
     }
 }
 
@@ -58,7 +61,7 @@ impl RowCache {
     /// Returns the row, or `None` if only the tree knows whether it exists.
     pub(super) fn get(&self, name: &[u8]) -> Option<Option<RowValue>> {
         match self.records.get(name) {
-            Some(record) => Some(Some(RowValue::Record(record.clone()))),
+            Some(record) => Some(Some(record.unpack())),
             None => self.prefetched.rows.get(name).cloned(),
         }
     }
@@ -67,20 +70,38 @@ impl RowCache {
         self.prefetched.pages.iter().find(|(asked, _)| asked == request).map(|(_, page)| page.clone())
     }
 
-    /// Returns whether a row that is being written is worth caching: it is cached already, or a value overwrites it.
-    /// New keys and deletions are not, so that a bulk load or a rebuild does not evict the records that clients use.
-    pub(super) fn is_in_use(&self, name: &[u8], is_deletion: bool) -> bool {
-        self.records.contains_key(name) || !is_deletion && self.prefetched.rows.get(name).is_some_and(Option::is_some)
+    pub(super) fn has_record(&self, name: &[u8]) -> bool {
+        self.records.contains_key(name)
     }
 
-    /// Sets the newest record of a row, or forgets the row.
-    pub(super) fn set(&mut self, name: &Bytes, record: Option<Record>) {
+    /// Caches a record that is being written, if its row is cached already or a value overwrites it. New keys and
+    /// deletions are left out, so that a bulk load or a rebuild does not evict the records that clients use.
+    pub(super) fn on_written(&mut self, name: &[u8], encoded: &Bytes, is_deletion: bool) {
+        self.cancel_fill(name);
+        let must_insert = match self.records.get_mut(name) {
+            Some(mut cached) => !cached.overwrite(encoded.len(), || encoded),
+            None => !is_deletion && self.prefetched.rows.get(name).is_some_and(Option::is_some),
+        };
+        if must_insert {
+            // The record that was written may share the client's read buffer.
+            self.insert(name, Record::decode(encoded.clone()).expect("a record that was just encoded decodes"));
+        }
+    }
+
+    /// Sets the newest record of a row.
+    pub(super) fn insert(&mut self, name: &[u8], record: Record) {
+        self.cancel_fill(name);
+        self.records.insert(PackedKey::from_slice(name), PackedValue::new(RowValue::Record(record), identity));
+    }
+
+    pub(super) fn remove(&mut self, name: &[u8]) {
+        self.cancel_fill(name);
+        self.records.remove(name);
+    }
+
+    fn cancel_fill(&mut self, name: &[u8]) {
         if !self.filling.is_empty() {
             self.filling.remove(name);
-        }
-        match record {
-            Some(record) => self.records.insert(name.clone(), record),
-            None => drop(self.records.remove(name)),
         }
     }
 
@@ -95,7 +116,7 @@ impl RowCache {
             && *entry.get() == read
             && let ((name, _), Some(record)) = (entry.remove_entry(), found)
         {
-            self.records.insert(name, record.clone());
+            self.insert(&name, record.clone());
         }
     }
 
