@@ -1,5 +1,6 @@
 //! Wire format tests: every message round-trips, and invalid input is rejected with a specific error.
 
+mod batch;
 mod chain;
 mod control;
 mod cost;

@@ -28,10 +28,12 @@ pub(super) fn encode_message(cluster: ClusterId, stream: u32, message: &Message)
 ///
 /// # Errors
 /// Returns `Malformed` with the first invalid field. Returns `UnexpectedKind` for a hello, which the runtime consumes
-/// before it creates a decoder, and for a heartbeat, which is not a message.
+/// before it creates a decoder, and for a heartbeat or a batch, which is not one message.
 pub(super) fn decode_message(kind: FrameKind, payload: Payload) -> Result<Message, FrameError> {
     match kind {
-        FrameKind::Hello | FrameKind::Heartbeat => Err(FrameError::UnexpectedKind { theirs: kind.number() }),
+        FrameKind::Hello | FrameKind::Heartbeat | FrameKind::Batch => {
+            Err(FrameError::UnexpectedKind { theirs: kind.number() })
+        }
         FrameKind::Message(Kind::Identity(kind)) => identity::decode(kind, payload),
         FrameKind::Message(Kind::Configuration(kind)) => configuration::decode(kind, payload),
         FrameKind::Message(Kind::Replica(kind)) => replica::decode_request(kind, payload),

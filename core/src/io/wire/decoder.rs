@@ -7,6 +7,7 @@
 //! State: one [`PartialMessage`] per incomplete stream, and the first error. An error is permanent, because the start of the
 //! next frame is unknown.
 
+use super::batch::BatchReader;
 use super::body::decode_message;
 use super::error::FrameError;
 use super::fields::Payload;
@@ -51,6 +52,7 @@ pub struct Decoder {
     partial_messages: Vec<PartialMessage>,
     /// The newest heartbeat that has not been taken yet.
     heartbeat: Option<Heartbeat>,
+    batch: BatchReader,
     error: Option<FrameError>,
 }
 
@@ -61,7 +63,14 @@ impl Decoder {
             limits.message_bytes_max <= MESSAGE_BYTES_MAX,
             "the message size limit exceeds the maximum of the wire format"
         );
-        Self { cluster, limits, partial_messages: Vec::new(), heartbeat: None, error: None }
+        Self {
+            cluster,
+            limits,
+            partial_messages: Vec::new(),
+            heartbeat: None,
+            batch: BatchReader::default(),
+            error: None,
+        }
     }
 
     /// Consumes complete frames from the front of `input` and returns the next message, or `None` if more bytes are
@@ -77,6 +86,7 @@ impl Decoder {
         self.advance(input).inspect_err(|error| {
             self.error = Some(*error);
             self.partial_messages = Vec::new();
+            self.batch = BatchReader::default();
         })
     }
 
@@ -92,6 +102,9 @@ impl Decoder {
 
     fn advance(&mut self, input: &mut BytesMut) -> Result<Option<Message>, FrameError> {
         loop {
+            if let Some(message) = self.batch.next()? {
+                return Ok(Some(message));
+            }
             let Some(header) = Header::read(input, self.limits.message_bytes_max)? else { return Ok(None) };
             let Some(frame) = input.get(..header.frame_bytes()) else { return Ok(None) };
             let kind = header.verify(frame)?;
@@ -104,6 +117,10 @@ impl Decoder {
                 let mut payload = input.split_to(header.frame_bytes()).freeze();
                 payload.advance(HEADER_BYTES);
                 let payload = Payload { meta_bytes: header.meta_bytes, bytes: payload };
+                if kind == FrameKind::Batch {
+                    self.batch = BatchReader::new(payload.bytes);
+                    continue;
+                }
                 if kind == FrameKind::Heartbeat {
                     self.heartbeat = Some(Heartbeat::decode(payload)?);
                     continue;

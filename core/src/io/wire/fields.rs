@@ -126,7 +126,7 @@ pub(super) fn decode_key(bytes: Bytes) -> Result<Key, FrameError> {
     Key::new(bytes).map_err(|_| malformed("key", Fault::Length))
 }
 
-fn decode_hlc(ticks: u64, field: &'static str) -> Result<Hlc, FrameError> {
+pub(super) fn decode_hlc(ticks: u64, field: &'static str) -> Result<Hlc, FrameError> {
     Hlc::from_ticks(ticks).ok_or(malformed(field, Fault::OutOfRange))
 }
 

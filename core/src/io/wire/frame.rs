@@ -65,18 +65,21 @@ impl Priority {
     }
 }
 
-/// The kind of a frame: the initial hello, a heartbeat, or part of a message.
+/// The kind of a frame: the initial hello, a heartbeat, a batch of messages, or part of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FrameKind {
     Hello,
     Heartbeat,
+    Batch,
     Message(Kind),
 }
 
 const HELLO: u8 = 1;
 const HEARTBEAT: u8 = 2;
+const BATCH: u8 = 3;
 const _: () = assert!(Kind::from_number(HELLO).is_none(), "no message kind may use the number of the hello");
 const _: () = assert!(Kind::from_number(HEARTBEAT).is_none(), "no message kind may use the number of the heartbeat");
+const _: () = assert!(Kind::from_number(BATCH).is_none(), "no message kind may use the number of the batch");
 
 impl FrameKind {
     fn from_number(number: u8) -> Result<Self, FrameError> {
@@ -84,6 +87,7 @@ impl FrameKind {
             Some(kind) => Ok(Self::Message(kind)),
             None if number == HELLO => Ok(Self::Hello),
             None if number == HEARTBEAT => Ok(Self::Heartbeat),
+            None if number == BATCH => Ok(Self::Batch),
             None => Err(FrameError::UnexpectedKind { theirs: number }),
         }
     }
@@ -91,12 +95,14 @@ impl FrameKind {
         match self {
             Self::Hello => HELLO,
             Self::Heartbeat => HEARTBEAT,
+            Self::Batch => BATCH,
             Self::Message(kind) => kind.number(),
         }
     }
     fn class(self) -> Class {
         match self {
             Self::Hello | Self::Heartbeat => Class::Control,
+            Self::Batch => Class::Data,
             Self::Message(kind) => kind.class(),
         }
     }
@@ -131,6 +137,12 @@ impl Header {
     /// Returns whether this frame contains the whole message.
     pub(super) fn is_single_frame(&self) -> bool {
         self.message_bytes as usize <= PAYLOAD_BYTES_MAX
+    }
+
+    /// Returns the encoded header of a batch frame.
+    pub(super) fn of_batch(cluster: ClusterId, payload: &[u8]) -> [u8; HEADER_BYTES] {
+        let (priority, message_bytes) = (Priority::Small.number(), payload.len() as u32);
+        Self { kind: BATCH, priority, cluster, stream: 0, message_bytes, meta_bytes: 0, offset: 0 }.write(&[], payload)
     }
 
     fn write(&self, meta: &[u8], value: &[u8]) -> [u8; HEADER_BYTES] {

@@ -16,6 +16,7 @@
 //! | `fields` | fields shared by all messages, and validation of untrusted fields |
 //! | `identity`, `configuration`, `replica`, `forward`, `hint`, `repair`, `config_log`, `membership`, `chain` | encoding and decoding of one protocol's messages |
 //! | `body` | dispatch of a message to its protocol's codec |
+//! | `batch` | one frame for many small replica requests and replies |
 //! | `decoder` | reassembly of frames into messages, within [`Limits`] |
 //! | `hello` | the first frame in each direction of a connection (TCP runtime only) |
 //! | `heartbeat` | the frame that shows liveness and measures latency (TCP runtime only) |
@@ -43,6 +44,7 @@
 //! assert_eq!(error.to_string(), "the frame belongs to cluster-7, another cluster");
 //! ```
 
+mod batch;
 mod body;
 mod chain;
 mod config_log;
@@ -61,6 +63,7 @@ mod membership;
 mod repair;
 mod replica;
 
+pub use batch::Batch;
 pub use decoder::{Decoder, Limits, decode_whole};
 pub use error::{Fault, FrameError};
 pub use format::{FRAME_BYTES_MAX, MESSAGE_BYTES_MAX};

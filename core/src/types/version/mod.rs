@@ -22,6 +22,7 @@ pub(crate) use hlc::check_drift;
 pub use hlc::{ClockAhead, Hlc, HybridClock};
 pub use record::{Content, Record, Values, VersionedValue};
 pub use siblings::{Put, PutResult, Sibling, Siblings};
+pub(crate) use siblings::{put_version, take_version};
 pub use summary::{CausalContext, NotAContext, Summary};
 
 use crate::types::id::{Epoch, Incarnation, NodeId};

@@ -273,15 +273,17 @@ fn sibling_of(version: Version, content: &Content, ends: Option<Hlc>) -> Option<
 /// Encoded size of a version: HLC `u64`, node `u32`, incarnation `u64` and sequence `u64`, all little-endian.
 pub(super) const VERSION_BYTES: usize = 28;
 
-pub(super) fn put_version(out: &mut impl BufMut, version: Version) {
+pub(crate) fn put_version(out: &mut impl BufMut, version: Version) {
     let Version { hlc, dot: Dot { actor, sequence } } = version;
-    out.put_u64_le(hlc.as_ticks());
-    out.put_u32_le(actor.node.0);
-    out.put_u64_le(actor.incarnation.0);
-    out.put_u64_le(sequence);
+    let mut bytes = [0; VERSION_BYTES];
+    bytes[..8].copy_from_slice(&hlc.as_ticks().to_le_bytes());
+    bytes[8..12].copy_from_slice(&actor.node.0.to_le_bytes());
+    bytes[12..20].copy_from_slice(&actor.incarnation.0.to_le_bytes());
+    bytes[20..].copy_from_slice(&sequence.to_le_bytes());
+    out.put_slice(&bytes);
 }
 
-pub(super) fn take_version(bytes: &mut Bytes) -> Option<Version> {
+pub(crate) fn take_version(bytes: &mut Bytes) -> Option<Version> {
     let hlc = Hlc::from_ticks(bytes.try_get_u64_le().ok()?)?;
     let node = NodeId(bytes.try_get_u32_le().ok()?);
     let incarnation = Incarnation(bytes.try_get_u64_le().ok()?);

@@ -10,6 +10,7 @@ use std::collections::btree_map::Entry;
 use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest, Round, Route};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::time::Instant;
+use smallvec::SmallVec;
 
 use crate::observe::metrics::{ReplicaOp, ReplicaResult, ReplicaStats};
 use crate::view::Cluster;
@@ -21,7 +22,7 @@ struct PendingPhase {
     op: ReplicaOp,
     sent_at: Instant,
     /// The replicas that have not replied yet.
-    awaiting: Vec<NodeId>,
+    awaiting: SmallVec<[NodeId; 4]>,
 }
 
 /// Matches replica replies to requests and updates the metrics. See the module documentation.
@@ -52,8 +53,12 @@ impl ReplicaRequestTracker {
         if self.phases.len() <= slot {
             self.phases.resize_with(slot + 1, || None);
         }
-        let pending =
-            self.phases[slot].get_or_insert_with(|| PendingPhase { round, op, sent_at: now, awaiting: Vec::new() });
+        let pending = self.phases[slot].get_or_insert_with(|| PendingPhase {
+            round,
+            op,
+            sent_at: now,
+            awaiting: SmallVec::new(),
+        });
         if pending.round != round {
             for replica in pending.awaiting.drain(..) {
                 if let Some(stats) = stats_for(&mut self.stats, replica, cluster) {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_core::io::message::Message;
-use quorate_core::io::wire::{self, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
+use quorate_core::io::wire::{self, Batch, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
 use quorate_core::types::id::ClusterId;
 
 use super::queue_budget::{QueueBudget, QueueShare};
@@ -35,6 +35,8 @@ pub(super) struct Outbox {
     heartbeat: Bytes,
     control: BytesMut,
     small: VecDeque<BytesMut>,
+    /// The newest small messages, which will share one frame.
+    shared_frame: Batch,
     /// An empty buffer, kept for the next batch.
     spare: BytesMut,
     bulk: VecDeque<Frame>,
@@ -60,6 +62,7 @@ impl Outbox {
             heartbeat: Bytes::new(),
             control: BytesMut::new(),
             small: VecDeque::new(),
+            shared_frame: Batch::default(),
             spare: BytesMut::new(),
             bulk: VecDeque::new(),
             queued_bytes: 0,
@@ -76,6 +79,30 @@ impl Outbox {
         self.bytes_max = bytes_max;
     }
 
+    /// Like [`Self::push`], for a peer that reads batch frames.
+    pub(super) fn push_batched(&mut self, message: &Message) -> usize {
+        if self.shared_frame.is_full() {
+            self.finish_shared_frame();
+        }
+        let before = self.shared_frame.len();
+        if !(self.has_room(Batch::MESSAGE_BYTES_MAX) && self.shared_frame.push(message)) {
+            return self.push(message);
+        }
+        self.shared_frame.len() - before
+    }
+
+    fn has_room(&self, bytes: usize) -> bool {
+        self.len() + bytes <= self.bytes_max && self.share.admits(bytes, self.bytes_max)
+    }
+
+    fn finish_shared_frame(&mut self) {
+        if !self.shared_frame.is_empty() {
+            self.queued_bytes += self.shared_frame.len();
+            self.shared_frame.finish(self.cluster, open_batch(&mut self.small, &mut self.spare));
+            self.share.set(self.len());
+        }
+    }
+
     /// Queues a message and returns its size on the wire. If the outbox is full, drops the message and returns 0.
     pub(super) fn push(&mut self, message: &Message) -> usize {
         // Each message gets its own stream number, because other messages may be written between two frames of a large
@@ -83,19 +110,17 @@ impl Outbox {
         self.stream = self.stream.wrapping_add(1).max(1);
         let encoded = wire::encode(self.cluster, self.stream, message);
         let bytes = encoded.len();
-        if self.len() + bytes > self.bytes_max || !self.share.admits(bytes, self.bytes_max) {
+        if !self.has_room(bytes) {
             self.dropped += 1;
             return 0;
         }
         match encoded.priority() {
             Priority::Control => append(&mut self.control, encoded.chunks()),
             Priority::Small => {
+                self.finish_shared_frame();
                 self.queued_bytes += bytes;
-                if self.small.back().is_none_or(|batch| batch.len() >= BATCH_BYTES) {
-                    self.small.push_back(std::mem::take(&mut self.spare));
-                }
                 // Copying a small value is cheaper than passing two more buffers to the kernel.
-                append(self.small.back_mut().expect("a batch was just added"), encoded.chunks());
+                append(open_batch(&mut self.small, &mut self.spare), encoded.chunks());
             }
             Priority::Bulk => {
                 self.queued_bytes += bytes;
@@ -115,7 +140,12 @@ impl Outbox {
     /// Returns the number of queued bytes.
     pub(super) fn len(&self) -> usize {
         let active_frame = self.active_frame.as_ref().map_or(0, Frame::len);
-        self.heartbeat.len() + self.control.len() + self.queued_bytes + self.active.len() + active_frame
+        self.heartbeat.len()
+            + self.control.len()
+            + self.shared_frame.len()
+            + self.queued_bytes
+            + self.active.len()
+            + active_frame
     }
 
     /// Returns the number of messages dropped so far because the outbox was full.
@@ -136,6 +166,7 @@ impl Outbox {
     /// Returns the errors of `write`, except `WouldBlock`, which yields `Ok(false)`, and `Interrupted`, which is
     /// retried.
     pub(super) fn write(&mut self, mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>) -> io::Result<bool> {
+        self.finish_shared_frame();
         loop {
             self.refill_active();
             let frame = self.active_frame.as_ref();
@@ -212,6 +243,14 @@ impl Outbox {
             self.active_frame = None;
         }
     }
+}
+
+/// Returns the batch that takes the next small frame.
+fn open_batch<'a>(batches: &'a mut VecDeque<BytesMut>, spare: &mut BytesMut) -> &'a mut BytesMut {
+    if batches.back().is_none_or(|batch| batch.len() >= BATCH_BYTES) {
+        batches.push_back(std::mem::take(spare));
+    }
+    batches.back_mut().expect("a batch was just added")
 }
 
 fn append<'a>(buffer: &mut BytesMut, chunks: impl Iterator<Item = &'a Bytes>) {
@@ -292,6 +331,19 @@ mod tests {
             assert_eq!(arrived[0], control_message(), "the control message arrives first");
             assert_eq!(arrived.len(), sent.len());
             assert!(sent.iter().all(|message| arrived.contains(message)));
+        }
+    }
+
+    #[test]
+    fn batched_messages_keep_their_order_and_the_byte_limit() {
+        let mut outbox = Outbox::new(CLUSTER, 200_000, &Arc::default());
+        for _ in 0..2 {
+            let offered = (1..2_000).map(|counter| store(counter, if counter % 97 == 0 { 5_000 } else { 100 }));
+            let sent: Vec<Message> = offered.filter(|message| outbox.push_batched(message) > 0).collect();
+            let (queued, mut written) = (outbox.len(), Vec::new());
+            assert!((199_000..=200_000).contains(&queued), "{queued}");
+            while !outbox.write(socket(&mut written, 777, &mut 10_000)).unwrap() {}
+            assert_eq!((written.len(), decoded(&written)), (queued, sent));
         }
     }
 

@@ -31,6 +31,10 @@ impl Default for Versions {
 }
 
 impl Versions {
+    pub(super) fn allows_batch_frames(&self) -> bool {
+        self.cluster > ClusterVersion::INITIAL
+    }
+
     fn refusal(&self, PeerCredentials { name, announcement, .. }: &PeerCredentials) -> Option<String> {
         let name = if name.is_empty() { "the peer" } else { name };
         (announcement.supported_version < self.cluster).then(|| {
