@@ -1,0 +1,128 @@
+//! Starts three-node clusters of Quorate, Redis and etcd on free loopback ports.
+
+use anyhow::{Context, Result};
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+use tempfile::TempDir;
+
+/// Child processes that are killed on drop.
+pub struct Processes(Vec<Child>);
+
+impl Processes {
+    /// Keeps every core busy at idle priority. Otherwise one connection's latency is mostly the time for a core to wake.
+    pub fn spinners() -> Result<Self> {
+        let mut spinners = Self(Vec::new());
+        for _ in 0..std::thread::available_parallelism()?.get() {
+            spinners.spawn(Command::new("chrt").args(["-i", "0", "sh", "-c", "while :; do :; done"]))?;
+        }
+        Ok(spinners)
+    }
+
+    fn spawn(&mut self, command: &mut Command) -> Result<()> {
+        let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        self.0.push(child.with_context(|| format!("cannot start {}", command.get_program().display()))?);
+        Ok(())
+    }
+
+    /// Returns each process's CPU time in seconds, summed over its threads.
+    pub fn cpu_seconds(&self) -> Result<Vec<f64>> {
+        let of = |child: &Child| {
+            let mut nanoseconds = 0.0;
+            for thread in std::fs::read_dir(format!("/proc/{}/task", child.id()))? {
+                let text = std::fs::read_to_string(thread?.path().join("schedstat"))?;
+                nanoseconds += text.split(' ').next().unwrap_or_default().parse::<f64>()?;
+            }
+            Ok(nanoseconds / 1e9)
+        };
+        self.0.iter().map(of).collect()
+    }
+}
+
+impl Drop for Processes {
+    fn drop(&mut self) {
+        for child in &mut self.0 {
+            // The process may have exited already.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+/// A cluster that may still be starting.
+pub struct Cluster {
+    pub processes: Processes,
+    /// The client, peer and admin port of each node.
+    ports: [[u16; 3]; 3],
+    folder: TempDir,
+}
+
+impl Cluster {
+    fn reserve() -> Result<Self> {
+        let (mut ports, mut listeners) = ([[0; 3]; 3], Vec::new());
+        for port in ports.as_flattened_mut() {
+            let listener = TcpListener::bind("127.0.0.1:0")?;
+            *port = listener.local_addr()?.port();
+            listeners.push(listener);
+        }
+        Ok(Self { processes: Processes(Vec::new()), ports, folder: tempfile::tempdir()? })
+    }
+
+    pub fn client_port(&self, node: usize) -> u16 {
+        self.ports[node][0]
+    }
+
+    /// Keys that start with `cas:` use chains, and the others quorums with R = W = 2.
+    pub fn quorate(binary: &str, engine: &str) -> Result<Self> {
+        let mut cluster = Self::reserve()?;
+        let addresses =
+            |[client, peer, _]: [u16; 3]| format!("client = '127.0.0.1:{client}'\npeer = '127.0.0.1:{peer}'\n");
+        let mut shared = format!("[cluster]\nbootstrap = true\n[storage]\nengine = '{engine}'\n");
+        shared += "[[keyspace]]\nprefix = ''\nmode = 'lww'\n[[keyspace]]\nprefix = 'cas:'\nmode = 'chain'\n";
+        for (id, ports) in (1..).zip(cluster.ports) {
+            shared += &format!("[[member]]\nid = {id}\nname = 'n{id}'\n{}", addresses(ports));
+        }
+        for (id, ports @ [.., admin]) in (1..).zip(cluster.ports) {
+            let data = cluster.folder.path().join(format!("n{id}"));
+            let listen = format!("[listen]\n{}admin = '127.0.0.1:{admin}'\n", addresses(ports));
+            let file = data.with_extension("toml");
+            std::fs::write(&file, format!("[node]\nid = 'n{id}'\ndata_dir = {data:?}\n{listen}{shared}"))?;
+            cluster.processes.spawn(Command::new(binary).args(["serve", "--config"]).arg(file))?;
+        }
+        Ok(cluster)
+    }
+
+    /// The first node is the primary.
+    pub fn redis(is_durable: bool) -> Result<Self> {
+        let mut cluster = Self::reserve()?;
+        let primary = cluster.client_port(0).to_string();
+        for port in cluster.ports.map(|[client, ..]| client.to_string()) {
+            let data = cluster.folder.path().join(&port);
+            std::fs::create_dir(&data)?;
+            let mut command = Command::new("redis-server");
+            command.args(["--bind", "127.0.0.1", "--port", &port, "--save", "", "--repl-diskless-sync-delay", "0"]);
+            if is_durable {
+                command.args(["--appendonly", "yes", "--appendfsync", "always"]);
+            }
+            if port != primary {
+                command.args(["--replicaof", "127.0.0.1", &primary]);
+            }
+            cluster.processes.spawn(command.arg("--dir").arg(data))?;
+        }
+        Ok(cluster)
+    }
+
+    pub fn etcd(binary: &str) -> Result<Self> {
+        let mut cluster = Self::reserve()?;
+        let urls = cluster.ports.map(|ports| ports.map(|port| format!("http://127.0.0.1:{port}")));
+        let all = [0, 1, 2].map(|node| format!("n{node}={}", urls[node][1])).join(",");
+        for (node, [client, peer, _]) in urls.iter().enumerate() {
+            let mut command = Command::new(binary);
+            command.args(["--name", &format!("n{node}"), "--initial-cluster", &all, "--initial-cluster-state", "new"]);
+            command.arg("--data-dir").arg(cluster.folder.path().join(node.to_string()));
+            command.args(["--listen-client-urls", client, "--advertise-client-urls", client]);
+            command.args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]);
+            cluster.processes.spawn(&mut command)?;
+        }
+        Ok(cluster)
+    }
+}
