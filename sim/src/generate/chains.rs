@@ -42,6 +42,11 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     // A chain may use only half of a node's write budget, and must be able to accept any write.
     plan.shape.patience.waiting_bytes_max = 256 << 20;
     let changes_clock_rate = |kind: FaultKind| matches!(kind, FaultKind::ClockDrift | FaultKind::ClockFreeze);
+    if options.scenario != Scenario::SlowClock && !rng.one_in(4) {
+        // Most runs would otherwise have a clock that rules out leases.
+        plan.faults.retain(|record| !changes_clock_rate(record.fault.kind()));
+        plan.shape.clocks.iter_mut().for_each(|clock| clock.drift_ppm %= DRIFT_MAX_PPM as i64);
+    }
     let has_accurate_clocks = !plan.faults.iter().any(|record| changes_clock_rate(record.fault.kind()))
         && plan.shape.clocks.iter().all(|clock| clock.drift_ppm.unsigned_abs() <= DRIFT_MAX_PPM);
     if has_accurate_clocks && rng.below(4) > 0 {

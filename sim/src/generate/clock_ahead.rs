@@ -1,4 +1,4 @@
-//! Generates runs in which all wall clocks jump far ahead and are later corrected.
+//! Generates runs in which all wall clocks, or all but one, jump far ahead and are later corrected.
 //!
 //! Writes from that period hide later writes unless the coordinator detects them. Swarm testing rarely moves enough
 //! clocks together, for long enough, that they become trusted.
@@ -17,7 +17,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     if options.scenario != Scenario::Default
         || !has_static_membership
         || !options.allows(FaultKind::ClockStep)
-        || !rng.one_in(30)
+        || !rng.one_in(15)
     {
         return;
     }
@@ -26,8 +26,9 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     let before = std::mem::replace(&mut shape.phases.heal_at, end).max(1);
     plan.ops.iter_mut().for_each(|op| op.at = op.at.min(before) * end / before);
     let by = rng.log_uniform(10 * SECOND, 3_600 * SECOND) as i64;
-    let step_all_clocks = |at, by| {
-        (1..=shape.cluster.nodes).map(move |n| FaultRecord { at, fault: Fault::ClockStep { n: NodeId(n), by } })
+    let first = rng.between(1, 2) as u32;
+    let step_clocks = |at, by| {
+        (first..=shape.cluster.nodes).map(move |n| FaultRecord { at, fault: Fault::ClockStep { n: NodeId(n), by } })
     };
-    plan.faults = step_all_clocks(ahead, by).chain(step_all_clocks(back, -by)).collect();
+    plan.faults = step_clocks(ahead, by).chain(step_clocks(back, -by)).collect();
 }

@@ -26,6 +26,8 @@ pub(crate) struct AvailabilityOracle {
     newest: BTreeMap<usize, Hlc>,
     /// Whether the nodes' deduplication tables hold fewer writes than the run contains.
     dedup_may_evict: bool,
+    /// Whether the hint quota is so small that a fallback replica may refuse a write.
+    hints_may_fill: bool,
     /// The highest request counter forwarded between each pair of nodes, and (`late`) the operations that arrived out
     /// of order.
     forwarded: BTreeMap<(usize, usize), u64>,
@@ -65,7 +67,8 @@ impl AvailabilityOracle {
             _ => None,
         };
         let dedup_may_evict = (plan.shape.patience.remembered_max as usize) < plan.ops.len();
-        Self { split, regions: cluster.regions.max(1), dedup_may_evict, ..Self::default() }
+        let hints_may_fill = plan.shape.patience.hint_bytes_max < 64 << 20;
+        Self { split, regions: cluster.regions.max(1), dedup_may_evict, hints_may_fill, ..Self::default() }
     }
 
     pub(super) fn has_deadline(&self) -> bool {
@@ -88,7 +91,7 @@ impl AvailabilityOracle {
         let has_quorum = |(all, reachable): (usize, usize)| reachable > all / 2;
         match need {
             Need::Homes(replicas) => {
-                let fallbacks = info.fallbacks.iter().filter(|_| is_sloppy);
+                let fallbacks = info.fallbacks.iter().filter(|_| is_sloppy && !self.hints_may_fill);
                 info.replicas.iter().chain(fallbacks).filter(is_reachable).count() >= usize::from(replicas)
             }
             Need::Regional(Regional::LocalOne) => count_in_region(region(via)).1 > 0,
@@ -201,6 +204,8 @@ mod tests {
             !AvailabilityOracle::default().must_serve(150, 4, &info, two, false),
             "nothing is required unless a partition is the only fault"
         );
+        available.hints_may_fill = true;
+        assert!(!available.must_serve(150, 0, &info, two, true) && available.must_serve(150, 4, &info, two, true));
         let refused = Outcome::Unavailable(Unavailable::Silent { have: 1, need: 2 });
         assert!(
             AvailabilityOracle::check_response(0, &refused).is_err()

@@ -6,7 +6,7 @@
 //!
 //! All input arrives as an [`Observation`] (observation.rs). routing.rs dispatches it to the oracles, and operations.rs
 //! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties, and checked.rs
-//! records which of them a run has tested.
+//! records which of them a run has tested. rollbacks.rs limits what a lying disk excuses.
 //!
 //! | file | property |
 //! |---|---|
@@ -69,6 +69,7 @@ mod rebuild;
 mod regions;
 mod repair_rate;
 mod replies;
+mod rollbacks;
 mod routing;
 mod scans;
 mod siblings;
@@ -119,10 +120,11 @@ use rebuild::NewReplicaOracle;
 use regions::RegionOracle;
 use repair_rate::FlowControlOracle;
 use replies::ResponseOracle;
+use rollbacks::Rollbacks;
 use scans::ScanOracle;
 use serde::{Deserialize, Serialize};
 use siblings::SiblingOracle;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use steps::StepOracles;
 use traffic::TrafficOracle;
 use ttl::TtlOracle;
@@ -133,9 +135,7 @@ use wal_loss::WalLossOracle;
 /// All oracles, and the per-operation state that they share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Oracles {
-    /// Nodes that started on a disk that had silently lost durable data. Once there is one, properties that rely on
-    /// durability are no longer checked, except those that involve only another node's disk.
-    rolled_back_nodes: BTreeSet<usize>,
+    rollbacks: Rollbacks,
     /// Whether a property has been violated. The run is then over, and the rest of its last event is not checked.
     is_over: bool,
     checked: PropertySet,
@@ -209,6 +209,8 @@ struct OpState {
     attempts: u32,
     /// Timestamps above this were far ahead of the coordinator's wall clock when the operation's version was assigned.
     future_bound: Option<Hlc>,
+    /// Whether it has been assigned a version, even one that was withdrawn.
+    has_had_version: bool,
 }
 
 /// The replica sets of a key since it moved from its initial replicas.
@@ -242,7 +244,7 @@ impl Oracles {
         let Shape { cluster, patience: timeout, .. } = &plan.shape;
         let (bootstrap_nodes, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
-            rolled_back_nodes: BTreeSet::new(),
+            rollbacks: Rollbacks::default(),
             is_over: false,
             checked: PropertySet::default(),
             steps: StepOracles::new(nodes),
@@ -288,8 +290,7 @@ impl Oracles {
             self.dispatch(keys, observation.with_final_records(restored.as_deref()), &mut violations);
             self.checked.extend(violations.checked);
             if !violations.found.is_empty() {
-                let is_disk_trusted = disk_owner.is_some_and(|node| !self.rolled_back_nodes.contains(&node));
-                violations.found.retain(|violation| is_disk_trusted || self.is_required(violation.relies_on_disks));
+                violations.found.retain(|violation| !self.is_excused(violation, disk_owner));
                 self.is_over = !violations.found.is_empty();
             }
         }
@@ -298,17 +299,23 @@ impl Oracles {
 
     /// Returns whether a disk has lost durable data without being detected.
     pub(crate) fn has_undetected_rollback(&self) -> bool {
-        !self.rolled_back_nodes.is_empty()
+        !self.rollbacks.is_empty()
     }
 
     /// Returns the properties that the run has tested, and that no lying disk has waived.
     pub(crate) fn checked_properties(&self) -> impl Iterator<Item = Property> + '_ {
-        Property::ALL.iter().copied().filter(|it| self.checked.contains(*it) && self.is_required(it.leans_on_disks()))
+        let is_waived = |property: Property| property.leans_on_disks() && self.has_undetected_rollback();
+        Property::ALL.iter().copied().filter(move |it| self.checked.contains(*it) && !is_waived(*it))
     }
 
-    /// Returns whether a property is still checked. One that relies on disks is waived once a disk has lied.
-    fn is_required(&self, relies_on_disks: bool) -> bool {
-        !(relies_on_disks && self.has_undetected_rollback())
+    /// Returns whether a lying disk can explain a violation. `disk_owner` is the only node that it concerns, if any.
+    fn is_excused(&self, violation: &PendingViolation, disk_owner: Option<usize>) -> bool {
+        violation.relies_on_disks
+            && match (disk_owner, violation.key) {
+                (Some(node), _) => self.rollbacks.affects_node(node),
+                (None, Some(key)) => self.rollbacks.affects_key(key),
+                (None, None) => self.has_undetected_rollback(),
+            }
     }
 
     /// Records that the data on `node` may be lost and rebuilt. Versions that no other replica held are no longer
@@ -337,6 +344,9 @@ impl Oracles {
             let epoch = cluster.partition_epoch(info.partition.0, info.partition.1);
             violations.record(key, None, self.purges.check_floor(key, epoch, floor));
             self.chain_log.on_gc_floor(key, floor);
+            if epoch > ClusterState::BOOTSTRAP_EPOCH {
+                self.rollbacks.on_reconfigured(key);
+            }
         }
         self.clocks.on_config_applied(cluster.members_len());
         violations.record(None, None, self.order.check_applied_state(node, cluster));
@@ -367,6 +377,7 @@ impl Oracles {
         self.acked_writes.on_replicas_changed(key, &moved.replicas, [&old, &new], &self.durable);
         moved.sets.push((old, new));
         self.quorums.moved(key);
+        self.rollbacks.on_reconfigured(key);
     }
 
     fn on_node_started(&mut self, node: usize, recovered: bool) {
@@ -401,7 +412,7 @@ impl Oracles {
     fn check_converged(&self, key: usize, held: &[(usize, Option<&Record>)]) -> CheckResult {
         let has_forgotten = |version: Version| {
             let is_replaced = || self.wal_loss.was_replaced(version.dot.actor.node.0 as usize - 1);
-            self.has_undetected_rollback()
+            self.rollbacks.affects_key(key)
                 && matches!(held.first(), Some((_, Some(Record::Siblings(_)))))
                 && is_replaced()
         };
@@ -427,7 +438,7 @@ impl Oracles {
 
     /// Returns whether the history of `key` must be linearizable.
     pub(crate) fn must_be_linearizable(&self, keys: &Keys, key: u32) -> bool {
-        keys[key as usize].linearizable && self.is_required(Property::Linearizable.leans_on_disks())
+        keys[key as usize].linearizable && !self.rollbacks.affects_key(key as usize)
     }
 
     /// Returns whether the history of `key` needs a full linearizability check.

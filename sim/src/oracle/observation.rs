@@ -177,6 +177,8 @@ pub(crate) enum Observation<'a> {
     ServingFromStaleDisk { node: usize, vouchers: usize },
     /// A node starts on a disk that lied: data reported as durable may be gone, with no sign of the loss.
     UndetectedDiskLoss { node: usize },
+    /// An operator has told `node` to continue without a majority, accepting that acknowledged writes may be lost.
+    DataLossAccepted { node: usize },
     /// A node's disk is replaced by an empty one or by an earlier copy.
     DiskReplaced { node: usize, is_empty: bool },
     /// A process has started, with the losses that its WAL reports and whether it recovered its state from disk.

@@ -11,7 +11,7 @@ use crate::digest::value_hash;
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
 use quorate_core::cluster::{ClusterState, PartitionConfig, ReplicaSlot};
-use quorate_core::io::effect::{ClientResponse, Outcome, PhaseKind};
+use quorate_core::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::{Need, Regional, Versions};
 use quorate_core::types::version::{Summary, Version};
@@ -167,6 +167,19 @@ impl Oracles {
                 format!("fallback replicas acknowledged for {hints} replicas in a keyspace with strict quorums");
             violations.record(key as usize, op, fail_check(Property::DurableAck, message));
         }
+        let is_wrongly_refused = match response.outcome {
+            // Clients repeat an ID only in a retry.
+            Outcome::Refused(RequestRefusal::IdReused) => true,
+            Outcome::Refused(RequestRefusal::TooManySiblings { values }) => {
+                // Only a write that has been given a version can meet the sibling limit.
+                values < 2 && !self.ops[op as usize].has_had_version
+            }
+            _ => false,
+        };
+        if is_wrongly_refused {
+            let message = format!("a valid request ended as {:?}", response.outcome);
+            violations.record(key as usize, op, fail_check(Property::Available, message));
+        }
         let may_be_unknown = || self.available.may_be_evicted(op) || self.available.is_overtaken(key as usize, bound);
         if must_serve && calls == 1 && !(response.outcome == Outcome::Unknown && may_be_unknown()) {
             violations.record(
@@ -266,6 +279,9 @@ impl Oracles {
         );
         let moved = self.moved.get(&key);
         if (calls, hints, moved) == (1, 0, None) {
+            if matches!(need, Need::Regional(_)) {
+                violations.checked.insert(Property::RegionQuorum);
+            }
             violations.record(
                 key,
                 op,
@@ -388,6 +404,7 @@ impl Oracles {
         }
         let op_state = &mut self.ops[op as usize];
         assert_eq!(op_state.key as usize, key, "the oracle's request numbering must match the coordinator's");
+        op_state.has_had_version = true;
         op_state.future_bound = by_wall_clock.then(|| self.clocks.future_bound(node));
         let responsible = self.answers.forwarder_of(node, counter).unwrap_or((node as u32, generation));
         violations.record(key, op, self.answers.on_version_assigned(responsible, op, version));

@@ -143,8 +143,8 @@ impl PropertySet {
     }
 }
 
-/// The coverage point for a disk that lost durable data without being detected. From then on, the run is not checked
-/// for properties that rely on disks.
+/// The coverage point for a disk that lost durable data without being detected. From then on, the properties that
+/// rely on disks are not checked for the nodes and keys that it can affect.
 pub const UNDETECTED_DISK_LOSS: &str = "disk: data reported as durable may be lost without detection";
 
 /// A violation of a property.

@@ -174,7 +174,7 @@ impl ResponseOracle {
             let (first, second) = (describe_versions(before.version), describe_versions(version));
             return fail_check(
                 Property::OneEffect,
-                format!("one coordinator assigned version {first} and then {second} to the same write"),
+                format!("one coordinator assigned {first} and then {second} to the same write"),
             );
         }
         assignments.push(VersionAssignment { node, generation, version });

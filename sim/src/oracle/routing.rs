@@ -122,6 +122,7 @@ impl Oracles {
                 violations.record(None, self.answers.op_of_call(call), epochs::report_reply_on_mismatch(node, outcome));
             }
             Observation::VersionAssigned { node, generation, counter, key, version } => {
+                self.rollbacks.on_version_assigned(node, key);
                 self.on_version_assigned(keys, (node, generation, counter), key, version, violations);
             }
             Observation::VersionWithdrawn { node, counter, version } => {
@@ -226,7 +227,8 @@ impl Oracles {
                 violations.record(key, None, self.durable.check_recovered(node, key, held, is_damaged));
                 violations.record(key, None, self.values.check_reported(node, key, held));
             }
-            Observation::UndetectedDiskLoss { node } => drop(self.rolled_back_nodes.insert(node)),
+            Observation::UndetectedDiskLoss { node } => self.rollbacks.on_rolled_back(keys, node),
+            Observation::DataLossAccepted { node } => self.rollbacks.on_loss_accepted(keys, node),
             Observation::ServingFromStaleDisk { node, vouchers } => {
                 let message = format!(
                     "{} became a full member on a stale copy of its disk, although all but {vouchers} peers \

@@ -94,10 +94,6 @@ impl Oracles {
         answer: &AnsweredPage<'_>,
         violations: &mut ViolationSink,
     ) {
-        // The chain logs and the floors are unreliable from then on.
-        if self.has_undetected_rollback() {
-            return;
-        }
         let is_covered = |info: &KeyInfo| {
             let (group, partition) = info.partition;
             let position = ScanCursor::at(group, partition).with_after(Some(info.key.clone()));
@@ -108,7 +104,9 @@ impl Oracles {
         violations.record(None, None, check_bounds(keys, answer, is_covered));
         let state = &self.scans.0[&scan];
         let mut evidence = state.evidence;
-        for (key, info) in keys.iter().enumerate().filter(|(_, info)| is_covered(info)) {
+        for (key, info) in
+            keys.iter().enumerate().filter(|(key, info)| is_covered(info) && !self.rollbacks.affects_key(*key))
+        {
             let floor = &state.floors[key];
             let is_required = self.must_be_listed(key, info, floor, answer.coordinator);
             let result = match answer.page.entries.iter().find(|entry| entry.key == info.key) {

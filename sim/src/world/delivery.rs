@@ -16,11 +16,23 @@ use quorate_core::io::wire;
 use quorate_core::types::id::{Epoch, NodeId};
 use quorate_traces::FaultKind;
 
+/// One in this many messages is decoded as it is sent, and compared with the original.
+const ROUND_TRIP_ONE_IN: u64 = 8;
+
 impl Hosts {
     pub(super) fn send(&mut self, cx: &mut Context, node: usize, to: NodeId, message: &Message) {
         let (sender, generation) = (&message.sender, self.all[node].generation);
         cx.observe(Observation::SentAs { node, generation, incarnation: sender.incarnation, boot: sender.boot });
         let bytes = wire::encode(self.bootstrap.cluster(), 0, message).into_bytes();
+        if self.deliveries.is_multiple_of(ROUND_TRIP_ONE_IN)
+            && let Ok(decoded) = wire::decode_whole(self.bootstrap.cluster(), bytes.clone())
+            && decoded != *message
+        {
+            let (sent, decoded) = (describe_fields(&message.body), describe_fields(&decoded.body));
+            let reason =
+                format!("a {} message was encoded from {sent} but decodes as {decoded}", message.body.kind().name());
+            cx.observe(Observation::FrameMishandled { reason });
+        }
         let (to, kind) = (to.0 - 1, kind_of(&message.body));
         if let Body::Hint(HintMessage::Bring { number, key, record, route, .. }) = &message.body
             && !matches!(route, Route::HandedOn { .. })

@@ -128,7 +128,9 @@ fn lying_disk_caveat(summary: &Summary) -> String {
         .get(quorate_sim::UNDETECTED_DISK_LOSS)
         .map(|seeds| counted(*seeds as usize, "seed"));
     seeds
-        .map(|seeds| format!(" (durability checks were waived in {seeds} after a disk silently lost synced data)"))
+        .map(|seeds| {
+            format!(" (in {seeds}, durability was not checked for the keys of a disk that silently lost data)")
+        })
         .unwrap_or_default()
 }
 

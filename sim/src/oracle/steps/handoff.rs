@@ -5,10 +5,10 @@
 //! A move excuses only the hints of a target that has left the partition.
 
 use super::{Check, fact_in, is_in_sync};
-use crate::oracle::observation::RecordChange;
+
 use crate::oracle::property::Property::{DurableAck, HintsArrive};
 use quorate_core::Effect;
-use quorate_core::cluster::ClusterState;
+
 use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind, RepairNotice};
 use quorate_core::io::message::{Body, HintMessage, Route};
 use quorate_core::io::storage_op::{Fact, HintBacklog, HintTarget, Step, StoreOp};
@@ -33,7 +33,7 @@ pub(super) struct HandoffOracle {
 pub(super) struct Delivery {
     pub(super) target: NodeId,
     pub(super) key: usize,
-    versions: Summary,
+    pub(super) versions: Summary,
 }
 
 impl Delivery {
@@ -55,7 +55,7 @@ impl Delivery {
         })
     }
 
-    fn is_done(&self, check: &Check<'_>) -> bool {
+    pub(super) fn is_done(&self, check: &Check<'_>) -> bool {
         check.has_stored(self.target, self.key, &self.versions)
     }
 
@@ -106,11 +106,9 @@ impl HandoffOracle {
     }
 
     /// Checks that a healed node, which has no more hints for `targets`, has delivered everything to them.
-    pub(super) fn on_drained(&self, check: &Check<'_>, targets: &[NodeId], is_any_disk_damaged: bool) {
+    pub(super) fn on_drained(&self, check: &Check<'_>, targets: &[NodeId], fallback_records: Vec<Delivery>) {
         let deliveries = self.hints.values().chain(self.overflowed.values().flatten());
-        let fallback_rows = check.view.tree.of_kind(RowKind::Hint).map(|(range, key, _)| range.row(key.clone()));
-        let fallback_records =
-            fallback_rows.flat_map(|row| fallback_deliveries(check, &row, &check.stored(&row), is_any_disk_damaged));
+
         for delivery in deliveries.cloned().chain(fallback_records).filter(|it| targets.contains(&it.target)) {
             delivery.require_done(check, "has stopped replaying hints");
         }
@@ -209,29 +207,6 @@ impl HandoffOracle {
             }
         }
     }
-}
-
-/// Checks that a fallback replica gives up a record, which may be the only copy, only after the replicas have it.
-pub(super) fn on_change(check: &Check<'_>, change: &RecordChange, is_any_disk_damaged: bool) {
-    let is_checked = change.row.range.kind == RowKind::Hint && !check.view.has_lost_rows;
-    let Some(before) = change.before.as_ref().filter(|_| is_checked).map(|record| record.summary()) else { return };
-    if change.after.as_ref().is_none_or(|after| !after.summary().covers(&before)) {
-        for delivery in fallback_deliveries(check, &change.row, &before, is_any_disk_damaged) {
-            check.require(HintsArrive, delivery.key, delivery.is_done(check), || {
-                format!("has deleted its fallback record, but {} has not stored version {before}", delivery.target)
-            });
-        }
-    }
-}
-
-/// Returns a delivery of a fallback record to each in-sync replica. A replica that was created later may have been left
-/// to copy it from a disk that is lost.
-fn fallback_deliveries(check: &Check<'_>, row: &Row, versions: &Summary, is_any_disk_damaged: bool) -> Vec<Delivery> {
-    let key = check.keys.index_of(&row.key);
-    let slots = check.cluster.replicas(row.range.group, row.range.partition).old_replicas();
-    let slots =
-        slots.filter(|slot| slot.counted && (slot.life == ClusterState::BOOTSTRAP_EPOCH || !is_any_disk_damaged));
-    slots.map(|slot| Delivery { target: slot.node, key, versions: versions.clone() }).collect()
 }
 
 fn backlog_of(check: &Check<'_>, target: NodeId, key: usize) -> HintTarget {

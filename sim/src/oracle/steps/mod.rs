@@ -8,16 +8,22 @@
 //! |---|---|
 //! | records.rs | a stored record comes from clients' writes, and each removal has a reason |
 //! | handoff.rs | a missed write gets a hint, which stays until its target has the write |
+//! | fallbacks.rs | a fallback replica keeps a record until the replicas have it |
 //! | repair.rs | a comparison of keys finds exactly those that differ |
+//! | read_repair.rs | a read repairs each replica that replies with less |
 //! | raft.rs | voting, log matching, truncation, commit and voter changes |
 //! | raft_timing.rs | heartbeats, election timeouts and read leases |
 //! | reconfiguration.rs | the steps of a move, and the epoch check of replicas |
+//! | rebuild.rs | a new replica waits for enough sources |
 //! | swim.rs | probes, suspicions and refutations |
 //! | refusals.rs | a coordinator refuses a request only for a true reason |
 
+mod fallbacks;
 mod handoff;
 mod raft;
 mod raft_timing;
+mod read_repair;
+mod rebuild;
 mod reconfiguration;
 mod records;
 mod refusals;
@@ -36,6 +42,7 @@ use quorate_core::types::id::{GroupId, NodeId, PartitionId};
 use quorate_core::types::row::{Row, RowValue};
 use quorate_core::types::version::{Record, Summary};
 use quorate_core::{Effect, IdentityStatus, Input};
+use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 
@@ -43,6 +50,7 @@ use std::cell::RefCell;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct StepOracles {
     pub(super) records: records::RecordOracle,
+    fallbacks: fallbacks::FallbackOracle,
     repair: repair::RepairOracle,
     raft: raft::RaftOracle,
     leases: raft_timing::LeaseOracle,
@@ -55,6 +63,8 @@ pub(super) struct StepOracles {
 struct ProcessOracles {
     handoff: handoff::HandoffOracle,
     raft_timing: raft_timing::RaftTimingOracle,
+    read_repair: read_repair::ReadRepairOracle,
+    rebuild: rebuild::RebuildOracle,
     swim: swim::SwimOracle,
     refusals: refusals::RefusalOracle,
 }
@@ -88,7 +98,7 @@ impl Oracles {
     ) {
         let Some(cluster) = view.node.cluster() else { return };
         let Self { steps, durable, ops, answers, siblings, ttl, purges, clocks, wal_loss, .. } = self;
-        let StepOracles { records, repair, raft, leases, reconfiguration, processes } = steps;
+        let StepOracles { records, fallbacks, repair, raft, leases, reconfiguration, processes } = steps;
         let (input, effects) =
             if let NodeEvent::Handled { input, effects } = event { (input, effects) } else { (None, &[][..]) };
         let (id, violations) = (node_id_at(view.index), RefCell::new(violations));
@@ -107,11 +117,18 @@ impl Oracles {
             NodeEvent::Handled { .. } => {
                 records.on_step(check, clocks);
                 process.handoff.on_step(check);
+                fallbacks.on_step(check);
                 repair.on_step(check, &process.handoff);
+                process.read_repair.on_step(check, |call| {
+                    answers
+                        .op_of_call(call.sequence as usize)
+                        .is_some_and(|op| ops[op as usize].what == Some(OpKind::Get))
+                });
                 if view.config.election_timeout.as_micros() > 0 {
                     raft.on_step(check);
                     process.raft_timing.on_step(check);
                     leases.on_step(check);
+                    process.rebuild.on_step(check);
                 }
                 reconfiguration.on_step(check, raft, leases);
                 if view.config.probe_interval.as_micros() > 0 {
@@ -122,14 +139,16 @@ impl Oracles {
             NodeEvent::Wrote { records: changes, has_raft_rows } => {
                 for change in changes {
                     records.on_change(check, change, &records::History { ops, answers, siblings, ttl, purges });
-                    handoff::on_change(check, change, is_any_disk_damaged());
+                    fallbacks.on_change(check, change, is_any_disk_damaged());
                     repair.on_change(check, change);
                 }
                 if has_raft_rows {
                     raft.read_disk(check);
                 }
             }
-            NodeEvent::HintsDrained { targets } => process.handoff.on_drained(check, targets, is_any_disk_damaged()),
+            NodeEvent::HintsDrained { targets } => {
+                process.handoff.on_drained(check, targets, fallbacks.stored_deliveries(check, is_any_disk_damaged()));
+            }
         }
     }
 }
@@ -147,7 +166,11 @@ impl<'a> Check<'a> {
         violations.checked.insert(property);
         if !holds {
             let result = fail_check(property, format!("{} {}", self.id, problem()));
-            violations.record(key, None, result.map_err(|found| PendingViolation { relies_on_disks: true, ..found }));
+            // The rules of SWIM and of refusals compare only what one process has received and sent.
+            let relies_on_disks =
+                !matches!(property, Property::Available | Property::DetectionBound | Property::NoFlapping)
+                    || self.view.is_disk_damaged;
+            violations.record(key, None, result.map_err(|found| PendingViolation { relies_on_disks, ..found }));
         }
     }
 
@@ -167,6 +190,14 @@ impl<'a> Check<'a> {
 
     fn received(&self) -> Option<(NodeId, &'a Body)> {
         if let Input::Message { from, message } = self.input? { Some((*from, &message.body)) } else { None }
+    }
+
+    /// Returns whether a serving node has received a message from the current incarnation of a member.
+    fn is_from_current_member(&self) -> bool {
+        let Some(Input::Message { from, message }) = self.input else { return false };
+        let admitted = self.cluster.admitted_incarnation(*from);
+        let is_current = admitted.is_none_or(|admitted| admitted.incarnation == message.sender.incarnation);
+        self.is_serving() && self.cluster.is_member(*from) && is_current
     }
 
     fn sent(&self) -> impl Iterator<Item = (NodeId, &'a Body)> + use<'a> {

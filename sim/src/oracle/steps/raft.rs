@@ -122,6 +122,15 @@ impl RaftOracle {
             let ballot = Ballot { term, candidate, voter: check.id, is_pre_vote: is_trial };
             self.requests.insert((ballot, Some(last) >= check.view.node.last_entry()));
         }
+        if let Some((voter, &Body::ConfigLog(ConfigLogMessage::Vote { term, .. }))) = check.received()
+            && check.is_from_current_member()
+// A boot that has not been accepted is asked to introduce itself instead.
+&& !check.sent().any(|(_, body)| matches!(body, Body::Identity(_)))
+        {
+            check.require(Liveness, None, check.view.node.leader().0 >= term, || {
+                format!("ignores term {term} in a vote of {voter}")
+            });
+        }
         for effect in check.effects {
             if let &Effect::Notice(Notice::ConfigLog(ConfigLogNotice::Leads { term, last })) = effect {
                 self.on_elected(check, term, last);

@@ -5,11 +5,11 @@
 
 use super::Check;
 use crate::oracle::property::Property::{DetectionBound, NoFlapping};
+use quorate_core::Effect;
 use quorate_core::io::effect::{MembershipNotice, Notice};
 use quorate_core::io::message::{Body, MembershipMessage};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::member_state::{MemberState, Rank, Rumour};
-use quorate_core::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -30,37 +30,43 @@ pub(super) struct SwimOracle {
     unanswered: BTreeMap<u64, (NodeId, u64)>,
     /// The sequence number, target and time of an indirect probe that must end in an ack or a suspicion.
     indirect: Option<(u64, NodeId, u64)>,
-    /// Upper bounds on the local health score and on the cluster size.
+    /// The last ping, if it was certainly a probe: its sequence number, and the end of its period.
+    probe: Option<(u64, u64)>,
+    /// An upper bound on the current local health score.
+    health: u8,
+    /// The highest that the score and the cluster size have been. Running timeouts may still use them.
     health_max: u8,
     members_max: usize,
 }
 
 impl SwimOracle {
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
-        if let Some(Input::Message { from, message }) = check.input
-            && let Body::Membership(body) = &message.body
-        {
+        if let Some((from, Body::Membership(body))) = check.received() {
             if let MembershipMessage::Ack { number, .. } = body {
                 self.indirect.take_if(|(probe, ..)| probe == number);
             }
-            let admitted = check.cluster.admitted_incarnation(*from);
-            let is_current = admitted.is_none_or(|admitted| admitted.incarnation == message.sender.incarnation);
-            if check.is_serving() && check.cluster.is_member(*from) && is_current {
-                self.on_accepted(check, *from, body);
+            if check.is_from_current_member() {
+                self.on_accepted(check, from, body);
             }
         }
         for effect in check.effects {
             match effect {
                 Effect::Notice(Notice::Membership(notice)) => self.on_notice(check, notice),
                 Effect::Notice(Notice::Mark(point)) if *point == HEALTH_WORSENS => {
-                    self.health_max = check.view.config.local_health_max.min(self.health_max + 1);
+                    self.health = check.view.config.local_health_max.min(self.health + 1);
+                    self.health_max = self.health_max.max(self.health);
+                    self.probe.iter_mut().for_each(|(_, until)| *until += check.view.config.probe_interval.as_micros());
                 }
                 Effect::Notice(Notice::Configuration(_)) => self.note_cluster_size(check),
                 Effect::Send { to, message } => self.on_sent(check, *to, &message.body),
                 _ => {}
             }
         }
+        if !check.is_serving() || check.cluster.members_len() < 2 {
+            self.probe = None;
+        }
         if check.has_run_timers() {
+            self.check_probe_period(check);
             self.check_timeouts(check);
         }
     }
@@ -73,7 +79,11 @@ impl SwimOracle {
             })
         };
         match message {
-            MembershipMessage::Ack { number, .. } => drop(self.unanswered.remove(number)),
+            MembershipMessage::Ack { number, .. } => {
+                if self.unanswered.remove(number).is_some() && self.probe.is_some_and(|(probe, _)| probe == *number) {
+                    self.health = self.health.saturating_sub(1);
+                }
+            }
             MembershipMessage::Ping { number, rumours } => {
                 let is_about_self = |rumour: &&Rumour| rumour.of == check.id;
                 let accusation = rumours.iter().filter(is_about_self).find(|it| it.presence != MemberState::Alive);
@@ -136,6 +146,24 @@ impl SwimOracle {
         self.states.insert(member, (state, now));
         self.indirect.take_if(|(_, target, _)| *target == member);
         self.note_cluster_size(check);
+    }
+
+    /// Checks that a probe follows the last one within a period, which each answered probe shortens.
+    fn check_probe_period(&mut self, check: &Check<'_>) {
+        let mut pings = check.sent().filter_map(|(_, body)| match body {
+            Body::Membership(MembershipMessage::Ping { number, rumours }) => Some((*number, rumours)),
+            _ => None,
+        });
+        if let Some((number, rumours)) = pings.next() {
+            // Other pings only spread rumours, and are not sent once a ping has found none to carry.
+            let period = check.view.config.probe_interval.as_micros() * (1 + u64::from(self.health));
+            let is_probe = rumours.is_empty() && pings.next().is_none();
+            self.probe = is_probe.then_some((number, check.now() + period));
+        } else if let Some((_, until)) = self.probe {
+            check.require(DetectionBound, None, check.now() <= until, || {
+                format!("is {} µs late with its next probe", check.now() - until)
+            });
+        }
     }
 
     fn check_timeouts(&mut self, check: &Check<'_>) {

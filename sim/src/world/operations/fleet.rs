@@ -136,9 +136,8 @@ impl Fleet {
                     mark_disk_damaged(cx, hosts, index(lost));
                 }
             }
-            // The operator has accepted that acknowledged writes may be lost.
             Instruction::VoteAlone | Instruction::AcceptDataLoss => {
-                cx.observe(Observation::UndetectedDiskLoss { node: at })
+                cx.observe(Observation::DataLossAccepted { node: at })
             }
             _ => {}
         }

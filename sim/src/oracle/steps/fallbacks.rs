@@ -1,0 +1,78 @@
+//! Fallback oracle: a fallback replica gives up a record, which may be the only copy, only after the replicas have it.
+
+use super::Check;
+use super::handoff::Delivery;
+use crate::oracle::observation::RecordChange;
+use crate::oracle::property::Property::HintsArrive;
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::message::{Body, ReplicaRequest, TimestampRule};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::row::{Row, RowKind};
+use quorate_core::types::version::Summary;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct FallbackOracle {
+    /// A read at a local level writes back only within its region. These are the versions that it has sent to a
+    /// fallback, by fallback, key, and replica in another region.
+    local_write_backs: BTreeMap<(NodeId, usize, NodeId), Summary>,
+}
+
+impl FallbackOracle {
+    pub(super) fn on_step(&mut self, check: &Check<'_>) {
+        if let Some((from, Body::Replica(ReplicaRequest::Store { key, record, stamp, keep_for, .. }))) =
+            check.received()
+            && *stamp == TimestampRule::Existing
+            && !keep_for.is_empty()
+        {
+            let key = check.keys.index_of(key.bytes());
+            let is_remote = |node: &NodeId| check.cluster.region(*node) != check.cluster.region(from);
+            let replicas = check.replicas(key).into_iter().flat_map(|all| all.replicas()).map(|slot| slot.node);
+            for remote in replicas.filter(|node| is_remote(node) && !keep_for.contains(node)) {
+                self.local_write_backs
+                    .entry((check.id, key, remote))
+                    .or_insert(Summary::ABSENT)
+                    .join(&record.summary());
+            }
+        }
+    }
+
+    pub(super) fn on_change(&self, check: &Check<'_>, change: &RecordChange, is_any_disk_damaged: bool) {
+        let is_checked = change.row.range.kind == RowKind::Hint && !check.view.has_lost_rows;
+        let Some(before) = change.before.as_ref().filter(|_| is_checked).map(|record| record.summary()) else { return };
+        if change.after.as_ref().is_none_or(|after| !after.summary().covers(&before)) {
+            for delivery in self.deliveries(check, &change.row, &before, is_any_disk_damaged) {
+                check.require(HintsArrive, delivery.key, delivery.is_done(check), || {
+                    format!("has deleted its fallback record, but {} has not stored version {before}", delivery.target)
+                });
+            }
+        }
+    }
+
+    /// Returns the deliveries of all the fallback records on the node's disk.
+    pub(super) fn stored_deliveries(&self, check: &Check<'_>, is_any_disk_damaged: bool) -> Vec<Delivery> {
+        let rows = check.view.tree.of_kind(RowKind::Hint).map(|(range, key, _)| range.row(key.clone()));
+        rows.flat_map(|row| self.deliveries(check, &row, &check.stored(&row), is_any_disk_damaged)).collect()
+    }
+
+    /// Returns a delivery of a fallback record to each in-sync replica. A replica that was created later may have been
+    /// left to copy it from a disk that is lost.
+    fn deliveries(&self, check: &Check<'_>, row: &Row, versions: &Summary, is_any_disk_damaged: bool) -> Vec<Delivery> {
+        let key = check.keys.index_of(&row.key);
+        let lacks_only_write_backs = |target: NodeId| {
+            self.local_write_backs.get(&(check.id, key, target)).cloned().is_some_and(|mut known| {
+                known.join(check.durable.ever_held(target.0 as usize - 1, key));
+                known.covers(versions)
+            })
+        };
+        check
+            .cluster
+            .replicas(row.range.group, row.range.partition)
+            .old_replicas()
+            .filter(|slot| slot.counted && (slot.life == ClusterState::BOOTSTRAP_EPOCH || !is_any_disk_damaged))
+            .filter(|slot| !lacks_only_write_backs(slot.node))
+            .map(|slot| Delivery { target: slot.node, key, versions: versions.clone() })
+            .collect()
+    }
+}

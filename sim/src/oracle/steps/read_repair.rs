@@ -1,0 +1,117 @@
+//! Read repair oracle: a read that needs no write-back sends its result to each replica that has replied without it,
+//! before the response or within one resend interval after it.
+
+use super::Check;
+use crate::oracle::property::Property::ReadsRepair;
+use quorate_core::io::effect::{CoordinatorNotice, Notice, Outcome, PhaseKind};
+use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest, Round};
+use quorate_core::types::id::{CallId, NodeId, RequestId};
+use quorate_core::types::version::{Hlc, Summary};
+use quorate_core::{Effect, Input};
+use serde::{Deserialize, Serialize};
+
+/// A process may skip repairs once it has sent this many bytes in them.
+const BUDGET_BYTES: usize = 8 << 20;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ReadRepairOracle {
+    answered: Vec<AnsweredRead>,
+    sent_bytes: usize,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct AnsweredRead {
+    request: RequestId,
+    /// The round of the reply that completed the query. It is unknown if that was the coordinator's own.
+    round: Option<Round>,
+    key: usize,
+    result: Summary,
+    repliers: Vec<NodeId>,
+    lingers_until: u64,
+}
+
+impl ReadRepairOracle {
+    pub(super) fn on_step(&mut self, check: &Check<'_>, is_read: impl Fn(CallId) -> bool) {
+        let reply = match check.received() {
+            Some((from, Body::ReplicaReply(ReplicaReply::Found { round, .. }))) => Some((from, *round)),
+            _ => None,
+        };
+        self.answered.retain(|read| check.now() < read.lingers_until);
+        let (mut completed, mut due) = (None, Vec::new());
+        for effect in check.effects {
+            match effect {
+                Effect::Notice(Notice::Coordinator(CoordinatorNotice::PhaseDone {
+                    request,
+                    key,
+                    phase,
+                    summary,
+                    homes: repliers,
+                })) => {
+                    completed = (*phase == PhaseKind::Query).then(|| AnsweredRead {
+                        request: *request,
+                        round: reply.map(|(_, round)| round).filter(|round| round.request == *request),
+                        key: check.keys.index_of(key.bytes()),
+                        result: summary.clone(),
+                        repliers: repliers.clone(),
+                        lingers_until: check.now() + check.view.config.resend_interval.as_micros(),
+                    });
+                }
+                Effect::Reply { call, response } => {
+                    let has_result = matches!(response.outcome, Outcome::Values(_) | Outcome::Missing);
+                    due.extend(completed.take().filter(|_| has_result && is_read(*call)));
+                }
+                Effect::Notice(Notice::Configuration(_) | Notice::Identity(_)) => self.answered.clear(),
+                Effect::Send { message, .. } => match &message.body {
+                    Body::Replica(ReplicaRequest::Store { round: Round { phase: 0, .. }, record, .. }) => {
+                        self.sent_bytes += record.value_bytes();
+                    }
+                    // The reply may have been turned away, because it comes from another boot.
+                    Body::Identity(_) => self.answered.clear(),
+                    _ => {}
+                },
+                Effect::Notice(_) | Effect::Store { .. } => {}
+            }
+        }
+        if matches!(check.input, Some(Input::PeerLost { .. })) {
+            self.answered.clear();
+        }
+        if let Some((from, round)) = reply.filter(|_| check.is_from_current_member())
+            && let Some(at) =
+                self.answered.iter().position(|it| it.round == Some(round) && !it.repliers.contains(&from))
+        {
+            self.answered[at].repliers.push(from);
+            self.require_repair(check, &self.answered[at], from);
+        }
+        for mut read in due {
+            read.repliers.iter().for_each(|replier| self.require_repair(check, &read, *replier));
+            // A replica that is being rebuilt may have replied too, without counting toward the quorum.
+            read.repliers.extend(repaired(check, &read).collect::<Vec<_>>());
+            self.answered.push(read);
+        }
+    }
+
+    fn require_repair(&self, check: &Check<'_>, read: &AnsweredRead, replier: NodeId) {
+        let info = &check.keys[read.key];
+        let is_peer_replica =
+            replier != check.id && check.replicas(read.key).is_some_and(|all| all.replica_on(replier).is_some());
+        if !is_peer_replica || check.has_stored(replier, read.key, &read.result) || self.sent_bytes >= BUDGET_BYTES {
+            return;
+        }
+        // A fallback replica may return a value whose tombstone has been purged.
+        if info.keyspace.sloppy && check.cluster.gc_floor(info.partition.0, info.partition.1) > Hlc::ZERO {
+            return;
+        }
+        let is_sent = repaired(check, read).any(|node| node == replier);
+        check.require(ReadsRepair, read.key, is_sent, || {
+            format!("has read version {}, but does not send it to {replier}, which replied without it", read.result)
+        });
+    }
+}
+
+/// Returns the nodes to which this step sends the result of a read.
+fn repaired(check: &Check<'_>, read: &AnsweredRead) -> impl Iterator<Item = NodeId> {
+    check.sent().filter_map(|(to, body)| {
+        let Body::Replica(ReplicaRequest::Store { round, record, .. }) = body else { return None };
+        (round.request == read.request && record.summary().covers(&read.result)).then_some(to)
+    })
+}

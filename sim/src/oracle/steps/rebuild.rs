@@ -1,0 +1,49 @@
+//! Rebuild oracle: a new replica asks to be counted only after enough sources have sent all their data.
+
+use super::Check;
+use crate::oracle::property::Property::WholeCopies;
+use quorate_core::cluster::{Change, PartitionChange, Step};
+use quorate_core::io::message::{Body, ConfigLogMessage, HintMessage};
+use quorate_core::types::id::{Epoch, GroupId, NodeId, PartitionId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct RebuildOracle {
+    /// The sources that have finished, by partition and generation of the new replica.
+    finished: BTreeSet<(GroupId, PartitionId, Epoch, NodeId)>,
+}
+
+impl RebuildOracle {
+    pub(super) fn on_step(&mut self, check: &Check<'_>) {
+        if let Some((source, &Body::Hint(HintMessage::Filled { group, partition, life }))) = check.received() {
+            self.finished.insert((group, partition, life, source));
+        }
+        // A proposal that follows any other input is a peer's or an operator's.
+        if check.has_run_timers() {
+            for (_, body) in check.sent() {
+                if let Body::ConfigLog(ConfigLogMessage::Propose { change: Change::Partitions(steps), .. }) = body {
+                    steps.iter().for_each(|step| self.check_sources(check, step));
+                }
+            }
+        }
+    }
+
+    fn check_sources(&self, check: &Check<'_>, &PartitionChange { group, partition, ref step }: &PartitionChange) {
+        if !matches!(step, Step::Count { .. } | Step::UseNew) || check.cluster.is_chain(group) {
+            return;
+        }
+        let replicas = check.cluster.replicas(group, partition);
+        let Some(own) = replicas.replica_on(check.id).filter(|_| replicas.needs_rebuild(check.id)) else { return };
+        let sources = || replicas.old_replicas().filter(|slot| slot.counted);
+        let finished =
+            sources().filter(|slot| self.finished.contains(&(group, partition, own.life, slot.node))).count();
+        for (key, info) in check.keys.iter().enumerate().filter(|(_, info)| info.partition == (group, partition)) {
+            // A register's sources must intersect every majority. Any other write may be on one replica only.
+            let needed = if info.is_register { replicas.old_replicas().count().div_ceil(2) } else { sources().count() };
+            check.require(WholeCopies, key, finished >= needed, || {
+                format!("ends a rebuild after {finished} of the {needed} sources that it needs")
+            });
+        }
+    }
+}
