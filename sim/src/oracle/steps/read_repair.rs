@@ -9,6 +9,7 @@ use quorate_core::types::id::{CallId, NodeId, RequestId};
 use quorate_core::types::version::{Hlc, Summary};
 use quorate_core::{Effect, Input};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A process may skip repairs once it has sent this many bytes in them.
 const BUDGET_BYTES: usize = 8 << 20;
@@ -16,6 +17,8 @@ const BUDGET_BYTES: usize = 8 << 20;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ReadRepairOracle {
     answered: Vec<AnsweredRead>,
+    /// The request counter, phase and sender of every reply. A read does not wait for a replica that has already replied.
+    replies: BTreeSet<(u64, u32, NodeId)>,
     sent_bytes: usize,
 }
 
@@ -33,7 +36,13 @@ struct AnsweredRead {
 impl ReadRepairOracle {
     pub(super) fn on_step(&mut self, check: &Check<'_>, is_read: impl Fn(CallId) -> bool) {
         let reply = match check.received() {
-            Some((from, Body::ReplicaReply(ReplicaReply::Found { round, .. }))) => Some((from, *round)),
+            Some((
+                from,
+                Body::ReplicaReply(reply @ (ReplicaReply::Found { round, .. } | ReplicaReply::Refused { round, .. })),
+            )) => {
+                let is_first = self.replies.insert((round.request.counter, round.phase, from));
+                (is_first && matches!(reply, ReplicaReply::Found { .. })).then_some((from, *round))
+            }
             _ => None,
         };
         self.answered.retain(|read| check.now() < read.lingers_until);
@@ -76,16 +85,12 @@ impl ReadRepairOracle {
             self.answered.clear();
         }
         if let Some((from, round)) = reply.filter(|_| check.is_from_current_member())
-            && let Some(at) =
-                self.answered.iter().position(|it| it.round == Some(round) && !it.repliers.contains(&from))
+            && let Some(read) = self.answered.iter().find(|read| read.round == Some(round))
         {
-            self.answered[at].repliers.push(from);
-            self.require_repair(check, &self.answered[at], from);
+            self.require_repair(check, read, from);
         }
-        for mut read in due {
+        for read in due {
             read.repliers.iter().for_each(|replier| self.require_repair(check, &read, *replier));
-            // A replica that is being rebuilt may have replied too, without counting toward the quorum.
-            read.repliers.extend(repaired(check, &read).collect::<Vec<_>>());
             self.answered.push(read);
         }
     }
@@ -101,17 +106,12 @@ impl ReadRepairOracle {
         if info.keyspace.sloppy && check.cluster.gc_floor(info.partition.0, info.partition.1) > Hlc::ZERO {
             return;
         }
-        let is_sent = repaired(check, read).any(|node| node == replier);
+        let is_sent = check.sent().any(|(to, body)| {
+            matches!(body, Body::Replica(ReplicaRequest::Store { round, record, .. })
+                if (to, round.request) == (replier, read.request) && record.summary().covers(&read.result))
+        });
         check.require(ReadsRepair, read.key, is_sent, || {
             format!("has read version {}, but does not send it to {replier}, which replied without it", read.result)
         });
     }
-}
-
-/// Returns the nodes to which this step sends the result of a read.
-fn repaired(check: &Check<'_>, read: &AnsweredRead) -> impl Iterator<Item = NodeId> {
-    check.sent().filter_map(|(to, body)| {
-        let Body::Replica(ReplicaRequest::Store { round, record, .. }) = body else { return None };
-        (round.request == read.request && record.summary().covers(&read.result)).then_some(to)
-    })
 }
