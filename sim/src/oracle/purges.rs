@@ -6,9 +6,12 @@
 //! The other oracles expect versions never to decrease. For them, every node counts as holding the purged tombstones.
 
 use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
+use crate::history::OpRecord;
 use quorate_core::types::id::Epoch;
 use quorate_core::types::version::{Hlc, Record, Summary};
+use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -59,6 +62,18 @@ impl PurgeOracle {
             }
         }
         Ok(())
+    }
+
+    /// Returns a history in which no read names a tombstone older than a purged one. A late hint can bring such a
+    /// tombstone back, and it then means the same as no record.
+    pub(crate) fn without_outdated_tombstones<'a>(&self, history: &'a [OpRecord]) -> Cow<'a, [OpRecord]> {
+        let mut result = Cow::Borrowed(history);
+        for (at, read) in history.iter().enumerate().filter(|(_, op)| op.what == OpKind::Get && op.value.is_none()) {
+            if self.of_key(read.key as usize).any(|(_, purged)| read.version < Some(purged.summary().newest())) {
+                result.to_mut()[at].version = None;
+            }
+        }
+        result
     }
 
     /// Returns a summary as it would be without GC.

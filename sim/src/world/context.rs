@@ -159,6 +159,7 @@ impl Context {
 
     /// Checks the full history of `key`, because the online checker could not verify its last response.
     pub(crate) fn check_key_history(&mut self, history: &[OpRecord], key: u32) {
+        let history = &self.oracles.purges.without_outdated_tombstones(history);
         match check_linearizable(history, &self.keys, |candidate| candidate == key) {
             Ok(Some(violation)) => self.violations.push(Violation { at: self.now, ..violation }),
             Ok(None) => {}
@@ -168,6 +169,7 @@ impl Context {
 
     /// Checks the full history once more at the end of a run, in builds with assertions.
     pub(crate) fn recheck_history(&self, history: &[OpRecord]) {
+        let history = &self.oracles.purges.without_outdated_tombstones(history);
         let result = check_linearizable(history, &self.keys, |key| self.oracles.must_be_linearizable(&self.keys, key));
         assert!(
             matches!(result, Ok(None) | Err(())),

@@ -6,8 +6,9 @@ use crate::oracle::observation::RecordChange;
 use crate::oracle::property::Property::HintsArrive;
 use quorate_core::cluster::ClusterState;
 use quorate_core::io::message::{Body, ReplicaRequest, TimestampRule};
+use quorate_core::io::storage_op::Step;
 use quorate_core::types::id::NodeId;
-use quorate_core::types::row::{Row, RowKind};
+use quorate_core::types::row::{Row, RowKind, RowRange};
 use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -20,16 +21,26 @@ pub(super) struct FallbackOracle {
 }
 
 impl FallbackOracle {
-    pub(super) fn on_step(&mut self, check: &Check<'_>) {
-        if let Some((from, Body::Replica(ReplicaRequest::Store { key, record, stamp, keep_for, .. }))) =
-            check.received()
-            && *stamp == TimestampRule::Existing
-            && !keep_for.is_empty()
-        {
-            let key = check.keys.index_of(key.bytes());
-            let is_remote = |node: &NodeId| check.cluster.region(*node) != check.cluster.region(from);
+    pub(super) fn on_step(&mut self, check: &Check<'_>, has_local_read: impl Fn(usize) -> bool) {
+        for step in check.storage_steps() {
+            let Step::Merge { row: Row { range: RowRange { kind: RowKind::Hint, .. }, key }, record } = step else {
+                continue;
+            };
+            let coordinator = match check.received() {
+                Some((_, Body::Replica(ReplicaRequest::Store { stamp: TimestampRule::Fresh, .. }))) => return,
+                Some((from, Body::Replica(_))) => from,
+                // A coordinator that is its own fallback sends no message.
+                _ => check.id,
+            };
+            let key = check.keys.index_of(key);
+            let is_remote = |node: NodeId| check.cluster.region(node) != check.cluster.region(coordinator);
+            let is_hinted = |node: NodeId| {
+                check.storage_steps().any(|step| {
+matches!(step, Step::Put { row, .. } if Delivery::of_hint(check, row).is_some_and(|hint| (hint.target, hint.key) == (node, key)))
+})
+            };
             let replicas = check.replicas(key).into_iter().flat_map(|all| all.replicas()).map(|slot| slot.node);
-            for remote in replicas.filter(|node| is_remote(node) && !keep_for.contains(node)) {
+            for remote in replicas.filter(|node| is_remote(*node) && !is_hinted(*node) && has_local_read(key)) {
                 self.local_write_backs
                     .entry((check.id, key, remote))
                     .or_insert(Summary::ABSENT)

@@ -39,6 +39,7 @@ use quorate_core::cluster::{ClusterState, Replicas};
 use quorate_core::io::message::Body;
 use quorate_core::io::storage_op::{Fact, Step, StoreOp};
 use quorate_core::types::id::{GroupId, NodeId, PartitionId};
+use quorate_core::types::keyspace::Need;
 use quorate_core::types::row::{Row, RowValue};
 use quorate_core::types::version::{Record, Summary};
 use quorate_core::{Effect, IdentityStatus, Input};
@@ -117,7 +118,10 @@ impl Oracles {
             NodeEvent::Handled { .. } => {
                 records.on_step(check, clocks);
                 process.handoff.on_step(check);
-                fallbacks.on_step(check);
+                fallbacks.on_step(check, |key| {
+                    let mut reads = ops.iter().filter(|op| (op.what, op.key as usize) == (Some(OpKind::Get), key));
+                    reads.any(|read| matches!(read.need, Need::Regional(level) if level.is_local()))
+                });
                 repair.on_step(check, &process.handoff);
                 process.read_repair.on_step(check, |call| {
                     answers
