@@ -101,6 +101,8 @@ impl Chain {
     fn resume(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let Some(link) = self.links.get_mut(&partition) else { return };
         match &link.stage {
+            // A second load could end after the link has opened, and would take its newest updates for durable.
+            LinkState::Opening if self.in_flight.values().any(|(issuer, _)| issuer.instance == link.instance) => {}
             LinkState::Opening => self.open(cx, partition, None),
             LinkState::Open => {
                 link.pending_reads.restart_confirmation();
