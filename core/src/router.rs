@@ -5,7 +5,7 @@
 
 use crate::cluster::{Change, ClusterState, ClusterVersion, Extension};
 use crate::io::input::Input;
-use crate::io::message::{Body, ForwardMessage, HintMessage, Sender, Tunnel};
+use crate::io::message::{Body, ForwardMessage, HintMessage, Message, Sender, Tunnel};
 use crate::io::scan::ScanQuery;
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::Timer;
@@ -125,13 +125,8 @@ impl Protocols {
                         self.config_log.on_peer_ahead(cx, from, message.epoch);
                     }
                     self.route(cx, from, (message.sender, message.epoch), message.body);
-                } else if self.identity.status() == IdentityStatus::Joining
-                    && self.join_contacts.is_answer(from, &message.body)
-                {
-                    cx.observe_peer_hlc(from, message.clock);
-                    self.route(cx, from, (message.sender, message.epoch), message.body);
-                } else if self.identity.is_from_removed_member(cx, from, &message) {
-                    self.config_log.on_fetch(cx, from, message.epoch);
+                } else {
+                    self.on_unadmitted_message(cx, from, message);
                 }
             }
             Input::Stored { token, outcome, synced } => {
@@ -153,9 +148,7 @@ impl Protocols {
             Input::PeerBack { peer } => {
                 cx.shared.reachability.mark_reachable(peer);
                 self.identity.on_peer_back(cx, peer);
-                if self.identity.is_joining() {
-                    self.join_contacts.on_connected(peer);
-                }
+                self.join_contacts.on_connected(&cx.shared.cluster, peer, self.identity.is_joining());
             }
             Input::PeerWall { peer, within, wall: wall_clock } => {
                 if cx.on_peer_wall_clock(peer, within, wall_clock) {
@@ -185,6 +178,23 @@ impl Protocols {
         // Messages, storage completions and timers can all commit chain updates.
         self.scan_replica.resume(cx, &self.chain);
         self.backfill.advance(cx, self.identity.status() == IdentityStatus::Member);
+    }
+
+    /// Exchanges committed changes with a peer when one of the two does not list the other. Drops all else.
+    fn on_unadmitted_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: Message) {
+        let status = self.identity.status();
+        let has_missed_join = matches!(status, IdentityStatus::Returning | IdentityStatus::Member)
+            && self.join_contacts.is_later_member(&cx.shared.cluster, from);
+        if (status == IdentityStatus::Joining || has_missed_join) && self.join_contacts.is_answer(from, &message.body) {
+            cx.observe_peer_hlc(from, message.clock);
+            self.route(cx, from, (message.sender, message.epoch), message.body);
+        } else if has_missed_join {
+            self.config_log.on_peer_ahead(cx, from, message.epoch);
+        } else if self.identity.is_from_removed_member(cx, from, &message)
+            || self.identity.is_fetch_of_own_admission(cx, from, &message)
+        {
+            self.config_log.on_fetch(cx, from, message.epoch);
+        }
     }
 
     fn check_prefix(&mut self, cx: &mut Context<'_>) {

@@ -64,7 +64,8 @@ pub enum Input {
     },
     /// Time has passed. Early and extra ticks are harmless.
     Tick,
-    /// The transport has reconnected to a peer, or receives data from it again. Also advisory.
+    /// The transport has reconnected to a peer, or receives data from it again. Also advisory. Report only members, including those
+    /// that a seed has named: the node takes the changes that it has missed from such a peer.
     PeerBack {
         /// The peer.
         peer: NodeId,

@@ -112,3 +112,33 @@ fn each_new_member_takes_two_descriptors_from_the_clients() {
     });
     assert_eq!(with_four - with_five, 2);
 }
+
+#[test]
+fn member_that_missed_a_join_catches_up_through_a_seed_when_all_it_knows_are_gone() {
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
+    let known_at = machines.peer_address(2);
+    machines.kill(2);
+    let fourth = start(&mut machines, "n4", &[]);
+    wait_until("n4 is admitted", || {
+        machines.send_command(0, "Q.ADMIT n4");
+        TcpStream::connect(&machines.clients[fourth]).is_ok() && machines.send_command(fourth, "SET k v") == "+OK"
+    });
+    wait_until("n2 knows n4", || machines.send_command(1, "CLUSTER NODES").contains(&machines.clients[fourth]));
+    let seed = machines.peer_address_of("n4");
+    machines.kill(0);
+    machines.kill(1);
+
+    let (client, admin) = (&machines.clients[2], &machines.admins[2]);
+    let file = format!(
+        "node = {{ id = 'n3', data_dir = 'n3.data' }}\ncluster.seeds = '{seed}'\n\
+         listen = {{ client = '{client}', peer = '{known_at}', admin = '{admin}' }}\n"
+    );
+    std::fs::write(machines.folder.path().join("n3.toml"), file).unwrap();
+    machines.serve_with(2, "n3", &[]);
+    let epoch = |at: usize| {
+        let info = machines.send_command(at, "CLUSTER INFO");
+        info.split(' ').find(|field| field.starts_with("cluster_current_epoch:")).unwrap().to_owned()
+    };
+    wait_until("n3 has applied the changes", || machines.log("n3").contains("peer.up") && epoch(2) == epoch(fourth));
+    assert!(machines.send_command(2, "CLUSTER NODES").contains(&machines.clients[fourth]));
+}

@@ -51,6 +51,16 @@ impl Identity {
         self.status == IdentityStatus::Member && has_left(&cx.shared.cluster, from) && is_behind && !is_join_request
     }
 
+    /// Returns whether a member that missed this node's admission asks for the changes. It cannot introduce itself to a
+    /// node that it does not know.
+    pub(crate) fn is_fetch_of_own_admission(&self, cx: &Context<'_>, from: NodeId, message: &Message) -> bool {
+        let cluster = &cx.shared.cluster;
+        self.status == IdentityStatus::Member
+            && matches!(message.body, Body::ConfigLog(ConfigLogMessage::Fetch { .. }))
+            && is_current(cluster, from, message.sender.incarnation)
+            && cluster.admitted_incarnation(cx.shared.me).is_some_and(|admission| message.epoch < admission.admitted)
+    }
+
     /// Returns whether a message may be processed. Ordinary messages require that this node is serving and that the
     /// sender is a member whose boot was accepted. Identity, membership and configuration messages are admitted
     /// earlier.

@@ -342,6 +342,30 @@ impl Host {
         }
         driver.set_members(members);
     }
+
+    /// Returns whether this node has been admitted to a cluster with other members, and is connected to none of them.
+    pub(crate) fn is_isolated(&self) -> bool {
+        let Driver { node, peers, .. } = &*self.driver.borrow();
+        node.cluster().filter(|_| !node.is_awaiting_admission()).is_some_and(|state| {
+            state.members_len() > 1 && !state.members().any(|member| peers.is_connected(member.id))
+        })
+    }
+
+    /// Connects to those of a seed's members whose admission this node has missed.
+    pub(crate) fn add_later_members(&self, mut later: Vec<MemberView>) {
+        let driver = &mut *self.driver.borrow_mut();
+        let Some(state) = driver.node.cluster() else { return };
+        later.retain(|member| {
+            !state.is_member(member.id)
+                && state.member_row(member.id).is_none()
+                && !driver.peers.is_known_member(member.id)
+        });
+        if !later.is_empty() {
+            driver.begin_iteration(&self.wakeup);
+            let members = [driver.cluster.view().members(), &later].concat();
+            driver.set_members(members);
+        }
+    }
 }
 
 impl PeerHost for Host {
@@ -373,7 +397,10 @@ impl PeerHost for Host {
         driver.cluster.set_peers(driver.peers.link_stats());
         driver.cluster.set_supported_version(peer, driver.peers.supported_version_of(peer));
         driver.cluster.set_cluster_port(peer, driver.peers.cluster_port_of(peer));
-        driver.feed(Input::PeerBack { peer });
+        // The node would accept committed changes from this peer, which must not be one that only asks to join.
+        if driver.peers.is_known_member(peer) {
+            driver.feed(Input::PeerBack { peer });
+        }
     }
 
     fn on_heartbeat(&self, peer: NodeId, wall_clock: Option<(Duration, WallTime)>) {

@@ -9,6 +9,7 @@
 //! the Raft log records joins and removals, but not the addresses of the initial members.
 
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_local;
 
 use crate::config::Settings;
+use crate::driver::Host;
 use crate::peer::Invitation;
 use crate::security::Security;
 use crate::tls::Port;
@@ -31,7 +33,7 @@ use crate::view::{Cluster, ClusterView, MemberView};
 
 /// Pause after no seed has responded.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a node that awaits admission checks that its id is still free.
+/// How often a node asks the seeds again, while it awaits admission or reaches no member.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAGIC: Magic = *b"QMEMBER1";
 
@@ -92,11 +94,37 @@ pub(super) async fn until_id_is_taken(settings: &Settings, security: &Arc<Securi
     std::future::pending().await
 }
 
+/// Asks the seeds for the members whenever this node reaches none, because all that it knows may have been replaced.
+pub(super) async fn find_later_members(host: Rc<Host>, security: Arc<Security>, settings: Settings) {
+    let names = own_names(&settings);
+    // Each seed gets a turn: the first may be this node, or another that is behind.
+    for seed in settings.seeds.iter().cycle() {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        if host.is_isolated()
+            && let Ok(invitation) = Invitation::ask_with(&security, seed, settings.founding.cluster(), &names).await
+            && invitation.founding == settings.founding
+        {
+            host.add_later_members(members_of(&invitation));
+        }
+    }
+}
+
+fn members_of(invitation: &Invitation) -> Vec<MemberView> {
+    invitation.members.iter().filter_map(|(id, address)| MemberView::from_address(NodeId(*id), address)).collect()
+}
+
+fn own_names(settings: &Settings) -> Names {
+    Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), applicant: String::new() }
+}
+
 /// Returns the id of the member with this name, or else a free id.
-fn offered_id(Invitation { members, free, .. }: &Invitation, name: &str) -> NodeId {
-    let known: Vec<MemberView> =
-        members.iter().filter_map(|(id, address)| MemberView::from_address(NodeId(*id), address)).collect();
-    id_to_join_with(name, NodeId(*free), &Vec::from_iter(known.iter().map(|member| (member.id, member.name.as_str()))))
+fn offered_id(invitation: &Invitation, name: &str) -> NodeId {
+    let known = members_of(invitation);
+    id_to_join_with(
+        name,
+        NodeId(invitation.free),
+        &Vec::from_iter(known.iter().map(|member| (member.id, member.name.as_str()))),
+    )
 }
 
 /// Returns the settings that [`join`] would return without asking a seed, if the data directory has the member list.
@@ -116,11 +144,7 @@ fn saved_member_list(settings: &Settings) -> Option<Invitation> {
 }
 
 async fn ask_seeds(settings: &Settings, security: &Arc<Security>) -> Invitation {
-    let names = Names {
-        cluster: settings.sections.cluster.name.clone(),
-        node: settings.name.clone(),
-        applicant: String::new(),
-    };
+    let names = own_names(settings);
     let mut logged_reasons = String::new();
     loop {
         for seed in &settings.seeds {
@@ -160,13 +184,11 @@ async fn reject_clients(clients: &TcpListener, security: &Arc<Security>) -> std:
 
 fn with_invitation(settings: Settings, invitation: Invitation) -> Settings {
     let me = offered_id(&invitation, &settings.name);
-    let Invitation { founding: bootstrap, members, .. } = invitation;
-    let known = members.into_iter().filter_map(|(id, address)| MemberView::from_address(NodeId(id), &address));
-    let mut members: Vec<MemberView> = known.collect();
+    let mut members = members_of(&invitation);
     info!(ev = "node.join", members = members.len(), %me, "obtained the member list");
     let view = MemberView::from_address(me, &settings.applicant.address())
         .expect("the address was validated with the configuration");
     members.retain(|member| member.id != me);
     members.push(view);
-    Settings { me, founding: bootstrap, names_keyspaces: false, members, ..settings }
+    Settings { me, founding: invitation.founding, names_keyspaces: false, members, ..settings }
 }

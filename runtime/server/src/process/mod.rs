@@ -304,6 +304,7 @@ async fn serve_local<T>(
     if !settings.seeds.is_empty() && matches!(settings.engine, EngineSettings::Lsm(_)) {
         spawn_local(join::save_member_list(settings.data_dir().to_owned(), settings.name.clone(), cluster.watch()));
     }
+    spawn_local(join::find_later_members(Rc::clone(&host), Arc::clone(&security), settings.clone()));
     if awaits_proofs {
         spawn_local(peer_auth::require_once_all_have_proved(Rc::clone(&host), Arc::clone(&security), settings.clone()));
     }

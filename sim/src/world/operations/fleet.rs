@@ -153,14 +153,17 @@ impl Fleet {
         Reply::Accepted
     }
 
-    /// Does what hosts do by themselves: raises disk formats, connects joining nodes, and finalizes a new cluster.
+    /// Does what hosts do by themselves: raises disk formats, connects joining and isolated nodes to the members that a
+    /// seed names, and finalizes a new cluster.
     pub(super) fn run_housekeeping(&mut self, cx: &mut Context, hosts: &mut Hosts) {
         for at in 0..hosts.len() {
             let Some(node) = reach(hosts, at, at) else { continue };
             let (process, state) = ((at, hosts.generation(at)), metadata(hosts, node));
             let mut inputs = Vec::new();
-            if node.standing() == IdentityStatus::Joining {
-                let peers = (0..hosts.len()).filter(|&peer| hosts.is_member(peer) && hosts.are_connected(at, peer));
+            let is_connected = |peer: usize| peer != at && hosts.are_connected(at, peer);
+            let is_isolated = !state.members().any(|member| is_connected(index(member.id)));
+            if node.standing() == IdentityStatus::Joining || is_isolated {
+                let peers = (0..hosts.len()).filter(|&peer| hosts.is_member(peer) && is_connected(peer));
                 inputs.extend(peers.map(|peer| Input::PeerBack { peer: node_id_at(peer) }));
             }
             if node.leader().1 == Some(node_id_at(at)) {
