@@ -126,6 +126,10 @@ impl Tree for Rows {
         Ok(())
     }
 
+    fn indexes_hashes(&self) -> bool {
+        false
+    }
+
     fn cut(&self) -> Result<LogPosition, StoreError> {
         Ok(self.applied)
     }

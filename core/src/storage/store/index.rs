@@ -50,7 +50,7 @@ static LEAF_KEYS: [[u8; 2]; LEAVES] = {
 /// The first row of an index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct IndexHeader {
-    /// The seed of the Merkle hashes. `None` for a chain, which has neither leaves nor hash entries.
+    /// The seed of the Merkle hashes. `None` if there are no leaves and hash entries, as for a chain.
     pub(super) seed: Option<u64>,
     pub(super) progress: Progress,
 }

@@ -118,6 +118,10 @@ impl<T: Tree> Tree for CachedTree<T> {
         self.inner.cut()
     }
 
+    fn indexes_hashes(&self) -> bool {
+        self.inner.indexes_hashes()
+    }
+
     fn lost(&self) -> Vec<LostRows> {
         self.inner.lost()
     }

@@ -20,6 +20,7 @@ struct TestTree {
     rows: MapTree,
     reads: Cell<u64>,
     unreadable: Option<RowKind>,
+    omits_hashes: bool,
 }
 
 impl Tree for TestTree {
@@ -32,6 +33,9 @@ impl Tree for TestTree {
     }
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         self.rows.apply(batch)
+    }
+    fn indexes_hashes(&self) -> bool {
+        !self.omits_hashes
     }
     fn cut(&self) -> Result<LogPosition, StoreError> {
         self.rows.cut()
@@ -93,6 +97,16 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #[test]
+    fn tree_that_omits_hashes_still_indexes_its_tombstones(steps in proptest::collection::vec(any_step(), 0..60)) {
+        let mut tree = TestTree { omits_hashes: true, ..TestTree::default() };
+        steps.into_iter().for_each(|step| run(&mut tree, [step]));
+        backfill_all(&mut tree, SEED);
+        prop_assert_eq!(status(&tree.rows), IndexStatus::Complete);
+        let StoreOutcome::Scanned { rows, .. } = execute(&mut tree, header_scan(PARTITION)) else { panic!() };
+        prop_assert!(!is_index_complete(&rows, SEED), "repair must scan the data");
+    }
+
     #[test]
     fn index_matches_data_for_any_interleaving_of_writes_backfill_restarts_and_losses(
         batches in proptest::collection::vec((proptest::collection::vec(any_step(), 1..4), 0..12u8, 0..30usize), 0..40),

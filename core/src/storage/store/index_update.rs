@@ -38,7 +38,7 @@ impl IndexedState {
         Self { has_value: !record.is_deleted(), expires_at: record.earliest_expiry(), summary: Some(record.summary()) }
     }
 
-    fn deleted_at(&self) -> Option<Hlc> {
+    pub(super) fn deleted_at(&self) -> Option<Hlc> {
         self.summary.as_ref().filter(|_| !self.has_value).map(|summary| summary.newest().hlc)
     }
 }

@@ -89,7 +89,9 @@ impl Changes {
                 let value = || Some(RowValue::Bytes(Bytes::new()));
                 after.expires_at.map(index_row).into_iter().for_each(|row| self.insert(row, value()));
             }
-            index_update::on_replaced(&mut Overlay { tree, changes: self }, &row, [&before, &after]);
+            if tree.indexes_hashes() || before.deleted_at() != after.deleted_at() {
+                index_update::on_replaced(&mut Overlay { tree, changes: self }, &row, [&before, &after]);
+            }
         }
         self.insert(row, record.map(RowValue::Record));
     }
@@ -190,6 +192,7 @@ pub(super) fn outcome<T: Tree + ?Sized>(
 
 fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> Result<StepOutcome, StoreError> {
     if let Some(backfill) = Backfill::of(&step) {
+        let backfill = Backfill { seed: backfill.seed.filter(|_| tree.indexes_hashes()), ..backfill };
         return Ok(StepOutcome::Cleared { resume: index_update::backfill(&mut Overlay { tree, changes }, backfill)? });
     }
     match step {

@@ -34,6 +34,12 @@ pub trait Tree {
     /// Fails if the tree cannot be read.
     fn cut(&self) -> Result<LogPosition, StoreError>;
 
+    /// Returns whether partition indexes include Merkle hashes. They spare repair a scan of the partition, but cost two
+    /// more rows per write, which a tree in memory may not want to pay. The answer must never change.
+    fn indexes_hashes(&self) -> bool {
+        true
+    }
+
     /// Returns the rows that are permanently lost. Access to them is rejected: see [`LostRows`].
     fn lost(&self) -> Vec<LostRows> {
         Vec::new()
