@@ -402,10 +402,17 @@ async fn cluster_version(Endpoint { access, admin, .. }: &Endpoint) -> Option<u6
 /// Finds unused ports by binding them all at once. Also returns the listeners, which reserve the ports until they are
 /// dropped.
 fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
-    let listeners: Vec<TcpListener> = (0..5 * nodes)
-        .map(|_| TcpListener::bind("127.0.0.1:0"))
-        .collect::<Result<_, _>>()
-        .context("cannot find free ports")?;
+    // Below the ephemeral range, so that no outgoing connection takes the port of a node that is down.
+    let candidates = 20_000..32_768_u16;
+    let first = getrandom::u32()? as usize % candidates.len();
+    let candidates = candidates.clone().cycle().skip(first).take(candidates.len());
+    let listeners: Vec<TcpListener> =
+        candidates.filter_map(|port| TcpListener::bind(("127.0.0.1", port)).ok()).take(5 * nodes).collect();
+    anyhow::ensure!(
+        listeners.len() == 5 * nodes,
+        "cannot open {} ports on 127.0.0.1; check the open file limit",
+        5 * nodes
+    );
     let ports = listeners.iter().map(|listener| Ok(listener.local_addr()?.port()));
     let ports: Vec<u16> = ports.collect::<std::io::Result<_>>()?;
     let ports = ports.chunks(5).map(|ports| Ports {
