@@ -136,3 +136,14 @@ fn interrupted_sweep_writes_a_partial_report() {
     let junit = std::fs::read_to_string(folder.path().join("o/junit.xml")).unwrap();
     assert!(junit.starts_with("<?xml"));
 }
+
+#[test]
+fn missing_coverage_fails_in_junit_only_if_it_is_required() {
+    let folder = TempDir::new().unwrap();
+    for (flag, failures) in [("--require-coverage", 1), ("-q", 0)] {
+        let arguments = ["sim", "--seeds", "0..2", "--report", "junit", "--out", "out", flag];
+        assert_eq!(exit_code(quorate(folder.path()).args(arguments)), failures);
+        let junit = std::fs::read_to_string(folder.path().join("out/junit.xml")).unwrap();
+        assert!(junit.contains(&format!("failures=\"{failures}\"")), "{junit}");
+    }
+}

@@ -211,6 +211,11 @@ impl Tally {
     /// are listed in the failure text. The case `complete` fails if the sweep was interrupted, because a build server
     /// sees only this file.
     pub fn junit(&self) -> String {
+        self.junit_with_coverage(&[])
+    }
+
+    /// Like [`Self::junit`], with a failing case `coverage` if required faults or coverage points were never reached.
+    pub fn junit_with_coverage(&self, uncovered: &[&str]) -> String {
         let mut cases = String::new();
         let mut failed = 0;
         let mut case = |name: &str, title: String, lines: Vec<String>| {
@@ -241,6 +246,10 @@ impl Tally {
         let SweepSpec { from, to, .. } = &self.swept;
         let stopped = self.interrupted.then(|| format!("only {} of the seeds {from}..{to} were run", self.seeds));
         case("complete", "the sweep was interrupted".to_owned(), stopped.into_iter().collect());
+        if !uncovered.is_empty() {
+            case("coverage", "never reached".to_owned(), uncovered.iter().map(|point| point.to_string()).collect());
+        }
+        let tests = Property::ALL.len() + 3 + usize::from(!uncovered.is_empty());
         let properties = [
             ("seeds_run", self.seeds.to_string()),
             ("seed_range", format!("{from}..{to}")),
@@ -248,7 +257,7 @@ impl Tally {
         ];
         let properties =
             properties.map(|(name, value)| format!("      <property name=\"{name}\" value=\"{value}\"/>\n"));
-        let counts = format!("tests=\"{}\" failures=\"{failed}\"", Property::ALL.len() + 3);
+        let counts = format!("tests=\"{tests}\" failures=\"{failed}\"");
         format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n  <testsuite name=\"{}\" {counts}>\n    \
              <properties>\n{}    </properties>\n{cases}  </testsuite>\n</testsuites>\n",

@@ -65,7 +65,12 @@ pub(super) fn report_files(flag: &'static str, folder: &Path, formats: &[ReportF
 }
 
 /// Writes the reports in the given formats to a directory.
-pub(super) fn write_reports(page: &SweepPage<'_>, folder: &Path, formats: &[ReportFormat]) -> Result<(), Failure> {
+pub(super) fn write_reports(
+    page: &SweepPage<'_>,
+    uncovered: &[&str],
+    folder: &Path,
+    formats: &[ReportFormat],
+) -> Result<(), Failure> {
     let tally = page.tally;
     if formats.is_empty() {
         return Ok(());
@@ -80,7 +85,7 @@ pub(super) fn write_reports(page: &SweepPage<'_>, folder: &Path, formats: &[Repo
         let name = format.file_name();
         match format {
             ReportFormat::Json => write(name, tally.write())?,
-            ReportFormat::Junit => write(name, with_escaped_text(tally, escape).junit())?,
+            ReportFormat::Junit => write(name, with_escaped_text(tally, escape).junit_with_coverage(uncovered))?,
             ReportFormat::Html => write(name, page.html())?,
             ReportFormat::Github => {
                 let markdown = with_escaped_text(tally, escape_markdown).markdown();

@@ -65,7 +65,7 @@ impl Merge {
         let combined = merged.whole();
         let summary = text(&combined, self.parts.len());
         let page = SweepPage { tally: &combined, report_text: &summary, costs: None, pages: &BTreeMap::new() };
-        write_reports(&page, &self.output, &ALL_FORMATS)?;
+        write_reports(&page, &[], &self.output, &ALL_FORMATS)?;
         write_list(&self.output, failures)?;
         let text = match console.format {
             Format::Text => summary.lines().map(|line| console.color_verdict(line) + "\n").collect(),

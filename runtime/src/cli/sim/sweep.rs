@@ -115,6 +115,7 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
     let (costs, pages) = (Some(&state.costs), state.failures.pages());
     write_reports(
         &SweepPage { tally: &tally, report_text: &summary_text, costs, pages },
+        &results.uncovered,
         &run.out,
         &run.report_formats(),
     )?;
