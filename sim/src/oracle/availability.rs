@@ -7,7 +7,7 @@
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
 use crate::keys::KeyInfo;
-use quorate_core::io::effect::{Outcome, Unavailable};
+use quorate_core::io::effect::{Effect, Notice, Outcome, Unavailable};
 use quorate_core::types::keyspace::{Need, Regional};
 use quorate_core::types::version::Hlc;
 use quorate_traces::{Fault, Latency, Plan, Scheduler};
@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The time allowed for nodes to notice a partition, in microseconds.
 const DETECTION_DELAY: u64 = 1_000_000;
+/// A coordinator that is its own fallback refuses without a message, so only this coverage point shows it.
+const QUOTA_EXCEEDED: &str = "hints: a fallback write exceeds the hint quota";
 
 /// Checks availability in runs whose only fault is one network partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -28,6 +30,8 @@ pub(crate) struct AvailabilityOracle {
     dedup_may_evict: bool,
     /// Whether the hint quota is so small that a fallback replica may refuse a write.
     hints_may_fill: bool,
+    /// The sloppy operations that were in progress when one did.
+    over_hint_quota: BTreeSet<u32>,
     /// The highest request counter forwarded between each pair of nodes, and (`late`) the operations that arrived out
     /// of order.
     forwarded: BTreeMap<(usize, usize), u64>,
@@ -91,7 +95,7 @@ impl AvailabilityOracle {
         let has_quorum = |(all, reachable): (usize, usize)| reachable > all / 2;
         match need {
             Need::Homes(replicas) => {
-                let fallbacks = info.fallbacks.iter().filter(|_| is_sloppy && !self.hints_may_fill);
+                let fallbacks = info.fallbacks.iter().filter(|_| is_sloppy);
                 info.replicas.iter().chain(fallbacks).filter(is_reachable).count() >= usize::from(replicas)
             }
             Need::Regional(Regional::LocalOne) => count_in_region(region(via)).1 > 0,
@@ -131,6 +135,19 @@ impl AvailabilityOracle {
     /// unknown outcome.
     pub(crate) fn may_be_evicted(&self, op: u32) -> bool {
         self.late.contains(&op)
+    }
+
+    /// Excuses the operations that may have needed a fallback replica, if `effects` show that its quota is used up.
+    pub(crate) fn on_step(&mut self, effects: &[Effect], open_sloppy_ops: impl Iterator<Item = u32>) {
+        let is_refusal =
+            |effect: &Effect| matches!(effect, Effect::Notice(Notice::Mark(point)) if point == QUOTA_EXCEEDED);
+        if self.hints_may_fill && self.split.is_some() && effects.iter().any(is_refusal) {
+            self.over_hint_quota.extend(open_sloppy_ops);
+        }
+    }
+
+    pub(crate) fn is_over_hint_quota(&self, op: u32) -> bool {
+        self.over_hint_quota.contains(&op)
     }
 
     /// Checks the response to a request that had to be served.
@@ -204,8 +221,12 @@ mod tests {
             !AvailabilityOracle::default().must_serve(150, 4, &info, two, false),
             "nothing is required unless a partition is the only fault"
         );
+        let over_quota = [Effect::Notice(Notice::Mark(QUOTA_EXCEEDED.into()))];
+        available.on_step(&over_quota, 1..2);
         available.hints_may_fill = true;
-        assert!(!available.must_serve(150, 0, &info, two, true) && available.must_serve(150, 4, &info, two, true));
+        available.on_step(&[], 2..3);
+        available.on_step(&over_quota, 3..4);
+        assert_eq!([1, 2, 3].map(|op| available.is_over_hint_quota(op)), [false, false, true]);
         let refused = Outcome::Unavailable(Unavailable::Silent { have: 1, need: 2 });
         assert!(
             AvailabilityOracle::check_response(0, &refused).is_err()

@@ -181,6 +181,7 @@ impl Oracles {
             violations.record(key as usize, op, fail_check(Property::Available, message));
         }
         let may_be_unknown = || self.available.may_be_evicted(op) || self.available.is_overtaken(key as usize, bound);
+        let must_serve = must_serve && !self.available.is_over_hint_quota(op);
         if must_serve && calls == 1 && !(response.outcome == Outcome::Unknown && may_be_unknown()) {
             violations.record(
                 self.ops[op as usize].key as usize,

@@ -13,7 +13,7 @@ use quorate_core::io::message::{
     Body, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, ReplicaRequest, Route,
 };
 use quorate_core::io::wire;
-use quorate_core::types::id::{Epoch, NodeId};
+use quorate_core::types::id::{ClusterId, Epoch, NodeId};
 use quorate_traces::FaultKind;
 
 /// One in this many messages is decoded as it is sent, and compared with the original.
@@ -24,14 +24,8 @@ impl Hosts {
         let (sender, generation) = (&message.sender, self.all[node].generation);
         cx.observe(Observation::SentAs { node, generation, incarnation: sender.incarnation, boot: sender.boot });
         let bytes = wire::encode(self.bootstrap.cluster(), 0, message).into_bytes();
-        if self.deliveries.is_multiple_of(ROUND_TRIP_ONE_IN)
-            && let Ok(decoded) = wire::decode_whole(self.bootstrap.cluster(), bytes.clone())
-            && decoded != *message
-        {
-            let (sent, decoded) = (describe_fields(&message.body), describe_fields(&decoded.body));
-            let reason =
-                format!("a {} message was encoded from {sent} but decodes as {decoded}", message.body.kind().name());
-            cx.observe(Observation::FrameMishandled { reason });
+        if self.deliveries.is_multiple_of(ROUND_TRIP_ONE_IN) {
+            check_round_trip(cx, self.bootstrap.cluster(), message, &bytes);
         }
         let (to, kind) = (to.0 - 1, kind_of(&message.body));
         if let Body::Hint(HintMessage::Bring { number, key, record, route, .. }) = &message.body
@@ -180,6 +174,24 @@ impl Hosts {
             }
             self.feed_input(cx, to, Input::Message { from: NodeId(name.from + 1), message });
         }
+    }
+}
+
+/// Checks that a message decodes as it was sent: from its own frame, and from a batch frame if it fits in one.
+fn check_round_trip(cx: &mut Context, cluster: ClusterId, message: &Message, frame: &Bytes) {
+    let mut batch = wire::Batch::default();
+    let batched = batch.push(message).then(|| {
+        let mut bytes = BytesMut::new();
+        batch.finish(cluster, &mut bytes);
+        wire::Decoder::new(cluster, wire::Limits::default()).next(&mut bytes).ok().flatten()
+    });
+    // A frame of its own that does not decode is reported on arrival.
+    let alone = wire::decode_whole(cluster, frame.clone()).ok().map(Some);
+    if let Some(decoded) = alone.into_iter().chain(batched).find(|decoded| decoded.as_ref() != Some(message)) {
+        let decoded = decoded.map_or("nothing".to_owned(), |decoded| describe_fields(&decoded.body));
+        let (kind, sent) = (message.body.kind().name(), describe_fields(&message.body));
+        let reason = format!("a {kind} message was encoded from {sent} but decodes as {decoded}");
+        cx.observe(Observation::FrameMishandled { reason });
     }
 }
 

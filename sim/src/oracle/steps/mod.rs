@@ -98,7 +98,7 @@ impl Oracles {
         violations: &mut ViolationSink,
     ) {
         let Some(cluster) = view.node.cluster() else { return };
-        let Self { steps, durable, ops, answers, siblings, ttl, purges, clocks, wal_loss, .. } = self;
+        let Self { steps, durable, ops, answers, siblings, ttl, purges, clocks, wal_loss, available, .. } = self;
         let StepOracles { records, fallbacks, repair, raft, leases, reconfiguration, processes } = steps;
         let (input, effects) =
             if let NodeEvent::Handled { input, effects } = event { (input, effects) } else { (None, &[][..]) };
@@ -117,6 +117,9 @@ impl Oracles {
             }
             NodeEvent::Handled { .. } => {
                 records.on_step(check, clocks);
+                let open = (0..).zip(ops.iter()).filter(|(_, op)| op.what.is_some() && op.outcome.is_none());
+                available
+                    .on_step(effects, open.filter(|(_, op)| keys[op.key as usize].keyspace.sloppy).map(|(at, _)| at));
                 process.handoff.on_step(check);
                 fallbacks.on_step(check, |key| {
                     let mut reads = ops.iter().filter(|op| (op.what, op.key as usize) == (Some(OpKind::Get), key));

@@ -496,7 +496,7 @@ impl Clients {
         let held = match (planned_op.what, ending, &progress.found) {
             (_, _, Some(found)) => found.clone(),
             (OpKind::Get, Ending::Ok, _) => progress.values.first().cloned(),
-            (OpKind::Put | OpKind::Swap, Ending::Ok, _) => planned_op.value.as_ref().map(|value| value.0.clone()),
+            (OpKind::Put | OpKind::Swap, Ending::Ok, _) => self.written_value(op),
             (OpKind::Delete, Ending::Ok, _) => None,
             _ => return,
         };
@@ -561,7 +561,7 @@ impl Clients {
             what: planned_op.what,
             value: match planned_op.what {
                 OpKind::Get => progress.values.first().cloned(),
-                OpKind::Put | OpKind::Swap => planned_op.value.as_ref().map(|value| value.0.clone()),
+                OpKind::Put | OpKind::Swap => self.written_value(op),
                 OpKind::Delete | OpKind::Expire => None,
             },
             invoke: progress.invoke,

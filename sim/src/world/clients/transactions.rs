@@ -18,6 +18,12 @@ impl Clients {
         self.transactions.get(&planned_op.op).filter(|_| planned_op.what == OpKind::Swap)
     }
 
+    /// Returns the value of a put or swap. One that has neither a value nor a transaction writes an empty value.
+    pub(super) fn written_value(&self, op: u32) -> Option<Bytes> {
+        let planned = self.ops[op as usize].value.as_ref().map(|value| value.0.clone());
+        planned.or_else(|| self.transaction_plan(op).is_none().then(Bytes::new))
+    }
+
     /// Returns the core's form of the transaction of an operation that has started.
     pub(super) fn transaction(&self, op: u32) -> Option<Transaction> {
         let plan = self.transaction_plan(op)?;
