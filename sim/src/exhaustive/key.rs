@@ -302,7 +302,7 @@ impl State {
         let calls: Vec<_> = self.calls.iter().map(|call| (call.invoked_at.is_some(), &call.response)).collect();
         let past = (&calls, &order, self.losses, self.crashes, &self.unaware, &in_flight);
         let present = (&self.nodes, &self.rows, &self.pending_stores);
-        let bytes = postcard::to_allocvec(&(past, present)).expect("the state is serializable");
+        let bytes = postcard::to_extend(&(past, present), Vec::new()).expect("the state is serializable");
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }
 
@@ -346,7 +346,7 @@ impl State {
 }
 
 fn message_fingerprint((from, to, message): &(NodeId, NodeId, Message)) -> u64 {
-    let bytes = postcard::to_allocvec(&(from, to, message)).expect("the state is serializable");
+    let bytes = postcard::to_extend(&(from, to, message), Vec::new()).expect("the state is serializable");
     xxhash_rust::xxh3::xxh3_64(&bytes)
 }
 

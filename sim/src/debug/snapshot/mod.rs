@@ -84,7 +84,8 @@ impl Session {
             edits: self.edits.clone(),
         };
         let header = serde_json::to_vec(&header).expect("the header is serializable");
-        encode(&header, &postcard::to_allocvec(&*self.world).expect("the world is serializable"))
+        // The digest also uses `to_extend`, so the serializer of a node is compiled only once.
+        encode(&header, &postcard::to_extend(&*self.world, Vec::new()).expect("the world is serializable"))
     }
 
     /// Continues exactly the run that [`Self::save`] wrote with the same `core`. [`Self::resume`] also accepts snapshots
