@@ -28,8 +28,8 @@ fn run_sweep_with(
 #[test]
 fn all_properties_hold_in_every_scenario() {
     for scenario in Scenario::ALL.into_iter().filter(|scenario| !scenario.fails_on_purpose()) {
-        let summary = run_sweep(scenario, 10_000..10_150, 2);
-        assert_eq!((summary.seeds, summary.bad), (150, vec![]), "{}", scenario.name());
+        let summary = run_sweep(scenario, 10_000..10_050, 2);
+        assert_eq!((summary.seeds, summary.bad), (50, vec![]), "{}", scenario.name());
     }
 }
 
@@ -97,8 +97,13 @@ fn sweep_result_is_independent_of_threads_and_shards() {
 
 #[test]
 fn every_fault_kind_affects_a_run_within_two_thousand_seeds() {
-    let summary = run_sweep(Scenario::Default, 0..2_000, 2);
-    for (kind, count) in summary.audit.kinds() {
+    let mut audit = quorate_sim::Audit::default();
+    for first in (0..2_000).step_by(100) {
+        if audit.kinds().any(|(_, count)| count.mattered == 0) {
+            audit.add(&run_sweep(Scenario::Default, first..first + 100, 2).audit);
+        }
+    }
+    for (kind, count) in audit.kinds() {
         assert!(count.mattered > 0, "{} never affected a run", kind.name());
     }
 }

@@ -105,7 +105,7 @@ pub struct Cluster {
     pub nodes: u32,
     /// The replication factor: replicas per partition.
     pub rf: u8,
-    /// The number of partitions: a power of two from 16 to 16,384.
+    /// The number of partitions: a power of two from 4 to 16,384.
     pub partitions: u16,
     /// The number of racks. Node `i` is in rack `i % racks`.
     pub racks: u32,

@@ -285,7 +285,7 @@ impl BootstrapConfig {
     ///
     /// # Errors
     /// [`ConfigError`] names the problem: no members or duplicate members; a partition count that is not a power of two
-    /// from 16 to 16,384; `rf` outside `1..=members`; no keyspaces or duplicate prefixes; a violation of
+    /// from 4 to 16,384; `rf` outside `1..=members`; no keyspaces or duplicate prefixes; a violation of
     /// `1 <= R, W <= N <= rf`; or more replicas in a region than it has members.
     pub fn checked(
         cluster: ClusterId,
@@ -301,8 +301,8 @@ impl BootstrapConfig {
         if members.windows(2).any(|pair| pair[0].id == pair[1].id) {
             return Err(ConfigError::Repeated { field: "member id" });
         }
-        if !partitions.is_power_of_two() || !(16..=16_384).contains(&partitions) {
-            return Err(ConfigError::OutOfRange { field: "partitions", range: "a power of two from 16 to 16,384" });
+        if !partitions.is_power_of_two() || !(4..=16_384).contains(&partitions) {
+            return Err(ConfigError::OutOfRange { field: "partitions", range: "a power of two from 4 to 16,384" });
         }
         if rf == 0 || rf > Self::RF_LIMIT || usize::from(rf) > members.len() {
             return Err(ConfigError::OutOfRange { field: "rf", range: "1 to the number of members, at most 15" });

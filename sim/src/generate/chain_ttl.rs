@@ -29,6 +29,20 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
                 .extend(generator.convert(op).map(|transaction| WorkloadStep::Transaction(transaction).into()));
         }
     }
+    if rng.one_in(2) {
+        hold_locks(plan, rng);
+    }
+}
+
+/// Turns a few operations into puts of locks that nothing overwrites, and that last long enough for the head to change.
+fn hold_locks(plan: &mut Plan, rng: &mut Stream) {
+    let (election, end) = (plan.shape.patience.election, plan.shape.phases.heal_at);
+    let plain = plan.ops.iter_mut().filter(|op| super::chains::is_chained(op) && op.what != OpKind::Swap);
+    for op in plain.step_by(3).take(6) {
+        let ttl = 2 * election + rng.below(end.saturating_sub(op.at) + 2 * election);
+        op.key = Blob::text(&format!("cas/lock{}", op.op));
+        (op.what, op.value, op.lasts) = (OpKind::Put, Some(Blob::text("held")), Some(Ttl::For(ttl)));
+    }
 }
 
 struct Generator<'a> {

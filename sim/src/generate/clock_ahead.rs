@@ -17,7 +17,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     if options.scenario != Scenario::Default
         || !has_static_membership
         || !options.allows(FaultKind::ClockStep)
-        || !rng.one_in(15)
+        || !rng.one_in(10)
     {
         return;
     }
@@ -25,6 +25,15 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     let (ahead, back, end) = (SECOND / 2, 3 * SECOND, 8 * SECOND);
     let before = std::mem::replace(&mut shape.phases.heal_at, end).max(1);
     plan.ops.iter_mut().for_each(|op| op.at = op.at.min(before) * end / before);
+    if !rng.one_in(3) {
+        // Only one node coordinates the early operations, so the others first meet their versions long after the correction.
+        for op in &mut plan.ops {
+            match op.at < back {
+                true => op.via = NodeId(shape.cluster.nodes),
+                false => op.at = end - (end - op.at) / 4,
+            }
+        }
+    }
     let by = rng.log_uniform(10 * SECOND, 3_600 * SECOND) as i64;
     let first = rng.between(1, 2) as u32;
     let step_clocks = |at, by| {

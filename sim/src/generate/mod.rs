@@ -26,6 +26,7 @@ mod hints;
 mod large_counters;
 mod load;
 mod operations;
+mod pacing;
 mod regions;
 mod scans;
 mod service;
@@ -305,6 +306,7 @@ fn generate_scenario(seed: u64, options: &GenerateOptions) -> Plan {
     let mut rng = Stream::new(seed, Purpose::Shape, 0);
     let mut generated = topology::generate(seed, options, &mut rng);
     service::generate(options, &mut generated, &mut Stream::new(seed, Purpose::Service, 0));
+    pacing::shorten(options, &mut generated);
     let features = Features::choose(seed, options);
     let mut plan = fill_shape(seed, options, features, generated);
     features.add_steps(options, &mut plan);
@@ -320,6 +322,7 @@ fn fill_shape(
     features: Features,
     mut generated: topology::GeneratedShape,
 ) -> Plan {
+    generated.shape.cluster.partitions = pacing::partitions(seed, options);
     features.delay_workload(&mut generated);
     let ops = workload::generate(options, &generated, &mut Stream::new(seed, Purpose::Ops, 0));
     let mut plan = Plan {
@@ -356,6 +359,7 @@ fn fill_shape(
     clock_ahead::generate(options, &mut plan, &mut Stream::new(seed, Purpose::LargeCounters, 1));
     single_mechanism::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SingleMechanism, 0));
     service::add_operator(options, &generated, &mut plan, &mut Stream::new(seed, Purpose::Service, 1));
+    pacing::thin_out(options, &mut plan);
     plan
 }
 

@@ -4,6 +4,7 @@
 //! twice or interrupted. A run either loses disks or may keep fewer than three replicas, never both, unless it is a
 //! disaster that needs `cluster recover`. Three runs in eight aim at one online change instead.
 
+use super::pacing;
 use super::topology::{self, GeneratedShape};
 use super::{GenerateOptions, sort_and_renumber_ops};
 use crate::rng::Stream;
@@ -27,7 +28,8 @@ pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> G
         .find(is_quick)
         .expect("the iterator is endless");
     let election = 20 * generated.step.max(4_000);
-    generated.work_to = generated.work_from + rng.between(30, 100) * election;
+    let elections = if pacing::is_paced(seed, &options) { rng.between(12, 30) } else { rng.between(30, 100) };
+    generated.work_to = generated.work_from + elections * election;
     let shape = &mut generated.shape;
     let timeouts = &mut shape.patience;
     (timeouts.election, timeouts.resend, timeouts.introduce) = (election, election / 2, election / 2);

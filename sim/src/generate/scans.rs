@@ -58,8 +58,10 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         plan.directives.push(WorkloadStep::Scan(scan).into());
     }
     for (after, node) in aims.into_iter().take(2) {
-        for _ in 0..6 {
-            let scan = scan_of_a_key(plan, after + rng.log_uniform(5 * MS, 1_000 * MS), vec![node], rng);
+        for _ in 0..8 {
+            let longest = (4 * plan.shape.patience.election).max(50 * MS);
+            let scan = scan_of_a_key(plan, after + rng.log_uniform(longest / 16, longest), vec![node], rng);
+
             plan.directives.push(WorkloadStep::Scan(scan).into());
         }
     }

@@ -1,12 +1,14 @@
 //! Generates the configuration service: whether there is one, when it replaces replicas, and when each node learns of a
 //! change.
 
+use super::pacing;
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
+use quorate_core::io::message::{HintKind, Kind};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
-use quorate_traces::{ClockPlan, LastReads, Plan, ServicePlan, Shape};
+use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, LastReads, Plan, ServicePlan, Shape};
 
 /// Uses its own random stream, so seeds without a service are unaffected.
 pub(super) fn generate(options: &GenerateOptions, generated: &mut GeneratedShape, rng: &mut Stream) {
@@ -94,6 +96,7 @@ pub(super) fn add_operator(options: &GenerateOptions, generated: &GeneratedShape
     }
     if shape.patience.election == 0 {
         enable_raft(shape, generated.step, rng);
+        pacing::lengthen_elections(options, shape);
     }
     shape.service = Some(ServicePlan {
         at: rng.between(damage.at, shape.phases.heal_at.max(damage.at)),
@@ -104,6 +107,36 @@ pub(super) fn add_operator(options: &GenerateOptions, generated: &GeneratedShape
         ..ServicePlan::default()
     });
     shape.phases.live_within = shape.phases.live_within.map(|within| within + 20 * shape.patience.election);
+    if let Some(&n) = damage.fault.nodes().first().filter(|_| options.is_unrestricted() && rng.one_in(4)) {
+        rebuild_slowly(plan, n, rng);
+    }
+}
+
+/// Replaces the faults with a loss of data late in the workload, a slow rebuild, and a restart soon after it.
+/// Meanwhile, the peer that answers the node first is one that has missed most writes.
+fn rebuild_slowly(plan: &mut Plan, n: NodeId, rng: &mut Stream) {
+    let election = plan.shape.patience.election;
+    let at = plan.ops[plan.ops.len() * 3 / 4].at.max(3 * election);
+    let (down, until) = (1_000, at + 5 * election);
+    let loss = match rng.below(4) {
+        0 | 1 => Fault::Wipe { n, down },
+        2 => Fault::TreeRot { n, first: Fault::NEWEST_KEY, more: 0 },
+        _ => Fault::TreeRot { n, first: rng.below(500_000) as u32, more: rng.below(8) as u32 },
+    };
+    let restart = Fault::Crash { n, point: CrashPoint::Now, disk: DiskFate::KeepUnsynced, down };
+    let mut others: Vec<NodeId> = (1..=plan.shape.cluster.nodes).map(NodeId).filter(|other| *other != n).collect();
+    rng.shuffle(&mut others);
+    let lagging = others.split_off(others.len() - 1);
+    let faults = [
+        (plan.ops[plan.ops.len() / 8].at, Fault::Partition { a: lagging, b: [&others[..], &[n]].concat(), until: at }),
+        (at, loss),
+        (at, Fault::Filter { kind: Kind::Hint(HintKind::Bring).name().to_owned(), until }),
+        (at, Fault::SlowLink { from: others, to: vec![n], by: election / 3, until }),
+        (until, restart),
+    ];
+    plan.faults = faults.map(|(at, fault)| FaultRecord { at, fault }).into();
+    plan.shape.service.iter_mut().for_each(|service| service.at = at);
+    plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(until + down);
 }
 
 /// Enables the Raft configuration log. The election timeout is at least ten times a round trip with a disk write.
