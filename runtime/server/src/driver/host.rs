@@ -343,11 +343,11 @@ impl Host {
         driver.set_members(members);
     }
 
-    /// Returns whether this node has been admitted to a cluster with other members, and is connected to none of them.
-    pub(crate) fn is_isolated(&self) -> bool {
+    /// Returns whether this node has been admitted, and reaches no majority of the members that it knows.
+    pub(crate) fn lacks_majority(&self) -> bool {
         let Driver { node, peers, .. } = &*self.driver.borrow();
         node.cluster().filter(|_| !node.is_awaiting_admission()).is_some_and(|state| {
-            state.members_len() > 1 && !state.members().any(|member| peers.is_connected(member.id))
+            2 * (state.members().filter(|member| peers.is_connected(member.id)).count() + 1) <= state.members_len()
         })
     }
 

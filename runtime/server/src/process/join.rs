@@ -33,7 +33,7 @@ use crate::view::{Cluster, ClusterView, MemberView};
 
 /// Pause after no seed has responded.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a node asks the seeds again, while it awaits admission or reaches no member.
+/// How often a node asks the seeds again, while it awaits admission or reaches no majority.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAGIC: Magic = *b"QMEMBER1";
 
@@ -94,13 +94,13 @@ pub(super) async fn until_id_is_taken(settings: &Settings, security: &Arc<Securi
     std::future::pending().await
 }
 
-/// Asks the seeds for the members whenever this node reaches none, because all that it knows may have been replaced.
+/// Asks the seeds for the members whenever this node reaches no majority, because those that it knows may be gone.
 pub(super) async fn find_later_members(host: Rc<Host>, security: Arc<Security>, settings: Settings) {
     let names = own_names(&settings);
     // Each seed gets a turn: the first may be this node, or another that is behind.
     for seed in settings.seeds.iter().cycle() {
         tokio::time::sleep(RECHECK_INTERVAL).await;
-        if host.is_isolated()
+        if host.lacks_majority()
             && let Ok(invitation) = Invitation::ask_with(&security, seed, settings.founding.cluster(), &names).await
             && invitation.founding == settings.founding
         {
