@@ -71,6 +71,9 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// Sets whether long work on other threads should end early.
     fn set_interrupted(&self, is_interrupted: bool);
 
+    /// Lets flushes and compactions pause for clients during the next few milliseconds, unless compaction lags.
+    fn allow_pauses(&self) {}
+
     /// Verifies one second's share of the tables, and raises an alarm if they are corrupt.
     fn scrub(&self);
 

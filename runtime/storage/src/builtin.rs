@@ -12,15 +12,16 @@ use lsm_tree::{AbstractTree, AnyTree, Config, SeqNo, SequenceNumberCounter, Tabl
 use quorate_core::types::id::LogPosition;
 
 use crate::alarms::Alarms;
-use crate::backend::{Backend, CompactionJob, Progress, Rows};
+use crate::backend::{Backend, CompactionJob, OVERLAPPING_TABLES_MAX, Progress, Rows};
 use crate::compactor::Compactor;
 use crate::fault::{Fault, catch_faults};
 use crate::merge_control::MergeControl;
 use crate::metadata_backup::MetadataBackup;
 use crate::scrub::{Scrub, report_corruption};
+use crate::tables::{PinnedTables, Tables};
 use crate::unflushed::Unflushed;
 
-/// Where writes are kept until a flush. Reads and flushes cover both.
+/// Where writes are kept until a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemtableKind {
     /// This crate's, which is faster.
@@ -32,6 +33,7 @@ pub(crate) enum MemtableKind {
 /// See the module documentation.
 pub(crate) struct Builtin {
     tree: AnyTree,
+    tables: Arc<dyn Tables>,
     unflushed: Arc<Unflushed>,
     memtable: MemtableKind,
     folder: PathBuf,
@@ -52,11 +54,24 @@ impl Builtin {
         let (versions, control) = (SequenceNumberCounter::default(), MergeControl::default());
         let filter = Arc::new(control.clone());
         let tree = catch_faults(|| config(versions.clone()).with_compaction_filter_factory(Some(filter)).open())?;
+        let tables: Arc<dyn Tables> = match memtable {
+            MemtableKind::Own => Arc::new(catch_faults(|| Ok(PinnedTables::new(tree.clone())))?),
+            MemtableKind::Library => Arc::new(tree.clone()),
+        };
         let unflushed = Arc::default();
-        let compactor = Compactor::new(tree.clone(), Arc::clone(&unflushed), folder, alarms, versions, control.clone());
+        let compactor = Compactor::new(
+            tree.clone(),
+            Arc::clone(&tables),
+            Arc::clone(&unflushed),
+            folder,
+            alarms,
+            versions,
+            control.clone(),
+        );
         let scrub = Mutex::new(Scrub::new(tree.clone(), folder, alarms));
         Ok(Self {
             tree,
+            tables,
             unflushed,
             memtable,
             folder: folder.to_owned(),
@@ -70,7 +85,7 @@ impl Builtin {
 
 impl Backend for Builtin {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        catch_faults(|| self.unflushed.get_over(&self.tree, key, SeqNo::MAX))
+        catch_faults(|| self.unflushed.get_over(&*self.tables, key, SeqNo::MAX))
     }
 
     fn get_unflushed(&self, key: &[u8]) -> Option<Option<Bytes>> {
@@ -78,7 +93,7 @@ impl Backend for Builtin {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<Rows, Fault> {
-        let mut rows = catch_faults(|| Ok(self.unflushed.scan_over(&self.tree, [from, to], at)))?;
+        let mut rows = catch_faults(|| Ok(self.unflushed.scan_over(&*self.tables, [from, to], at)))?;
         let next = move || catch_faults(|| rows.next().transpose()).transpose();
         Ok(Box::new(std::iter::from_fn(next)))
     }
@@ -100,7 +115,10 @@ impl Backend for Builtin {
     }
 
     fn rotate_memtable(&self) -> bool {
-        self.unflushed.rotate() | catch_faults(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false)
+        match self.memtable {
+            MemtableKind::Own => self.unflushed.rotate(),
+            MemtableKind::Library => catch_faults(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false),
+        }
     }
 
     fn flush(&self, backup: MetadataBackup) -> Result<(), Fault> {
@@ -114,6 +132,12 @@ impl Backend for Builtin {
 
     fn set_interrupted(&self, is_interrupted: bool) {
         if is_interrupted { self.control.interrupt() } else { self.control.reset() }
+    }
+
+    fn allow_pauses(&self) {
+        if self.overlapping_tables() < OVERLAPPING_TABLES_MAX / 2 {
+            self.control.pauses.renew();
+        }
     }
 
     fn scrub(&self) {
@@ -132,19 +156,22 @@ impl Backend for Builtin {
     }
 
     fn memtable_bytes(&self) -> u64 {
-        self.unflushed.active_bytes() + catch_faults(|| Ok(self.tree.active_memtable().size())).unwrap_or(0)
+        match self.memtable {
+            MemtableKind::Own => self.unflushed.active_bytes(),
+            MemtableKind::Library => catch_faults(|| Ok(self.tree.active_memtable().size())).unwrap_or(0),
+        }
     }
 
     fn overlapping_tables(&self) -> usize {
-        catch_faults(|| Ok(self.tree.l0_run_count())).unwrap_or(0)
+        catch_faults(|| Ok(self.tables.overlapping_runs())).unwrap_or(0)
     }
 
     fn table_bytes(&self) -> u64 {
-        catch_faults(|| Ok(self.tree.disk_space())).unwrap_or(0)
+        catch_faults(|| Ok(self.tables.file_bytes())).unwrap_or(0)
     }
 
     fn may_have_tables(&self) -> bool {
-        catch_faults(|| Ok(self.tree.table_count() > 0)).unwrap_or(true)
+        catch_faults(|| Ok(self.tables.file_bytes() > 0)).unwrap_or(true)
     }
 
     fn index_tables(&self, flushed: LogPosition) {

@@ -24,6 +24,7 @@ use crate::merge_control::MergeControl;
 use crate::metadata_backup::MetadataBackup;
 use crate::scrub::{report_corruption, table_path, tables};
 use crate::table_index::TableIndex;
+use crate::tables::Tables;
 use crate::unflushed::Unflushed;
 
 /// The size of the tables that a merge writes, as in leveled compaction.
@@ -34,6 +35,7 @@ const DROPS_MAX: usize = 8;
 /// See the module documentation.
 pub(super) struct Compactor {
     tree: AnyTree,
+    tables: Arc<dyn Tables>,
     unflushed: Arc<Unflushed>,
     folder: PathBuf,
     alarms: Alarms,
@@ -50,6 +52,7 @@ impl Compactor {
     /// `version_counter` numbers the tree's versions, and `control` is its compaction filter.
     pub(super) fn new(
         tree: AnyTree,
+        tables: Arc<dyn Tables>,
         unflushed: Arc<Unflushed>,
         folder: &Path,
         alarms: &Alarms,
@@ -58,6 +61,7 @@ impl Compactor {
     ) -> Self {
         Self {
             tree,
+            tables,
             unflushed,
             folder: folder.to_owned(),
             alarms: alarms.clone(),
@@ -86,7 +90,7 @@ impl Compactor {
         let mut table_index = self.table_index.lock().unwrap_or_else(PoisonError::into_inner);
         self.with_cleanup_on_failure(|tree| {
             tree.flush(&tree.get_flush_lock(), gc_watermark)?;
-            self.unflushed.flush_to(tree, gc_watermark)
+            self.unflushed.flush_to(tree, &*self.tables, gc_watermark, &self.control.pauses)
         })?;
         self.update_table_index(&mut table_index, backup.cut);
         Ok(())
@@ -209,7 +213,12 @@ impl Compactor {
         let first = next()?;
         let paths = (first + 1..).map(|table| table_path(&self.folder, table));
         let writing = self.writers.read();
-        let result = catch_faults(|| with_incremental_sync(paths, || write(&self.tree)));
+        let result = catch_faults(|| {
+            let written = with_incremental_sync(paths, || write(&self.tree));
+            // An operation can fail after it has replaced tables.
+            self.tables.refresh();
+            written
+        });
         drop(writing);
         result.inspect_err(|_| {
             // The other thread takes its table ids from the same counter, so wait until its tables are in use.
@@ -271,6 +280,7 @@ mod tests {
         tree.rotate_memtable().expect("the memtable is not empty");
         let compactor = Compactor::new(
             tree.clone(),
+            Arc::new(tree.clone()),
             Arc::default(),
             folder.path(),
             &alarms,

@@ -501,6 +501,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             self.preparer.send(AllocatorJob::Prepare(prepare));
         }
         self.checkpoint();
+        self.pace_background_work();
     }
 }
 

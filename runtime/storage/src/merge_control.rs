@@ -1,6 +1,6 @@
-//! Interruption of a merge of all tables, which may take too long for a flush or a shutdown to wait for it.
+//! Pacing of compactions, and interruption of a merge of all tables, which may take too long for a flush or a shutdown.
 //!
-//! The library has no call for this, but it runs a filter on each row that has a value, and abandons a compaction whose
+//! The library has no calls for this, but it runs a filter on each row that has a value, and abandons a compaction whose
 //! filter fails.
 
 use std::io;
@@ -9,11 +9,19 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 
-/// A compaction filter that fails on request. Clones share their state.
+use crate::pacing::{Pacer, PausePermits};
+
+/// Creates compaction filters that pause or fail on request. Clones share their state.
 #[derive(Clone, Default)]
 pub(crate) struct MergeControl {
     is_interruptible: Arc<AtomicBool>,
     is_interrupted: Arc<AtomicBool>,
+    pub(crate) pauses: PausePermits,
+}
+
+struct Filter {
+    control: MergeControl,
+    pacer: Pacer,
 }
 
 impl MergeControl {
@@ -45,13 +53,14 @@ impl Factory for MergeControl {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(self.clone())
+        Box::new(Filter { control: self.clone(), pacer: self.pauses.pacer() })
     }
 }
 
-impl CompactionFilter for MergeControl {
+impl CompactionFilter for Filter {
     fn filter_item(&mut self, _: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
-        if self.is_interrupted() && self.is_interruptible.load(Relaxed) {
+        self.pacer.on_row();
+        if self.control.is_interrupted() && self.control.is_interruptible.load(Relaxed) {
             return Err(io::Error::from(io::ErrorKind::Interrupted).into());
         }
         Ok(Verdict::Keep)

@@ -172,6 +172,24 @@ impl ManualTree {
 }
 
 #[test]
+fn reads_and_writes_do_not_wait_while_the_library_installs_tables() {
+    let mut tree = ManualTree::filled(16 << 10);
+    tree.write(5..7, None);
+    tree.flush();
+    let (library, backend) = (tree.tree.inner(), tree.tree.backend());
+    let _installing = library.get_version_history_lock();
+    let (done, finished) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        tree.write(7..8, None);
+        assert!(backend.memtable_bytes() > 0 && backend.rotate_memtable());
+        assert!(backend.table_bytes() > 0 && backend.overlapping_tables() == 1);
+        assert_eq!(backend.scan(&row(0).encode(), &row(9).encode(), tree.tree.cut().unwrap()).unwrap().count(), 6);
+        done.send(tree.missing_keys()).unwrap();
+    });
+    assert_eq!(finished.recv_timeout(Duration::from_secs(120)), Ok(vec![5, 6, 7]));
+}
+
+#[test]
 fn overwrites_and_few_deletions_cause_no_work() {
     let mut tree = ManualTree::filled(u64::MAX);
     tree.write(0..KEYS, Some(400));
@@ -211,9 +229,7 @@ fn table_of_deletion_markers_is_not_dropped() {
     let tree = ManualTree::filled(16 << 10);
     // Without the row `applied`, like the later tables of a large flush or compaction.
     for keys in [1_000..1_005, 1_005..1_100, 900..1_000] {
-        for key in keys {
-            tree.tree.inner().remove(row(key).encode(), 20);
-        }
+        tree.tree.backend().write(&mut keys.map(|key| (row(key).encode(), None)), LogPosition(20)).unwrap();
         tree.flush();
     }
     while tree.step(RECLAIM) == Progress::Changed {}

@@ -8,11 +8,13 @@ use std::ops::Bound;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, AnyTree, Guard, InternalValue, Result, SeqNo, ValueType};
+use lsm_tree::{AbstractTree, AnyTree, InternalValue, Result, SeqNo, ValueType};
 use quorate_core::types::id::LogPosition;
 
 use crate::index_log::IndexLog;
 use crate::memtable::{Memtable, RowVersion, SortKey};
+use crate::pacing::PausePermits;
+use crate::tables::Tables;
 
 /// A scan copies this many rows or bytes at a time, because the writer waits meanwhile.
 const COPY_ROWS_MAX: usize = 32;
@@ -61,21 +63,21 @@ impl Unflushed {
         read(&self.memtables).iter().rev().find_map(|memtable| read(memtable).get(key))
     }
 
-    /// Returns the newest value of a key, from memory or from the rows of `tree` with a sequence number below `below`.
-    pub(crate) fn get_over(&self, tree: &AnyTree, key: &[u8], below: SeqNo) -> Result<Option<Bytes>> {
-        self.get(key).map_or_else(|| Ok(tree.get(key, below)?.map(Bytes::from)), Ok)
+    /// Returns the newest value of a key, from memory or from the rows of `tables` with a sequence number below `below`.
+    pub(crate) fn get_over(&self, tables: &dyn Tables, key: &[u8], below: SeqNo) -> Result<Option<Bytes>> {
+        self.get(key).map_or_else(|| Ok(tables.value(key, below)?.map(Bytes::from)), Ok)
     }
 
     /// Begins a scan of the rows as of `at`, from `from` up to but excluding `to`. It reads nothing yet.
     pub(crate) fn scan_over(
         &self,
-        tree: &AnyTree,
+        tables: &dyn Tables,
         [from, to]: [&[u8]; 2],
         at: LogPosition,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes)>> + use<> {
         let memtables = read(&self.memtables).clone();
-        let flushed = tree.range(from..to, at.0.saturating_add(1), None).map(move |row| {
-            row.into_inner().map(|(key, value)| RowVersion { key: key.into(), value: Some(value.into()), position: at })
+        let flushed = tables.rows(from..to, at.0.saturating_add(1)).map(move |row| {
+            row.map(|(key, value)| RowVersion { key: key.into(), value: Some(value.into()), position: at })
         });
         let newer = memtables.into_iter().map(|memtable| scan(memtable, from, Some(to), at));
         let versions = newer.fold(Box::new(flushed) as Versions, overlay);
@@ -84,7 +86,13 @@ impl Unflushed {
 
     /// Writes the newest rows of all sealed memtables to `tree` as one run, and releases the memtables. They are kept
     /// after a failure.
-    pub(crate) fn flush_to(&self, tree: &AnyTree, gc_watermark: SeqNo) -> Result<()> {
+    pub(crate) fn flush_to(
+        &self,
+        tree: &AnyTree,
+        tables: &dyn Tables,
+        gc_watermark: SeqNo,
+        pauses: &PausePermits,
+    ) -> Result<()> {
         let _only_flush = tree.get_flush_lock();
         let mut sealed = read(&self.memtables).clone();
         sealed.pop();
@@ -94,8 +102,11 @@ impl Unflushed {
             let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
             InternalValue::from_components(key, value.unwrap_or_default(), position.0, kind)
         };
-        if let Some((tables, _)) = tree.flush_to_tables(versions.map(|row| row.map(to_library)))? {
-            tree.register_tables(&tables, None, None, &[], gc_watermark)?;
+        let mut pacer = pauses.pacer();
+        let rows = versions.inspect(|_| pacer.on_row()).map(|row| row.map(to_library));
+        if let Some((written, _)) = tree.flush_to_tables(rows)? {
+            tree.register_tables(&written, None, None, &[], gc_watermark)?;
+            tables.refresh();
         }
         // `sealed` outlives the lock, so that no reader waits while the memory is freed.
         write(&self.memtables).drain(..sealed.len());
@@ -173,6 +184,7 @@ fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tables::PinnedTables;
     use lsm_tree::{Config, SequenceNumberCounter};
     use proptest::collection::vec;
     use proptest::prelude::*;
@@ -198,6 +210,7 @@ mod tests {
         ) {
             let folder = tempfile::tempdir().unwrap();
             let (tree, unflushed) = (open(folder.path()), Unflushed::default());
+            let tables = PinnedTables::new(tree.clone());
             let (mut model, mut scans) = (BTreeMap::new(), Vec::new());
             for (position, (rows, [rotates, flushes])) in (100..).map(LogPosition).zip(batches) {
                 let value = |length: u8| Bytes::from(vec![length; usize::from(length) * 24]);
@@ -208,14 +221,14 @@ mod tests {
                     unflushed.rotate();
                 }
                 let live = model.range(key(10)..key(240)).filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
-                let mut scan = unflushed.scan_over(&tree, [&key(10), &key(240)], position).peekable();
+                let mut scan = unflushed.scan_over(&tables, [&key(10), &key(240)], position).peekable();
                 scan.peek();
                 scans.push((scan, live.collect::<Vec<_>>()));
                 if flushes {
-                    unflushed.flush_to(&tree, position.0).unwrap();
+                    unflushed.flush_to(&tree, &tables, position.0, &PausePermits::default()).unwrap();
                 }
                 for (key, value) in &model {
-                    prop_assert_eq!(&unflushed.get_over(&tree, key, SeqNo::MAX).unwrap(), value);
+                    prop_assert_eq!(&unflushed.get_over(&tables, key, SeqNo::MAX).unwrap(), value);
                 }
             }
             for (scan, expected) in scans {
@@ -233,11 +246,11 @@ mod tests {
         for number in [1, 2] {
             put(number);
             assert!(unflushed.rotate() && !unflushed.rotate());
-            assert!(unflushed.flush_to(&tree, 0).is_err());
+            assert!(unflushed.flush_to(&tree, &tree, 0, &PausePermits::default()).is_err());
         }
         put(3);
         std::fs::create_dir(folder.path().join("tables")).unwrap();
-        unflushed.flush_to(&tree, 0).unwrap();
+        unflushed.flush_to(&tree, &tree, 0, &PausePermits::default()).unwrap();
         assert_eq!([1, 2, 3].map(|number| unflushed.get(&key(number)).is_some()), [false, false, true]);
         drop(tree);
         let tree = open(folder.path());

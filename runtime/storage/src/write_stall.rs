@@ -26,6 +26,11 @@ impl FlushBacklog {
         self.memtable_bytes >= 2 * self.memtable_bytes_max || self.log_bytes >= self.log_bytes_max
     }
 
+    /// Returns whether the flush has time to pause.
+    pub(super) fn is_small(self) -> bool {
+        self.memtable_bytes < self.memtable_bytes_max / 2 && self.log_bytes < self.log_bytes_max / 2
+    }
+
     /// Returns the delay between batches.
     pub(super) fn batch_delay(self) -> Duration {
         let memtable = progress_permille(self.memtable_bytes, self.memtable_bytes_max, 2 * self.memtable_bytes_max);
@@ -66,6 +71,7 @@ mod tests {
             };
             let found = (backlog.batch_delay().as_millis(), backlog.is_full());
             assert_eq!(found, (delay, is_full), "{memtable} {log}");
+            assert_eq!(backlog.is_small(), (memtable, log) == (0, 0));
         }
     }
 }

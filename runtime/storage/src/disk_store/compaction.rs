@@ -11,6 +11,7 @@ use quorate_core::storage::wal::Disk;
 
 use super::DiskStore;
 use crate::backend::{Backend, CompactionJob, Progress};
+use crate::write_stall::FlushBacklog;
 
 /// The minimum pause before a survey.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
@@ -82,6 +83,15 @@ impl Drop for Compaction {
 }
 
 impl<D: Disk + Send + 'static> DiskStore<D> {
+    /// Lets a running flush or compaction pause for clients, unless it is falling behind.
+    pub(super) fn pace_background_work(&self) {
+        // A step that has outlasted a flush holds up the next step.
+        let has_time = self.compaction.running.is_some() && !self.compaction.is_leveling_due;
+        if self.backlog().map_or(has_time, FlushBacklog::is_small) {
+            self.compaction.backend.allow_pauses();
+        }
+    }
+
     /// Handles the result of a compaction step, and starts the next one.
     pub(super) fn advance_compaction(&mut self) {
         if self.is_stopped {
