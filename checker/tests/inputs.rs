@@ -287,6 +287,18 @@ fn init_is_suggested_only_if_it_changes_the_verdict() {
 }
 
 #[test]
+fn init_is_suggested_for_a_streamed_file() {
+    let events = |call: &str, result: &str| {
+        format!("{{'p':0,{call},'inv':1}}\n{{'p':0,'ret':1,'r':'ok'{result}}}\n").replace('\'', "\"")
+    };
+    for input in [events("'f':'get'", ",'v':5"), events("'f':'cas','from':5,'to':6", "")] {
+        expect(&input, "--stream", 1, "with --init 5 the verdict is ok");
+        expect(&input, "--stream --init-edn 5", 0, "OK");
+        assert!(!expect(input + &events("'f':'get'", ",'v':7"), "--stream", 1, "FAIL").contains("--init"));
+    }
+}
+
+#[test]
 fn flags_without_effect_get_a_warning() {
     let register = ["--order times", "--keys one", "--nil any", "--versions-grow", "--registers sequential"];
     let lists = ["--model set", "--nil any", "--minimize", "--init-edn 0", "--registers sequential"];

@@ -31,6 +31,15 @@ pub(super) fn suggest_init(
     let init = observations
         .take(OBSERVATIONS_MAX)
         .find_map(|(observer, access)| implied_init(history, observer, access).filter(|init| init != current))?;
+    remark(init, is_valid_with)
+}
+
+/// Like [`suggest_init`], for a stream, of which only the first illegal operation is known.
+pub(super) fn suggest_stream_init(illegal: &Operation, is_valid_with: impl FnOnce(Value) -> bool) -> Option<String> {
+    remark(observed(illegal).next()?.1.clone(), is_valid_with)
+}
+
+fn remark(init: Value, is_valid_with: impl FnOnce(Value) -> bool) -> Option<String> {
     let flag = flag(&init)?;
     is_valid_with(init).then(|| format!("with {flag} the verdict is ok"))
 }

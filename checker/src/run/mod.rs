@@ -136,19 +136,35 @@ fn check_source(
     let clock = Clock::start(Budget { time, ..options.options.budget }).with_stop(&options.options.stop);
     let opened = source.open(&clock)?;
     let report_progress = |read| progress(Progress::Reading(name, read, opened.bytes));
-    let input =
-        ProgressReader { input: opened.input, read: 0, last_reported: 0, report_progress: &report_progress, clock };
+    let with_progress = |input| ProgressReader {
+        input,
+        read: 0,
+        last_reported: 0,
+        report_progress: &report_progress,
+        clock: clock.clone(),
+    };
+    let input = with_progress(opened.input);
     if options.stream {
-        let (report, times) = read::check_stream_with(input, &|meaning| effective_options(options, meaning))?;
+        let (report, details) = read::check_stream_with(input, &|meaning| effective_options(options, meaning))?;
         if report.operations == 0 {
             return Err(RunError::Nothing { notes: Vec::new() });
         }
+        let is_valid_with = |init| {
+            let options = RunOptions { init: Some(init), ..options.clone() };
+            let again = source.open(&clock).and_then(|again| {
+                read::check_stream_with(with_progress(again.input), &|meaning| effective_options(&options, meaning))
+            });
+            again.is_ok_and(|(again, _)| again.verdict == Verdict::Ok)
+        };
+        // A pipe has no size, and cannot be read again.
+        let illegal = details.first_illegal.filter(|_| opened.bytes.is_some());
+        let remark = illegal.and_then(|illegal| initial_value::suggest_stream_init(&illegal, is_valid_with));
         let took = started.elapsed();
         return Ok(FileVerdict {
             verdict: report.verdict,
             operations: report.operations as usize,
-            text: render::stream_text(name, &report, &times, took),
-            json: render::stream_json(name, &report, took),
+            text: render::stream_text(name, &report, &details.times, remark.as_deref(), took),
+            json: render::stream_json(name, &report, remark.as_deref(), took),
             verified: 0,
             took,
             judged: None,

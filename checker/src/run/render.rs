@@ -371,7 +371,13 @@ pub(crate) fn error_json(name: &str, exit_code: u8, error: &str) -> String {
 }
 
 /// Renders the result of a streaming check as text. `times` has the time of each illegal return.
-pub(crate) fn stream_text(name: &str, report: &StreamReport, times: &[String], elapsed: Duration) -> String {
+pub(crate) fn stream_text(
+    name: &str,
+    report: &StreamReport,
+    times: &[String],
+    remark: Option<&str>,
+    elapsed: Duration,
+) -> String {
     let name = escape_leading_name(name);
     let mut text = String::new();
     let _ = writeln!(
@@ -406,7 +412,8 @@ pub(crate) fn stream_text(name: &str, report: &StreamReport, times: &[String], e
     let _ = match report.verdict {
         Verdict::Ok => writeln!(text, "OK  {name}: linearizable, {}", format_duration(elapsed)),
         Verdict::Violation => {
-            writeln!(text, "FAIL  {name}: {} illegal returns, {}", status.illegal, format_duration(elapsed))
+            let remark = remark.map_or(String::new(), |remark| format!("; {remark}"));
+            writeln!(text, "FAIL  {name}: {} illegal returns{remark}, {}", status.illegal, format_duration(elapsed))
         }
         Verdict::Unknown => {
             let reason = match (report.ended, status.verdict()) {
@@ -421,7 +428,7 @@ pub(crate) fn stream_text(name: &str, report: &StreamReport, times: &[String], e
 }
 
 /// Renders the result of a streaming check as JSON.
-pub(crate) fn stream_json(name: &str, report: &StreamReport, elapsed: Duration) -> String {
+pub(crate) fn stream_json(name: &str, report: &StreamReport, remark: Option<&str>, elapsed: Duration) -> String {
     let mut json = String::from("{\"schema\":\"quorate.check/1\",\"file\":");
     push_quoted(name, &mut json);
     let status = report.standing;
@@ -450,6 +457,10 @@ pub(crate) fn stream_json(name: &str, report: &StreamReport, elapsed: Duration) 
             illegal.at,
             lines.join(",")
         );
+    }
+    if let Some(remark) = remark {
+        json.push_str("],\"remarks\":[");
+        push_quoted(remark, &mut json);
     }
     json.push_str("]}");
     json

@@ -40,6 +40,14 @@ pub struct StreamReport {
     pub ended: Option<&'static str>,
 }
 
+/// What a report needs beyond the released [`StreamReport`].
+pub(crate) struct StreamDetails {
+    /// The time of each illegal return, as the input has it.
+    pub(crate) times: Vec<String>,
+    /// The operation of the first illegal return.
+    pub(crate) first_illegal: Option<Operation>,
+}
+
 /// Estimated memory per item held by the online checker, including table overhead. Measured: 436 MB for 579,335 items
 /// and a million names.
 const BYTES_PER_ITEM: usize = 448;
@@ -54,6 +62,7 @@ struct StreamChecker<'a> {
     open: FastMap<ClientId, Operation>,
     /// The first illegal returns, each with its time as the input has it.
     illegal: Vec<(Illegal, String)>,
+    first_illegal: Option<Operation>,
     operations: u64,
     /// The first line with the empty key.
     keyless_line: Option<u64>,
@@ -66,12 +75,11 @@ pub fn check_stream(input: impl Read, options: &Options) -> Result<StreamReport,
     check_stream_with(input, &|_| options.clone()).map(|(report, _)| report)
 }
 
-/// Like [`check_stream`], with options that depend on the stream's header. Also returns the time of each illegal return
-/// as the input has it.
+/// Like [`check_stream`], with options that depend on the stream's header.
 pub(crate) fn check_stream_with(
     input: impl Read,
     options_for: &dyn Fn(&Meaning) -> Options,
-) -> Result<(StreamReport, Vec<String>), ReadError> {
+) -> Result<(StreamReport, StreamDetails), ReadError> {
     let options = options_for(&Meaning::default());
     let mut checker = StreamChecker {
         options_for,
@@ -81,6 +89,7 @@ pub(crate) fn check_stream_with(
         keys: Names::default(),
         open: FastMap::default(),
         illegal: Vec::new(),
+        first_illegal: None,
         operations: 0,
         keyless_line: None,
         names_empty_key: false,
@@ -98,7 +107,7 @@ pub(crate) fn check_stream_with(
             limits.clone().charge(names.saturating_add(held.saturating_mul(BYTES_PER_ITEM)), first_line + 1)
         })
     });
-    let StreamChecker { online, keys, illegal, operations, .. } = checker;
+    let StreamChecker { online, keys, illegal, first_illegal, operations, .. } = checker;
     let ended = match read {
         Err(ReadError::Ended(cause)) => Some(cause),
         // A violation that was already found stands, whatever input would have followed.
@@ -109,7 +118,10 @@ pub(crate) fn check_stream_with(
     // If the check stopped early, the rest of the stream is unchecked.
     let verdict = standing.verdict().max(if ended.is_some() { Verdict::Unknown } else { Verdict::Ok });
     let (illegal, times) = illegal.into_iter().unzip();
-    Ok((StreamReport { verdict, operations, standing, held_max, illegal, keys, ended }, times))
+    Ok((
+        StreamReport { verdict, operations, standing, held_max, illegal, keys, ended },
+        StreamDetails { times, first_illegal },
+    ))
 }
 
 impl StreamChecker<'_> {
@@ -209,6 +221,7 @@ impl StreamChecker<'_> {
         {
             found.at = time.whole;
             self.illegal.push((found, time.to_string()));
+            self.first_illegal.get_or_insert(operation);
         }
         Ok(())
     }
