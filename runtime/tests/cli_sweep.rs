@@ -73,6 +73,13 @@ fn merged_shard_reports_equal_the_unsharded_reports() {
         0
     );
     assert_eq!(exit_code(quorate(path).args(["sim", "merge", "-o", "few", "part0", "other"])), 2);
+    for field in ["seeds", "events", "sim_time"] {
+        let mut report: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(path.join("part1/report.json")).unwrap()).unwrap();
+        *report.get_mut(field).unwrap() = u64::MAX.into();
+        std::fs::write(path.join("huge.json"), report.to_string()).unwrap();
+        assert_eq!(exit_code(quorate(path).args(["sim", "merge", "-o", "few", "part0", "huge.json"])), 2, "{field}");
+    }
 }
 
 #[test]

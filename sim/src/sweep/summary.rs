@@ -117,7 +117,8 @@ impl Tally {
     /// Merges other shards of the same sweep. Merging shards that are already included changes nothing.
     ///
     /// # Errors
-    /// Returns a message if `other` belongs to a different sweep, or if only some of its shards are new.
+    /// Returns a message if `other` belongs to a different sweep, if only some of its shards are new, or if a total
+    /// would overflow. This report is then unchanged.
     pub fn add(&mut self, other: &Self) -> Result<(), String> {
         if self.swept != other.swept {
             return Err(format!(
@@ -134,6 +135,9 @@ impl Tally {
                  not"
                 .to_owned(),
             );
+        }
+        if self.largest_count().checked_add(other.largest_count()).is_none() {
+            return Err("the report's counts are too large to add".to_owned());
         }
         self.parts.extend(&other.parts);
         self.seeds += other.seeds;
@@ -158,6 +162,12 @@ impl Tally {
         }
         self.interrupted |= other.interrupted;
         Ok(())
+    }
+
+    fn largest_count(&self) -> u64 {
+        let totals = [self.seeds, self.events, self.deliveries, self.operations, self.sim_time, self.run_twice];
+        let faults = self.faults.values().flat_map(|count| [count.planned, count.fired, count.mattered]);
+        totals.into_iter().chain(faults).chain(self.marks.values().copied()).fold(0, u64::max)
     }
 
     /// Returns the shards that have not been merged yet.
