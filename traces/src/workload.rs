@@ -59,6 +59,9 @@ pub struct ScanPlan {
     /// If set, only the partition with this number is scanned, in every placement group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<u16>,
+    /// If set, only the keys that start with these bytes are listed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<Blob>,
 }
 
 /// A transaction on the chain key of one operation. The operation gives its time, client, coordinator and retries.
@@ -115,7 +118,7 @@ pub enum KeyCondition {
 impl ScanPlan {
     /// Creates a scan of all keys without their values, at the default level.
     pub fn new(at: u64, via: Vec<NodeId>, limit: u32) -> Self {
-        Self { at, via, limit, values: false, level: Level::Keyspace, partition: None }
+        Self { at, via, limit, values: false, level: Level::Keyspace, partition: None, prefix: None }
     }
 
     /// Checks that a cluster of `machines` nodes and `partitions` partitions can run the scan.
@@ -161,8 +164,11 @@ impl std::fmt::Display for WorkloadStep {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Finalize { .. } => f.write_str("finalize cluster version 2"),
-            Self::Scan(ScanPlan { via, limit, level, partition, .. }) => {
-                let scope = partition.map_or("all keys".to_owned(), |partition| format!("partition {partition}"));
+            Self::Scan(ScanPlan { via, limit, level, partition, prefix, .. }) => {
+                let mut scope = partition.map_or("all keys".to_owned(), |partition| format!("partition {partition}"));
+                if let Some(prefix) = prefix {
+                    scope += &format!(" with prefix \"{}\"", prefix.0.escape_ascii());
+                }
                 let via: Vec<String> = via.iter().map(NodeId::to_string).collect();
                 write!(f, "scan {scope} at level {level:?}, {limit} per page, via {}", via.join(", "))
             }

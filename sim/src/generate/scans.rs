@@ -61,7 +61,6 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         for _ in 0..8 {
             let longest = (4 * plan.shape.patience.election).max(50 * MS);
             let scan = scan_of_a_key(plan, after + rng.log_uniform(longest / 16, longest), vec![node], rng);
-
             plan.directives.push(WorkloadStep::Scan(scan).into());
         }
     }
@@ -74,6 +73,12 @@ fn scan_of_a_key(plan: &Plan, at: u64, via: Vec<NodeId>, rng: &mut Stream) -> Sc
     scan.values = rng.one_in(2);
     scan.level = rng.pick(&[Level::Keyspace, Level::Keyspace, Level::Quorum, Level::Quorum, Level::All, Level::One]);
     scan.partition = Some(slot(&key.0) / (SLOTS / plan.shape.cluster.partitions));
+    if rng.one_in(3) {
+        // The prefix selects the key alone, the key and its neighbours, or any number of keyspaces.
+        let bytes = key.0.len() as u64;
+        let lengths = [bytes, bytes - 1, rng.between(1, bytes)];
+        scan.prefix = Some(Blob(key.0.slice(..rng.pick(&lengths) as usize)));
+    }
     scan
 }
 

@@ -55,6 +55,7 @@ pub(crate) struct AnsweredPage<'a> {
     pub(crate) limit: u32,
     pub(crate) has_values: bool,
     pub(crate) partition: Option<u16>,
+    pub(crate) prefix: &'a [u8],
     pub(crate) page: &'a ScanPage,
 }
 
@@ -98,6 +99,7 @@ impl Oracles {
             let (group, partition) = info.partition;
             let position = ScanCursor::at(group, partition).with_after(Some(info.key.clone()));
             answer.partition.is_none_or(|only| only == partition.0)
+                && info.key.bytes().starts_with(answer.prefix)
                 && *answer.cursor < position
                 && answer.page.next.as_ref().is_none_or(|next| position <= *next)
         };

@@ -7,6 +7,7 @@ use crate::rng::{Purpose, SplitMix, Stream};
 use crate::world::context::Context;
 use crate::world::event::{Event, ScanStep};
 use crate::world::machine::hosts::Hosts;
+use bytes::Bytes;
 use quorate_core::Input;
 use quorate_core::io::effect::ClientResponse;
 use quorate_core::io::scan::{ScanCursor, ScanPage, ScanQuery};
@@ -98,7 +99,7 @@ impl Scans {
                 self.schedule_step(cx, index, cx.now + timeout, ScanStep::Timeout);
             }
             ScanStep::Arrive { node } if hosts.all[node as usize].running().is_some() => {
-                let query = ScanQuery::new(cursor).with_limit(limit).with_values(values);
+                let query = ScanQuery::new(cursor).with_limit(limit).with_values(values).with_prefix(state.prefix());
                 let query = partition.into_iter().map(PartitionId).fold(query, ScanQuery::with_partition);
                 let call =
                     CallId { connection: u64::from(scan), sequence: Context::FIRST_SCAN_CALL + u64::from(request) };
@@ -121,8 +122,8 @@ impl Scans {
         let Some(cursor) = state.cursor.as_ref().filter(|_| is_current) else { return };
         let Ok(page) = ScanPage::from_response(response) else { return self.on_failure(cx, index) };
         let ScanPlan { limit, values: has_values, partition, .. } = *state.plan;
-        let answer =
-            AnsweredPage { coordinator: state.coordinator(), cursor, limit, has_values, partition, page: &page };
+        let (coordinator, prefix) = (state.coordinator(), &state.prefix());
+        let answer = AnsweredPage { coordinator, cursor, limit, has_values, partition, prefix, page: &page };
         cx.observe(Observation::PageAnswered { scan, answer });
         if page.next.as_ref().is_some_and(|next| next.after().is_some()) {
             cx.hit_coverage_point("scan client: a page ends inside a partition");
@@ -170,6 +171,10 @@ impl Scans {
 impl Scan {
     fn new(plan: ScanPlan, failures_left: Option<u32>) -> Self {
         Self { plan: Arc::new(plan), cursor: Some(ScanCursor::START), request: 0, failures_left }
+    }
+
+    fn prefix(&self) -> Bytes {
+        self.plan.prefix.clone().unwrap_or_default().0
     }
 
     /// Returns the coordinator of the current request.
