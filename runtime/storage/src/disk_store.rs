@@ -501,10 +501,14 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             self.preparer.send(AllocatorJob::Prepare(prepare));
         }
         self.checkpoint();
-        self.pace_background_work();
+        if batch.records() <= PACED_RECORDS_MAX {
+            self.pace_background_work();
+        }
     }
 }
 
+/// Larger batches indicate a bulk load, which pacing would only slow down.
+const PACED_RECORDS_MAX: u32 = 64;
 /// Maximum records in an inline commit. With so few, their clients are waiting and there is no other work to overlap
 /// with the sync.
 const INLINE_RECORDS_MAX: u32 = 2;
