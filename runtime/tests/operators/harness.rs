@@ -191,7 +191,10 @@ impl ProcessCluster {
         stream.write_all(format!("{line}\r\nQUIT\r\n").as_bytes()).unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
-        answer.strip_suffix("\r\n+OK\r\n").unwrap().replace("\r\n", " ")
+        // A node that refuses clients, such as one that waits for a seed, sends one error and does not answer `QUIT`.
+        let refusal = || answer.strip_suffix("\r\n").filter(|reply| reply.starts_with('-'));
+        let reply = answer.strip_suffix("\r\n+OK\r\n").or_else(refusal);
+        reply.unwrap_or_else(|| panic!("incomplete reply to {line}: {answer:?}")).replace("\r\n", " ")
     }
 
     /// Runs `quorate cluster status` against the first node. Returns the exit code and output.

@@ -114,6 +114,22 @@ fn each_new_member_takes_two_descriptors_from_the_clients() {
 }
 
 #[test]
+fn node_answers_loading_until_its_seed_responds() {
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
+    let seed = machines.peer_address(2);
+    machines.kill(2);
+    let fourth = machines.join("n4", &seed);
+    wait_until("n4 listens", || TcpStream::connect(&machines.clients[fourth]).is_ok());
+    let reply = machines.send_command(fourth, "SET k v");
+    assert!(reply.starts_with("-LOADING") && reply.contains("cluster.seeds"), "{reply}");
+    machines.serve_with(2, "n3", &[]);
+    wait_until("n4 serves", || {
+        machines.send_command(0, "Q.ADMIT n4");
+        machines.send_command(fourth, "SET k v") == "+OK"
+    });
+}
+
+#[test]
 fn member_that_missed_a_join_catches_up_through_a_seed_when_all_it_knows_are_gone() {
     let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
     let known_at = machines.peer_address(2);
