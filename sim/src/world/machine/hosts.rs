@@ -13,6 +13,7 @@ use crate::world::rollback_detection::RollbackDetection;
 use quorate_core::types::config::{BootstrapConfig, Config};
 use quorate_core::types::id::{Epoch, NodeId, Term};
 use quorate_core::types::row::{Row, RowKind, RowRange};
+use quorate_core::types::version::Hlc;
 use quorate_core::{Effects, IdentityStatus};
 use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, NodeTrace, Plan, TriggerPlan, WorkloadStep};
 use serde::{Deserialize, Serialize};
@@ -193,6 +194,19 @@ impl Hosts {
         let updates = RowRange { kind: RowKind::Chain, ..row.range };
         let tree = self.all[replica].tree();
         !(self.may_be_lost(replica) || tree.is_damaged(row) || is_chained && tree.is_damaged_in(updates))
+            && !self.is_screening_blocked(replica, row.range)
+    }
+
+    /// Returns whether damage keeps a new replica from screening its rows against the GC floor, which it must do before
+    /// it answers any request.
+    fn is_screening_blocked(&self, replica: usize, range: RowRange) -> bool {
+        let host = &self.all[replica];
+        let needs_screening = host.cluster().is_some_and(|cluster| {
+            cluster.gc_floor(range.group, range.partition) > Hlc::ZERO
+                && !cluster.is_chain(range.group)
+                && cluster.replicas(range.group, range.partition).needs_rebuild(host.id)
+        });
+        needs_screening && self.is_partition_incomplete(replica, range)
     }
 
     /// Returns whether a replica will never hold a complete partition, because the node is permanently unavailable or
