@@ -14,7 +14,10 @@
 //!
 //! Source: van Renesse and Schneider, *Chain Replication* (OSDI 2004), section 3.
 
-use super::{Change, ChangeError, ClusterState, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step};
+use super::{
+    Change, ChangeError, ClusterRow, ClusterState, ClusterVersion, PartitionChange, PartitionConfig, ReplicaSlot,
+    Replicas, Stage, Step,
+};
 use crate::types::id::{Epoch, NodeId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -62,6 +65,21 @@ impl Replicas<'_> {
 }
 
 impl ClusterState {
+    /// Sets [`Replicas::recovered_at`] in the new rows of chains. Nodes of cluster version 1 could not read it.
+    pub(super) fn record_chain_recoveries(&self, rows: &mut [ClusterRow]) {
+        for row in rows {
+            if let ClusterRow::Partition(config) = row
+                && self.version() > ClusterVersion::INITIAL
+                && self.has_partition(config.group, config.partition)
+                && self.is_chain(config.group)
+            {
+                let before = self.applied_replicas(config.group, config.partition);
+                let is_forced = before.chain().head().is_none() && config.replicas().chain().head().is_some();
+                config.set_recovered_at(if is_forced { config.epoch } else { before.recovered_at() });
+            }
+        }
+    }
+
     /// Returns the serving chain members that a change would exclude or replace with a new incarnation.
     pub(crate) fn excluded_by(&self, change: &Change) -> BTreeSet<NodeId> {
         let serves = |node: NodeId| {

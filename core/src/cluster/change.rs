@@ -172,6 +172,7 @@ impl ClusterState {
             rows.extend(self.members_changed_row(entry.epoch));
         }
         self.keep_floors(&mut rows);
+        self.record_chain_recoveries(&mut rows);
         rows.push(ClusterRow::Read(entry));
         (rows, error)
     }

@@ -3,7 +3,7 @@
 //! A node must never know a partition's epoch without its floor, so the floor is stored and sent inside the
 //! [`PartitionConfig`]. That type is released and cannot gain a field. A floor above zero is therefore an envelope: a
 //! last slot of the old replica set, for node 0, whose generation is the floor with the highest bit set. The
-//! [`Replicas`] view hides that slot.
+//! [`Replicas`] view hides that slot. A chain's recovery epoch travels in the same way, in a `counted` slot before it.
 
 use super::{ClusterRow, ClusterState, ClusterVersion, PartitionConfig, Replicas, Stage};
 use crate::types::id::{Epoch, GroupId, PartitionId};
@@ -46,10 +46,11 @@ impl ClusterState {
         configs.map(|config| config.replicas().floor()).max().unwrap_or(Hlc::ZERO)
     }
 
-    /// Returns a partition's configuration with its floor, for a peer.
+    /// Returns a partition's configuration with its floor and recovery epoch, for a peer.
     pub(crate) fn config_for_peer(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
         let mut config = self.partition_config(group, partition);
         config.raise_floor(self.gc_floor(group, partition));
+        config.set_recovered_at(self.replicas(group, partition).recovered_at());
         config
     }
 

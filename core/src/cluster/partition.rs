@@ -8,8 +8,8 @@ use crate::types::version::Hlc;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Marks the generation of the slot that carries the GC floor (see `floor.rs`). No epoch or timestamp has this bit.
-const FLOOR_BIT: u64 = 1 << 63;
+/// Marks the generation of an envelope slot (see `floor.rs`). No epoch or timestamp has this bit.
+const ENVELOPE_BIT: u64 = 1 << 63;
 
 /// One node's replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,8 +42,8 @@ pub struct PartitionConfig {
     pub partition: PartitionId,
     /// The epoch of the change that produced this configuration. The partition's data messages carry it.
     pub epoch: Epoch,
-    /// The replicas in order of preference; during a move, the old set. In rows and messages, the GC floor may follow
-    /// them; [`Self::replicas`] leaves it out.
+    /// The replicas in order of preference; during a move, the old set. In rows and messages, the recovery epoch and
+    /// the GC floor may follow them; [`Self::replicas`] leaves those out.
     pub old: Vec<ReplicaSlot>,
     /// The new replica set during a move; empty otherwise.
     pub new: Vec<ReplicaSlot>,
@@ -57,26 +57,36 @@ impl PartitionConfig {
 
     /// Returns a borrowed view of the replicas.
     pub fn replicas(&self) -> Replicas<'_> {
-        let (old, floor) = self.split_floor();
-        Replicas { epoch: self.epoch, floor, old: ReplicaList::Rows(old), new: ReplicaList::Rows(&self.new) }
+        let (old, floor) = split_envelope(&self.old, false);
+        let (old, recovered_at) = split_envelope(old, true);
+        Replicas {
+            epoch: self.epoch,
+            floor: Hlc::from_ticks(floor).unwrap_or(Hlc::ZERO),
+            recovered_at: Epoch(recovered_at),
+            old: ReplicaList::Rows(old),
+            new: ReplicaList::Rows(&self.new),
+        }
     }
 
-    /// Returns the old replica set and the GC floor.
-    pub(crate) fn split_floor(&self) -> (&[ReplicaSlot], Hlc) {
-        let split = || {
-            let (last, replicas) =
-                self.old.split_last().filter(|(last, _)| last.node == ClusterState::RESERVED_NODE)?;
-            Some((replicas, Hlc::from_ticks(last.life.0 ^ FLOOR_BIT)?))
-        };
-        split().unwrap_or((&self.old, Hlc::ZERO))
+    /// Returns the old replica set without the envelope slots.
+    pub(crate) fn old_replica_slots(&self) -> &[ReplicaSlot] {
+        &self.old[..self.replicas().old.len()]
     }
 
     pub(super) fn raise_floor(&mut self, floor: Hlc) {
-        let (replicas, current) = self.split_floor();
-        if floor > current {
-            self.old.truncate(replicas.len());
-            let life = Epoch(floor.as_ticks() | FLOOR_BIT);
-            self.old.push(ReplicaSlot { node: ClusterState::RESERVED_NODE, life, counted: false });
+        let current = self.replicas();
+        self.set_envelopes(current.recovered_at, current.floor.max(floor));
+    }
+
+    pub(super) fn set_recovered_at(&mut self, epoch: Epoch) {
+        self.set_envelopes(epoch, self.replicas().floor);
+    }
+
+    fn set_envelopes(&mut self, recovered_at: Epoch, floor: Hlc) {
+        self.old.truncate(self.old_replica_slots().len());
+        for (value, counted) in [(recovered_at.0, true), (floor.as_ticks(), false)] {
+            let slot = ReplicaSlot { node: ClusterState::RESERVED_NODE, life: Epoch(value | ENVELOPE_BIT), counted };
+            self.old.extend((value > 0).then_some(slot));
         }
     }
 
@@ -107,9 +117,17 @@ impl PartitionConfig {
                 && replicas.iter().all(|replica| replica.life <= self.epoch)
         };
         self.epoch > ClusterState::BOOTSTRAP_EPOCH
-            && side(self.split_floor().0)
+            && side(self.old_replica_slots())
             && (self.new.is_empty() || side(&self.new))
     }
+}
+
+/// Splits off the last slot if it is an envelope with this `counted` flag. Returns the others, and its value or zero.
+fn split_envelope(slots: &[ReplicaSlot], counted: bool) -> (&[ReplicaSlot], u64) {
+    let split = slots.split_last().filter(|(last, _)| {
+        last.node == ClusterState::RESERVED_NODE && last.life.0 >= ENVELOPE_BIT && last.counted == counted
+    });
+    split.map_or((slots, 0), |(last, others)| (others, last.life.0 ^ ENVELOPE_BIT))
 }
 
 /// The replicas of a partition, borrowed from the cluster metadata.
@@ -118,6 +136,7 @@ pub struct Replicas<'a> {
     /// The partition's epoch, which its data messages carry.
     pub epoch: Epoch,
     floor: Hlc,
+    recovered_at: Epoch,
     old: ReplicaList<'a>,
     new: ReplicaList<'a>,
 }
@@ -156,6 +175,7 @@ impl<'a> Replicas<'a> {
         Self {
             epoch: ClusterState::BOOTSTRAP_EPOCH,
             floor: Hlc::ZERO,
+            recovered_at: Epoch(0),
             old: ReplicaList::Bootstrap(nodes),
             new: ReplicaList::Bootstrap(&[]),
         }
@@ -174,6 +194,12 @@ impl<'a> Replicas<'a> {
     /// See [`ClusterState::gc_floor`].
     pub(crate) fn floor(self) -> Hlc {
         self.floor
+    }
+
+    /// Returns the last epoch at which a chain without serving members was forced back into service, or zero. It
+    /// continued from an incomplete replica, so its sequence numbers may have named other updates before.
+    pub(crate) fn recovered_at(self) -> Epoch {
+        self.recovered_at
     }
 
     /// Returns the number of current replicas; during a move, of the old set.

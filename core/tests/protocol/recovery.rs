@@ -2,10 +2,11 @@
 
 use crate::harness::{TestCluster, get, key, put, value};
 use proptest::prelude::*;
-use quorate_core::cluster::{Change, ClusterState};
+use quorate_core::cluster::{Change, ClusterState, ClusterVersion, Step};
 use quorate_core::io::message::{Body, ConfigLogMessage};
 use quorate_core::types::config::Member;
 use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_core::types::time::Duration;
 use quorate_core::{IdentityStatus, Input, Node};
 
@@ -357,5 +358,50 @@ proptest! {
             cluster.resume(id);
         }
         assert_recovers(cluster);
+    }
+}
+
+/// Loses a chain's last serving member, and continues from `behind` although `ahead` has three more updates. The chain
+/// takes `writes` new updates before the others rejoin.
+fn recover_chain_from_older_replica(cluster: &mut TestCluster, [lost, behind, ahead]: [u32; 3], writes: u64) {
+    let keys @ [kept, overwritten, added] = ["{p64}kept", "{p64}overwritten", "{p64}added"];
+    let write = |cluster: &mut TestCluster, key: &str, value: &str| {
+        cluster.submit(behind, put(key, value));
+        cluster.run_for(SECOND);
+    };
+    write(cluster, kept, "old");
+    cluster.dropped_kind = Some("Knock");
+    cluster.change_partition(lost, Step::Out { node: NodeId(behind) });
+    keys.into_iter().for_each(|key| write(cluster, key, "lost"));
+    assert!(cluster.stored_record(ahead, added).is_some());
+    cluster.change_partition(lost, Step::Out { node: NodeId(ahead) });
+    cluster.crash(lost);
+    cluster.restart_wiped(lost, 777 + writes);
+    cluster.run_for(Duration::from_secs(3));
+    admit_through(cluster, behind, lost);
+    cluster.run_for(Duration::from_secs(3));
+    cluster.handle(lost, Input::disk_version_raised(ClusterVersion(2)));
+    let change = node(cluster, behind).cluster().unwrap().accept_data_loss(|node| node.0 == behind).unwrap();
+    cluster.propose(behind, &change);
+    cluster.run_for(SECOND);
+    (0..writes).for_each(|_| write(cluster, overwritten, "new"));
+    cluster.dropped_kind = None;
+    cluster.run_until(|cluster| cluster.is_settled(behind));
+    cluster.run_for(Duration::from_secs(3));
+    for on in [lost, behind, ahead] {
+        assert_eq!(keys.map(|key| value(&cluster.get(on, key))), ["old", "new", "(missing)"], "n{on}");
+    }
+}
+
+#[test]
+fn chain_replica_drops_the_updates_that_a_forced_recovery_lost() {
+    // With five writes, the chain has passed the position of the returning replica.
+    for [first, second] in [[1, 5], [5, 1]] {
+        let mut cluster = TestCluster::one_partition(Mode::Chain, false);
+        let [a, b, c, _] = cluster.roles();
+        recover_chain_from_older_replica(&mut cluster, [a, b, c], first);
+        // A member cannot be excluded until its read lease has expired.
+        cluster.run_for(Duration::from_secs(5));
+        recover_chain_from_older_replica(&mut cluster, [a, c, b], second);
     }
 }

@@ -72,7 +72,7 @@ pub(super) fn decode_partition_config(meta: Partition) -> Result<PartitionConfig
     };
     let (old, new) = (replicas(meta.old), replicas(meta.new));
     let config = PartitionConfig { group, partition, epoch: Epoch(meta.epoch), old, new };
-    if config.split_floor().0.len().max(config.new.len()) > usize::from(BootstrapConfig::RF_LIMIT) {
+    if config.old_replica_slots().len().max(config.new.len()) > usize::from(BootstrapConfig::RF_LIMIT) {
         return Err(malformed("config.replicas", Fault::OutOfRange));
     }
     Ok(config)

@@ -95,7 +95,7 @@ pub(super) enum LinkState {
 pub(super) struct Joining {
     /// The replica has all writes up to this sequence number.
     pub(super) above: u64,
-    /// Whether the updates that it never saw committed, and the rows that are behind the GC floor, have been deleted.
+    /// Whether the updates that it never saw committed, and the rows that it cannot keep, have been deleted.
     pub(super) is_cleared: bool,
     /// Whether the base checkpoint is durable, so that it accepts updates. Earlier updates are covered by the fetched
     /// rows.

@@ -134,7 +134,7 @@ enum StorePurpose {
     Rows { resume: Option<Key>, has_checkpoint: bool },
     /// Reading a joiner's cursor.
     Cursor,
-    /// Deleting the data rows of a joiner that is behind the GC floor.
+    /// Deleting the data rows of a joiner that is behind the GC floor or a forced recovery.
     DropRows,
 }
 

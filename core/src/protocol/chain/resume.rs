@@ -3,7 +3,8 @@
 //! A joiner stores a cursor with each chunk. The keys up to the cursor then hold every update up to its checkpoint, so
 //! after a crash or an aborted join it fetches only their later changes.
 //!
-//! Catch-up relies on tombstones. Rows that are behind the GC floor are therefore deleted and fetched again.
+//! Catch-up relies on tombstones. Rows that are behind the GC floor are therefore deleted and fetched again. So are
+//! rows from before a forced recovery: they may hold updates that the chain has lost, under reused sequence numbers.
 
 use super::link::{CopiedKeys, Joining, LinkState};
 use super::{Chain, ReplicaInstance, StorePurpose};
@@ -42,6 +43,10 @@ impl Chain {
     pub(super) fn on_cursor_read(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
         // A join that was complete before a restart can be committed meanwhile.
         let Some(link) = self.links.get(&partition).filter(|link| link.stage != LinkState::Open) else { return };
+        if link.checkpoint.joined < cx.shared.cluster.replicas(partition.0, partition.1).recovered_at() {
+            self.joining(partition).above = 0;
+            return self.drop_rows(cx, partition, None);
+        }
         let cursor: Option<Cursor> = match outcome {
             StoreOutcome::Found { value: Some(RowValue::Bytes(bytes)) } => postcard::from_bytes(&bytes).ok(),
             // Without a cursor, the joiner fetches more than it needs.
