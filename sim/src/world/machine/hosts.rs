@@ -193,8 +193,8 @@ impl Hosts {
         // A chain's data is unusable without its update log.
         let updates = RowRange { kind: RowKind::Chain, ..row.range };
         let tree = self.all[replica].tree();
-        !(self.may_be_lost(replica) || tree.is_damaged(row) || is_chained && tree.is_damaged_in(updates))
-            && !self.is_screening_blocked(replica, row.range)
+        let is_damaged = tree.is_damaged(row) || is_chained && tree.is_damaged_in(updates);
+        !(self.may_be_lost(replica) || is_damaged || self.is_screening_blocked(replica, row.range))
     }
 
     /// Returns whether damage keeps a new replica from screening its rows against the GC floor, which it must do before
