@@ -9,3 +9,25 @@
 #[allow(warnings, clippy::all)]
 #[path = "fixtures/c59d46f/mod.rs"]
 mod c59d46f;
+
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/8616ce8/mod.rs"]
+mod r8616ce8;
+
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/8616ce8-console/mod.rs"]
+mod r8616ce8_console;
+
+#[cfg(feature = "store")]
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/8616ce8-server/mod.rs"]
+mod r8616ce8_server;
+
+#[cfg(feature = "store")]
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/8616ce8-storage/mod.rs"]
+mod r8616ce8_storage;

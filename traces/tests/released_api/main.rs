@@ -9,3 +9,8 @@
 #[allow(warnings, clippy::all)]
 #[path = "fixtures/c59d46f/mod.rs"]
 mod c59d46f;
+
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/8616ce8/mod.rs"]
+mod r8616ce8;
