@@ -1,12 +1,16 @@
 //! The list of all coverage points in this crate, collected from the tables that the modules declare with `table!`.
 
+mod released;
+
 use crate::protocol::{
     anti_entropy, backfill, chain, cleanup, config_apply, coordinator, data_loss, gc, hints, identity, raft, rebuild,
     region_relay, replica, stream, swim, ttl,
 };
 use crate::state::clocks;
 use crate::storage::{store, wal};
-use crate::types::coverage::{CoverageTable, Reached, is_equal};
+use crate::types::coverage::{CoverageTable, Reached};
+
+pub use released::{COVERAGE_POINTS, RELEASED_COVERAGE_POINTS};
 
 /// All coverage tables. A new module with coverage points needs a line here or in the `TABLES` of its parent module.
 const TABLES: &[&[&CoverageTable]] = &[
@@ -53,8 +57,7 @@ const COUNT: usize = {
     count
 };
 
-/// The names of all coverage points, grouped by module.
-pub const COVERAGE_POINTS: [&str; COUNT] = {
+const NAMES: [&str; COUNT] = {
     let mut all = [""; COUNT];
     let mut at = 0;
     let mut group = 0;
@@ -75,44 +78,12 @@ pub const COVERAGE_POINTS: [&str; COUNT] = {
     all
 };
 
-/// The points that release 0.1.0 lacks, in the order of [`COVERAGE_POINTS`].
-const ADDED: &[&str] = &[
-    "chain expiry: the head deletes an overdue value",
-    "chain expiry: a sweep checks a key",
-    "chain expiry: another head set the expiry time",
-    "chain: a TTL waits for a trusted wall clock",
-    "joining: a joiner is behind the GC floor",
-    "chain: a read of an overdue value goes to the head",
-    "coordinator: a value at or below the GC floor is read again",
-    "gc: a member does not answer in time",
-    "gc: a fence takes effect",
-    "gc: a partition changes during its round",
-    "gc: a round waits for hints",
-    "gc: a tombstone is purged",
-    "gc: a new generation of a replica is screened",
-    "stream: a source does not answer",
-    "stream: a batch is stored",
-    "repair: Merkle hashes are loaded from stored leaves",
-    "merkle diff: keys are listed from the hash index",
-    "backfill: an index is unfinished or discarded",
-    "backfill: a partition takes several steps",
-];
-
-/// The coverage points of release 0.1.0. The length is part of the released type.
+/// Items for the simulator. They are not part of the API.
 #[doc(hidden)]
-pub const RELEASED_COVERAGE_POINTS: [&str; COUNT - ADDED.len()] = {
-    let mut released = [""; COUNT - ADDED.len()];
-    let (mut at, mut skipped) = (0, 0);
-    while at < COUNT {
-        if skipped < ADDED.len() && is_equal(COVERAGE_POINTS[at].as_bytes(), ADDED[skipped].as_bytes()) {
-            skipped += 1;
-        } else {
-            released[at - skipped] = COVERAGE_POINTS[at];
-        }
-        at += 1;
-    }
-    released
-};
+pub mod internal {
+    /// The names of this build's coverage points, grouped by module.
+    pub const ALL_COVERAGE_POINTS: &[&str] = &super::NAMES;
+}
 
 impl Reached {
     /// Returns the name of each coverage point reached.
@@ -135,9 +106,8 @@ mod tests {
 
     #[test]
     fn coverage_point_names_are_distinct() {
-        let distinct: BTreeSet<&str> = COVERAGE_POINTS.iter().copied().collect();
-        assert_eq!(distinct.len(), COVERAGE_POINTS.len());
-        assert!(COVERAGE_POINTS.len() >= 100, "{}", COVERAGE_POINTS.len());
+        assert_eq!(BTreeSet::from(NAMES).len(), NAMES.len());
+        assert!(NAMES.len() >= 100, "{}", NAMES.len());
     }
 
     #[test]

@@ -11,7 +11,7 @@
 
 use crate::generate::{GenerateOptions, Scenario};
 use crate::oracle::{Property, UNDETECTED_DISK_LOSS};
-use quorate_core::coverage_points::COVERAGE_POINTS;
+use quorate_core::coverage_points::internal::ALL_COVERAGE_POINTS;
 use quorate_traces::{Fault, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -211,7 +211,7 @@ impl Audit {
 
     /// Returns all coverage points in table order.
     pub fn all_coverage_points() -> impl Iterator<Item = &'static str> {
-        COVERAGE_POINTS.iter().copied().chain(SIM_COVERAGE_POINTS)
+        ALL_COVERAGE_POINTS.iter().copied().chain(SIM_COVERAGE_POINTS)
     }
 
     /// Returns the coverage points that were never reached.
@@ -259,7 +259,7 @@ mod tests {
         assert_eq!(audit.uncovered(&options), ["rot"], "a default sweep must cover kinds that were never planned");
         assert_eq!(audit.uncovered(&GenerateOptions::of(Scenario::Network)), Vec::<&str>::new());
         let mut audit = fully_covered();
-        let point = COVERAGE_POINTS[7];
+        let point = ALL_COVERAGE_POINTS[7];
         audit.points.remove(point);
         assert_eq!(audit.uncovered(&options), [point]);
         assert_eq!(audit.uncovered(&GenerateOptions { nodes: Some(3), ..options }), Vec::<&str>::new());
@@ -307,7 +307,7 @@ mod tests {
         let core = sources(&root.join("core/src"));
         let branches: BTreeSet<&str> =
             core.split("sometimes!(").skip(1).filter_map(|call| call.split('"').nth(1)).collect();
-        assert_eq!(branches, COVERAGE_POINTS.into_iter().collect());
+        assert_eq!(branches, ALL_COVERAGE_POINTS.iter().copied().collect());
         let own = sources(&root.join("sim/src"));
         let missing: Vec<&str> =
             SIM_COVERAGE_POINTS.into_iter().filter(|point| !own.contains(&format!("\"{point}\""))).collect();
