@@ -57,3 +57,6 @@ pub use protocol::identity::IdentityStatus;
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.
 #[doc(hidden)]
 pub const SOURCE_HASH: &str = env!("QUORATE_SOURCE_HASH");
+
+#[cfg(test)]
+mod tests;

@@ -660,6 +660,8 @@ fn merge_sorted<'a>(
 }
 
 #[cfg(test)]
+mod golden_tests;
+#[cfg(test)]
 mod layout_tests;
 #[cfg(test)]
 mod scale_tests;

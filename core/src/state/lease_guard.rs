@@ -77,3 +77,18 @@ impl LeaseGuard {
         self.is_mismatched(peer) && now < self.outstanding_until
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::assert_golden;
+    use crate::types::time::Duration;
+
+    #[test]
+    fn boot_nonce_has_golden_bytes() {
+        let (lease, election_timeout) = (Duration::from_millis(250), Duration::from_millis(300));
+        let config = Config { lease, election_timeout, ..Config::default() };
+        let nonce = LeaseGuard::new().boot_nonce(0x0123_4567_89ab_cdef, &config);
+        assert_golden("lease", [("boot_nonce", nonce.to_be_bytes().to_vec().into())]);
+    }
+}

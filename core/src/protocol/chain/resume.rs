@@ -132,3 +132,16 @@ fn cursor_row((group, partition): PartitionRef) -> Row {
 coverage_points! {
     "joining: a joiner is behind the GC floor",
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{PARTITION, assert_golden, key, stored};
+
+    #[test]
+    fn cursor_has_golden_bytes() {
+        let earlier = Some(CopiedKeys { last_key: key(), up_to: 301 });
+        let cursor = Cursor { joined: Epoch(300), last_key: key(), earlier };
+        assert_golden("chain_join", [("cursor", stored(&cursor_row(PARTITION), &codec::encode(&cursor)))]);
+    }
+}

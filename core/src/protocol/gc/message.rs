@@ -39,3 +39,23 @@ impl GcMessage {
         Body::Chain(Tunnel::Gc.seal(&self))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{CHAIN, PARTITION, REQUEST, assert_golden, frame, key, tombstone};
+
+    #[test]
+    fn messages_have_golden_bytes() {
+        let request =
+            |action| GcMessage::Request(REQUEST, Request { partition: PARTITION, epoch: CHAIN.epoch, action });
+        let page = || Page::from([(key(), tombstone().encode())]);
+        let messages = [
+            ("confirm", request(Action::Confirm(page()))),
+            ("purge", request(Action::Purge(page()))),
+            ("drain", request(Action::Drain)),
+            ("done", GcMessage::Done(REQUEST)),
+        ];
+        assert_golden("gc", messages.map(|(name, message)| (name, frame(message.into_body()))));
+    }
+}

@@ -145,3 +145,14 @@ fn marker_row((group, partition): PartitionRef) -> Row {
 coverage_points! {
     "gc: a new generation of a replica is screened",
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{PARTITION, assert_golden, stored};
+
+    #[test]
+    fn marker_has_golden_bytes() {
+        assert_golden("screening", [("marker", stored(&marker_row(PARTITION), &codec::encode(&Epoch(300))))]);
+    }
+}

@@ -121,3 +121,24 @@ impl RowsReply {
         Body::Chain(ChainMessage::Answer { request, answer: self.to_answer() })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{CHAIN, REQUEST, TIMEOUT, VALUE, assert_golden, frame, key, record};
+
+    #[test]
+    fn messages_have_golden_bytes() {
+        let id = RequestId { slot: SLOT, ..REQUEST };
+        let selection = Selection { after: Some(key()), prefix: VALUE, limit: 200, has_values: true };
+        let rows = Rows { rows: Vec::from([(key().into_bytes(), record().encode())]), last: Some(key()) };
+        let bodies = [
+            ("request", RowsRequest { id, of: CHAIN, within: TIMEOUT, selection }.to_body()),
+            ("rows", RowsReply::Rows(CHAIN.epoch, rows).to_body(id)),
+            ("refused", RowsReply::Refused(CHAIN.epoch).to_body(id)),
+            ("behind", RowsReply::Behind.to_body(id)),
+            ("elsewhere", RowsReply::Elsewhere.to_body(id)),
+        ];
+        assert_golden("scan", bodies.map(|(name, body)| (name, frame(body))));
+    }
+}

@@ -64,3 +64,22 @@ impl Batch {
         Some(rows)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{CHAIN, PARTITION, assert_golden, frame, key, record, tombstone};
+
+    #[test]
+    fn messages_have_golden_bytes() {
+        let pull = || Pull { partition: PARTITION, epoch: CHAIN.epoch, after: Some(key()), bytes_max: 1 << 15 };
+        let rows = [(key().into_bytes(), record()), (Bytes::from_static(b"pear"), tombstone())];
+        let batch = Batch::new(rows.iter().map(|(key, record)| (key, record)), true);
+        let messages = [
+            ("pull", StreamMessage::Pull(pull())),
+            ("batch", StreamMessage::Batch(pull(), Some(batch))),
+            ("unreadable", StreamMessage::Batch(pull(), None)),
+        ];
+        assert_golden("stream", messages.map(|(name, message)| (name, frame(message.into_body()))));
+    }
+}

@@ -266,3 +266,15 @@ coverage_points! {
     "stream: a source does not answer",
     "stream: a batch is stored",
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{PARTITION, assert_golden, key, stored};
+
+    #[test]
+    fn cursor_has_golden_bytes() {
+        let cursor = Cursor { generation: Epoch(300), after: Some(key()), is_complete: true };
+        assert_golden("stream_target", [("cursor", stored(&cursor_row(PARTITION), &codec::encode(&cursor)))]);
+    }
+}

@@ -211,3 +211,30 @@ pub(super) fn decode_number(value: &RowValue) -> Option<u64> {
     let RowValue::Bytes(bytes) = value else { return None };
     Some(u64::from_be_bytes(bytes[..].try_into().ok()?))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::store::MapTree;
+    use crate::tests::{PARTITION, VALUE, assert_golden, record, stored, tombstone};
+
+    #[test]
+    fn rows_have_golden_bytes() {
+        let mut tree = MapTree::default();
+        for (key, record) in [("apple", record()), ("pear", tombstone())] {
+            let row = RowRange::data(PARTITION.0, PARTITION.1).row(key.into());
+            tree.execute(StoreOp::step(Step::Merge { row, record }));
+        }
+        tree.execute(StoreOp::step(backfill_step(PARTITION, Some(300), 1 << 20)));
+        let line = |name, key: &Bytes, value: &RowValue| {
+            let RowValue::Bytes(value) = value else { panic!("an index row holds no record") };
+            (name, stored(&index_range(PARTITION).row(key.clone()), value))
+        };
+        let names = ["header", "leaf", "tombstone_count", "hash_entry", "tombstone_entry"];
+        let rows = tree.rows(index_range(PARTITION)).map(|(key, value)| line(names[usize::from(key[0])], key, value));
+        let header = |name, progress| line(name, &HEADER_KEY.into(), &IndexHeader { seed: None, progress }.encode());
+        let unfinished =
+            [header("cleared_to", Progress::ClearedTo(VALUE)), header("indexed_to", Progress::IndexedTo(VALUE))];
+        assert_golden("index", rows.chain(unfinished));
+    }
+}

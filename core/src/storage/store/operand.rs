@@ -340,4 +340,19 @@ mod tests {
         let more = vec![Step::Delete { row: other_partition.row(Bytes::new()) }];
         label(&NonEmpty { more, ..NonEmpty::one(all_steps()[0].clone()) });
     }
+
+    #[test]
+    fn steps_of_cluster_version_2_have_golden_bytes() {
+        use crate::storage::store::index::backfill_step;
+        use crate::tests::{PARTITION, assert_golden, key, record, tombstone};
+
+        let row = Row::data(PARTITION.0, PARTITION.1, key());
+        let steps = [
+            ("purge_tombstone", Step::purge(row.clone(), tombstone())),
+            ("purge_value", Step::purge(row, record())),
+            ("backfill", backfill_step(PARTITION, Some(300), 1 << 20)),
+            ("backfill_chain", backfill_step(PARTITION, None, 1 << 20)),
+        ];
+        assert_golden("step", steps.map(|(name, step)| (name, bytes_of(&NonEmpty::one(step)))));
+    }
 }
