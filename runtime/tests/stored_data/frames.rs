@@ -1,11 +1,14 @@
-//! Wire compatibility with released binaries: frames of c59d46f are still read and written, and a 303aaef peer is
-//! rejected with upgrade advice.
+//! Wire compatibility with released binaries: frames of c59d46f and 8616ce8 are still read and written, and a 303aaef
+//! peer is rejected with upgrade advice.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
 
 use bytes::{Bytes, BytesMut};
+use prost::Message;
 use quorate_core::io::wire::{self, Hello};
 use quorate_core::types::id::{ClusterId, NodeId};
 use xxhash_rust::xxh3::xxh3_64;
@@ -13,6 +16,17 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::client::poll;
 use crate::expected::from_hex;
 use crate::fixture::{Fixture, fixtures_dir};
+
+/// The fields that 8616ce8 always has in the extension of a hello.
+#[derive(Clone, PartialEq, Message)]
+struct Offer {
+    #[prost(bytes = "vec", tag = "1")]
+    nonce: Vec<u8>,
+    #[prost(uint32, tag = "5")]
+    supported_version: u32,
+    #[prost(uint32, tag = "6")]
+    disk_version: u32,
+}
 
 fn hello_of(commit: &str) -> Vec<u8> {
     from_hex(&fs::read_to_string(fixtures_dir(commit).join("hello.hex")).unwrap())
@@ -47,6 +61,50 @@ fn hello_of_c59d46f_is_decoded() {
     let (hello, names) = Hello::take_with_names(&mut BytesMut::from(&hello_of("c59d46f")[..])).unwrap().unwrap();
     assert_eq!((hello.cluster, hello.from, hello.to), (ClusterId(xxh3_64(b"fixture")), NodeId(1), NodeId(2)));
     assert_eq!((names.cluster.as_str(), names.node.as_str()), ("fixture", "n1"));
+}
+
+#[test]
+fn hello_has_the_fields_of_8616ce8() {
+    let released = Hello::take_with_extension(&mut BytesMut::from(&hello_of("8616ce8")[..])).unwrap().unwrap();
+    let fixture = Fixture::unpack("8616ce8", "cluster");
+    let listener = TcpListener::bind(("127.0.0.1", fixture.port("n2", "peer"))).unwrap();
+    let _node = fixture.start("n1");
+    let (mut stream, mut input) = (listener.accept().unwrap().0, BytesMut::new());
+    let (hello, names, extension) = poll(|| {
+        let mut buffer = [0; 2_048];
+        let length = stream.read(&mut buffer).unwrap();
+        input.extend_from_slice(&buffer[..length]);
+        Hello::take_with_extension(&mut input).unwrap().ok_or_else(|| "the hello is incomplete".to_owned())
+    });
+    assert_eq!((Hello { founding: released.0.founding, ..hello }, names), (released.0, released.1));
+    let [ours, theirs] = [extension, released.2].map(|bytes| Offer::decode(&bytes[..]).unwrap());
+    assert_eq!((theirs.supported_version, theirs.disk_version), (2, 2));
+    assert!(ours.supported_version >= 2 && ours.disk_version == 2 && ours.nonce.len() == theirs.nonce.len());
+}
+
+/// The golden tests in core tie each line to a message or a row.
+#[test]
+fn golden_bytes_of_8616ce8_are_unchanged() {
+    let golden = fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/../core/tests/golden/8616ce8.txt")).unwrap();
+    assert_eq!(xxh3_64(&golden), 0xa357_b3f0_9a44_cfb7, "released bytes must never be regenerated");
+}
+
+#[test]
+fn grpc_schema_keeps_every_declaration_of_8616ce8() {
+    let declarations = |path: PathBuf| {
+        let (schema, mut scope) = (fs::read_to_string(path).unwrap(), String::new());
+        let lines = schema.lines().map(|line| line.split("//").next().unwrap().trim_end());
+        let scoped = lines.map(|line| {
+            if line.ends_with('{') && !line.starts_with(' ') {
+                line.clone_into(&mut scope);
+            }
+            if line.starts_with(' ') { format!("{scope} {}", line.trim()) } else { line.to_owned() }
+        });
+        scoped.collect::<BTreeSet<_>>()
+    };
+    let released = declarations(fixtures_dir("8616ce8").join("kv.proto"));
+    let current = declarations(concat!(env!("CARGO_MANIFEST_DIR"), "/server/proto/quorate/v1/kv.proto").into());
+    assert_eq!(Vec::from_iter(released.difference(&current)), [""; 0]);
 }
 
 #[test]

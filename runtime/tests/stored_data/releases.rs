@@ -2,6 +2,15 @@
 
 use std::fs;
 
+use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::io::storage_op::DurableState;
+use quorate_core::storage::store::{self, Store};
+use quorate_core::storage::wal;
+use quorate_core::types::id::{GroupId, PartitionId};
+use quorate_storage::alarms::Alarms;
+use quorate_storage::disk::FileDisk;
+use quorate_storage::{LsmOptions, LsmTree};
+
 use crate::client::poll;
 use crate::fixture::{Fixture, fixtures_dir};
 use crate::node::Node;
@@ -57,6 +66,11 @@ fn single_node_of_c59d46f_keeps_every_key() {
     verify_single("c59d46f", "single");
 }
 
+#[test]
+fn single_node_of_8616ce8_keeps_every_key() {
+    verify_single("8616ce8", "single");
+}
+
 /// Includes keyspaces with `n < rf`, which 303aaef placed on other nodes than a new cluster would.
 #[test]
 fn cluster_of_303aaef_keeps_every_key() {
@@ -66,7 +80,34 @@ fn cluster_of_303aaef_keeps_every_key() {
 
 #[test]
 fn cluster_of_c59d46f_keeps_every_key_its_hints_and_its_joined_member() {
-    let fixture = Fixture::unpack("c59d46f", "cluster");
+    verify_cluster("c59d46f", &["", "lin:", "sib:", "cas:", "sloppy:"]);
+}
+
+/// The keyspace `added:` is known to n1, n2 and n3 only from their unflushed WALs.
+#[test]
+fn cluster_of_8616ce8_keeps_every_key_its_hints_and_its_added_keyspace() {
+    verify_cluster("8616ce8", &["", "lin:", "sib:", "cas:", "sloppy:", "added:"]);
+}
+
+#[test]
+fn unflushed_wal_of_8616ce8_restores_the_layout_and_the_gc_floors() {
+    let fixture = Fixture::unpack("8616ce8", "cluster");
+    let tree = LsmOptions { record_cache_bytes: 0, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
+    let tree = LsmTree::open(&fixture.path("n1.data/tree"), &tree, &Alarms::default()).unwrap();
+    let state_of = |facts: DurableState| ClusterState::recover(facts.identity.unwrap().founding, facts.cluster);
+    let has_added = |state: &ClusterState| state.keyspaces().iter().any(|keyspace| keyspace.prefix == "added:");
+    let flushed = state_of(store::facts(&tree).unwrap());
+    let mut disk = FileDisk::open(&fixture.path("n1.data/log")).unwrap();
+    let (_, opened) = Store::open(&mut disk, tree, wal::Options::default()).unwrap();
+    let replayed = state_of(opened.facts);
+    assert_eq!((opened.lost, replayed.version()), (Vec::new(), ClusterVersion(2)));
+    assert_eq!((has_added(&flushed), has_added(&replayed)), (false, true));
+    let floor = |state: &ClusterState| (0..16).map(|at| state.gc_floor(GroupId(0), PartitionId(at))).max();
+    assert!(floor(&replayed) > floor(&flushed));
+}
+
+fn verify_cluster(commit: &str, prefixes: &[&str]) {
+    let fixture = Fixture::unpack(commit, "cluster");
     let mut nodes = Vec::from(["n1", "n2", "n4"].map(|name| fixture.start(name)));
     // Check each node's own keys, because quorum reads would hide a loss on a single node.
     for (node, name) in nodes.iter_mut().zip(["n1", "n2", "n4"]) {
@@ -77,13 +118,13 @@ fn cluster_of_c59d46f_keeps_every_key_its_hints_and_its_joined_member() {
     let (mut late, hinted) = (fixture.start("n3"), fixture.expected.hinted_for("n3"));
     poll(|| if late.own_keys().is_superset(&hinted) { Ok(()) } else { Err("hints were not replayed".to_owned()) });
     nodes.insert(2, late);
-    verify_across_restart(&fixture, nodes, &["", "lin:", "sib:", "cas:", "sloppy:"]);
+    verify_across_restart(&fixture, nodes, prefixes);
 }
 
 #[test]
 fn example_configuration_of_each_release_is_accepted() {
     // The example of 303aaef lists no members, so it needs `rf = 1`, as it did in that release.
-    for (commit, rf) in [("303aaef", 1), ("c59d46f", 3)] {
+    for (commit, rf) in [("303aaef", 1), ("c59d46f", 3), ("8616ce8", 3)] {
         let fixture = Fixture::unpack(commit, "single");
         fs::copy(fixtures_dir(commit).join("example.toml"), fixture.path("example.toml")).unwrap();
         let settings = format!("--set node.id=n1 --set cluster.rf={rf}");
