@@ -1,22 +1,33 @@
 //! Checks that this build can open traces, snapshots and node recordings written by released binaries.
 //!
 //! `recordings/write` generated the files. The protocol may have changed since, so no test expects the current build to
-//! reproduce a recorded digest, verdict or effect.
+//! reproduce a recorded digest or verdict. A node recording must replay up to the first corrected result.
 
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
+use quorate_core::Effect;
+use quorate_core::io::effect::Notice;
 use quorate_sim::{Session, build_fingerprint};
 use quorate_traces::{NodeTrace, PlanTrace};
 use serde_json::Value;
 use tempfile::TempDir;
 
-const RELEASES: [&str; 2] = ["303aaef", "c59d46f"];
+const RELEASES: [&str; 3] = ["303aaef", "c59d46f", "8616ce8"];
 const TRACES: [&str; 2] = ["full.trace.jsonl", "shrunk.trace.jsonl"];
 const SNAPSHOTS: [&str; 2] = ["early.snap", "late.snap"];
-const RECORDINGS: [(&str, &str); 3] =
-    [("303aaef", "simulated.node.jsonl"), ("c59d46f", "simulated.node.jsonl"), ("c59d46f", "served.node.jsonl")];
+const RECORDINGS: [(&str, &str); 5] = [
+    ("303aaef", "simulated.node.jsonl"),
+    ("c59d46f", "simulated.node.jsonl"),
+    ("c59d46f", "served.node.jsonl"),
+    ("8616ce8", "simulated.node.jsonl"),
+    ("8616ce8", "served.node.jsonl"),
+];
+
+/// Recordings that a fix has made diverge: the release, the file, and the first step with other effects. Add an entry,
+/// with a comment that names the fix, only if the recorded effects are wrong. All earlier steps must still replay.
+const CORRECTED: &[(&str, &str, usize)] = &[];
 
 /// The files of one release, decompressed into a working directory.
 struct Release(TempDir);
@@ -161,16 +172,36 @@ fn released_node_recordings_replay_or_name_the_required_build() {
         let release = Release::unpack(commit);
         let steps = release.text(name).lines().count() - 1;
         let line = format!("replay {name}");
-        assert!(commit == "303aaef" || NodeTrace::read(&release.text(name)).is_ok(), "{commit}/{name} must load");
-        let (output, expected) = match NodeTrace::read(&release.text(name)).map(|trace| trace.replay()) {
-            Ok(Ok(_)) => (release.run(&line, &[0]).0, format!("OK  {steps} steps")),
-            Ok(Err(divergence)) => (release.run(&line, &[5]).0, format!("step {} of {steps}", divergence.step)),
-            Err(_) => (release.run(&line, &[6]).1, format!("read its {steps} steps with `quorate trace show {name}`")),
+        let corrected = CORRECTED.iter().find(|entry| (entry.0, entry.1) == (commit, name));
+        let (output, expected) = match corrected {
+            _ if commit == "303aaef" => {
+                (release.run(&line, &[6]).1, format!("read its {steps} steps with `quorate trace show {name}`"))
+            }
+            Some((_, _, step)) => (release.run(&line, &[5]).0, format!("step {step} of {steps}")),
+            None => (release.run(&line, &[0]).0, format!("OK  {steps} steps")),
         };
         assert!(output.contains(&expected), "{commit}/{name}: {output}");
 
         // A trace in the same directory may have a different verdict in this build.
         let (checked, _) = release.run("trace check-all .", &[0, 1]);
         assert!(checked.contains(&format!("OK  ./{name}  skipped: recorded by another build")), "{commit}: {checked}");
+    }
+}
+
+#[test]
+fn replay_compares_every_effect_except_coverage_points() {
+    let is_point = |effect: &Effect| matches!(effect, Effect::Notice(Notice::Mark(_)));
+    let diverges_at = |trace: &NodeTrace| trace.replay().err().map(|divergence| divergence.step);
+    for (commit, name) in RECORDINGS.into_iter().filter(|(commit, _)| *commit != "303aaef") {
+        let mut trace = NodeTrace::read(&Release::unpack(commit).text(name)).unwrap();
+        assert!(trace.steps.iter().any(|step| step.effects.iter().any(is_point)), "{commit}/{name}");
+        let before = diverges_at(&trace);
+        for step in &mut trace.steps {
+            step.effects.retain(|effect| !is_point(effect));
+            step.effects.insert(0, Effect::Notice(Notice::Mark("a point of another build".into())));
+        }
+        assert_eq!(diverges_at(&trace), before, "{commit}/{name}");
+        trace.steps[0].effects.pop().filter(|effect| !is_point(effect)).expect("a node stores its identity first");
+        assert_eq!(diverges_at(&trace), Some(0), "{commit}/{name}");
     }
 }

@@ -110,8 +110,9 @@ fn recorded_node_replays_identically() {
         let mut trace = NodeTrace::read(&trace.write()).expect("a written trace can be read back");
         trace.replay().unwrap_or_else(|divergence| panic!("seed {seed} diverges: {divergence:?}"));
         // A modified recording must be reported as a divergence.
-        if let Some(step) = trace.steps.iter().position(|step| !step.effects.is_empty()) {
-            trace.steps[step].effects.pop();
+        let is_send = |effect: &quorate_core::Effect| matches!(effect, quorate_core::Effect::Send { .. });
+        if let Some(step) = trace.steps.iter().position(|step| step.effects.iter().any(is_send)) {
+            trace.steps[step].effects.retain(|effect| !is_send(effect));
             assert_eq!(trace.replay().expect_err("an effect is missing").step, step);
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A node is a deterministic function of its state and inputs. A snapshot and the subsequent inputs are therefore
 //! enough to replay it, whether it ran in a simulation or in a real process. [`NodeTrace::replay`] reports the first
-//! step at which this build behaves differently.
+//! step at which this build behaves differently. Coverage points are not behaviour: builds add, remove and rename them.
 //!
 //! ```text
 //! {"quorate_node":1,"core":..,"node":"…"}               first line: the snapshot, postcard in base64
@@ -14,6 +14,7 @@
 
 use crate::lines::{LineError, TraceError, lines, push_line, read_file};
 use crate::names::{base64, from_base64};
+use quorate_core::io::effect::Notice;
 use quorate_core::types::time::Now;
 use quorate_core::{Effect, Effects, Input, Node};
 use serde::de::DeserializeOwned;
@@ -88,14 +89,14 @@ impl NodeTrace {
     /// Replays all steps and returns the final node.
     ///
     /// # Errors
-    /// Returns the first step at which this build behaves differently.
+    /// Returns the first step at which this build behaves differently. Coverage points are not compared.
     pub fn replay(&self) -> Result<Node, Box<Divergence>> {
         let mut node = self.start.clone();
         let mut effects = Effects::default();
         for (step, recorded) in self.steps.iter().enumerate() {
             node.handle(recorded.now, recorded.input.clone(), &mut effects);
             let replayed: Vec<Effect> = effects.drain().collect();
-            if replayed != recorded.effects {
+            if !without_coverage_points(&replayed).eq(without_coverage_points(&recorded.effects)) {
                 return Err(Box::new(Divergence { step, recorded: recorded.effects.clone(), replayed }));
             }
         }
@@ -139,6 +140,10 @@ impl NodeTrace {
         let text = read_file(file)?;
         Self::read(&text).map_err(|error| TraceError::Line { file: file.to_owned(), error })
     }
+}
+
+fn without_coverage_points(effects: &[Effect]) -> impl Iterator<Item = &Effect> {
+    effects.iter().filter(|effect| !matches!(effect, Effect::Notice(Notice::Mark(_))))
 }
 
 /// Parses a node trace into the writer's fingerprint, the initial state and the steps.
