@@ -660,8 +660,6 @@ fn merge_sorted<'a>(
 }
 
 #[cfg(test)]
-mod golden_tests;
-#[cfg(test)]
 mod layout_tests;
 #[cfg(test)]
 mod scale_tests;

@@ -1,10 +1,10 @@
 //! Golden bytes of the Raft log entries, rows and forwarded levels of cluster version 2.
 
-use super::envelope::Extension;
-use super::floor::Fence;
-use super::layout::{GroupShape, Layout};
-use super::level::Scaling;
-use super::*;
+use super::Extension;
+use crate::cluster::floor::Fence;
+use crate::cluster::layout::{GroupShape, Layout};
+use crate::cluster::level::Scaling;
+use crate::cluster::*;
 use crate::io::message::{Body, ConfigLogMessage, ConfigurationMessage};
 use crate::io::storage_op::Fact;
 use crate::tests::{PARTITION, VALUE, assert_golden, forwarded_write, frame, stored, version};
