@@ -27,17 +27,21 @@ const OPTIONS: LsmOptions =
 /// A corruption that a failing disk, a cleanup job or a restore script could cause.
 type Corruption = fn(&Path);
 
-const CORRUPTIONS: [(&str, Corruption); 13] = [
+const CORRUPTIONS: [(&str, Corruption); 11] = [
     ("a flipped byte in a table", |tree| flip(&largest_table(tree), 1, 3)),
     ("a flipped byte at the end of a table", |tree| flip(&largest_table(tree), 99, 100)),
     ("a huge number of sections in a table", |tree| inflate_section_count(&largest_table(tree))),
     ("a truncated table", |tree| truncate(&largest_table(tree))),
     ("an empty table", |tree| fs::write(largest_table(tree), []).unwrap()),
     ("a missing table", |tree| fs::remove_file(largest_table(tree)).unwrap()),
-    ("a flipped byte in the list of tables", |tree| flip(&manifest_path(tree), 1, 2)),
-    ("a missing list of tables", |tree| fs::remove_file(manifest_path(tree)).unwrap()),
-    ("a flipped byte in the `current` file", |tree| flip(&tree.join("current"), 0, 1)),
-    ("a missing `current` file", |tree| fs::remove_file(tree.join("current")).unwrap()),
+    ("a missing list of tables and a missing table", |tree| {
+        fs::remove_file(manifest_path(tree)).unwrap();
+        fs::remove_file(largest_table(tree)).unwrap();
+    }),
+    ("a missing `current` file and a missing table index", |tree| {
+        fs::remove_file(tree.join("current")).unwrap();
+        fs::remove_file(tree.with_extension("tables")).unwrap();
+    }),
     ("no tables at all", |tree| fs::remove_dir_all(tree.join("tables")).unwrap()),
     ("no tree", |tree| fs::remove_dir_all(tree).unwrap()),
     ("a file in place of the tree directory", |tree| {
@@ -52,7 +56,7 @@ fn largest_table(tree: &Path) -> PathBuf {
     tables.max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap()
 }
 
-fn manifest_path(tree: &Path) -> PathBuf {
+pub(super) fn manifest_path(tree: &Path) -> PathBuf {
     let version: [u8; 8] = fs::read(tree.join("current")).unwrap()[..8].try_into().unwrap();
     tree.join(format!("v{}", u64::from_le_bytes(version)))
 }
@@ -77,7 +81,7 @@ fn truncate(path: &Path) {
 }
 
 /// Writes one of the node's own facts and `rounds` versions of every key, then shuts down cleanly.
-fn fill(folder: &Path, rounds: u64) {
+pub(super) fn fill(folder: &Path, rounds: u64) {
     let (mut rig, _) = TestStore::open(folder);
     rig.submit(StoreOp::step(Step::Fact(Box::new(Fact::Boot(Boot(7))))));
     rig.wait_for(1);
@@ -90,7 +94,7 @@ fn fill(folder: &Path, rounds: u64) {
 
 /// Opens the store and reads every key, asserting that each is either correct or reported as corrupt. Returns the store
 /// and the number of corrupt keys.
-fn read_all(folder: &Path, rounds: u64, label: &str) -> (TestStore, u64) {
+pub(super) fn read_all(folder: &Path, rounds: u64, label: &str) -> (TestStore, u64) {
     let (mut rig, _) = TestStore::open(folder);
     let mut refused = 0;
     for name in 0..KEYS {

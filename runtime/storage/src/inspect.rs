@@ -48,7 +48,7 @@ pub enum StartupTask {
     },
     /// Finish an interrupted migration.
     FinishMigration,
-    /// Rebuild the tree from the WAL, or salvage it.
+    /// Rebuild the tree from the WAL or from its tables, or salvage it.
     RepairTree(Fault),
 }
 

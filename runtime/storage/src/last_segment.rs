@@ -12,7 +12,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::atomic_file::{self, Magic, sync_parent_dir};
 
-const MAGIC: &Magic = b"QNEWEST1";
+pub(crate) const FILE: &str = "NEWEST";
+pub(crate) const MAGIC: &Magic = b"QNEWEST1";
 
 /// The `NEWEST` file and its cached content.
 #[derive(Debug)]
@@ -24,7 +25,7 @@ pub(crate) struct LastSegmentMarker {
 impl LastSegmentMarker {
     /// Reads the marker from `directory`.
     pub(crate) fn read(directory: &Path) -> Self {
-        let path = directory.join("NEWEST");
+        let path = directory.join(FILE);
         let recorded = Mutex::new(atomic_file::read(&path, MAGIC));
         Self { path, recorded }
     }

@@ -36,6 +36,8 @@
 //! | `inspect`          | examines a data directory without changing it                              |
 //! | `read_only`        | read-only views of a log and a tree                                        |
 //! | `atomic_file`      | small checksummed files that are replaced atomically                       |
+//! | `mirrored_file`    | the server's records, each with a second copy                              |
+//! | `small_files`      | reports which small files of a data directory are damaged                  |
 //! | `descriptors`      | the engine's share of the process's file descriptors                       |
 //! | `expiring`         | the count of keys that have a TTL                                          |
 //! | `memory`           | an in-memory engine without a log, for comparison                          |
@@ -70,6 +72,7 @@ mod memtable;
 mod merge_control;
 mod metadata_backup;
 pub mod migration;
+mod mirrored_file;
 mod pacing;
 mod packed;
 mod read_only;
@@ -82,6 +85,7 @@ mod salvage;
 mod scrub;
 mod segments;
 pub mod sizing;
+mod small_files;
 mod table_index;
 mod table_trailer;
 mod tables;
@@ -98,6 +102,13 @@ pub use memory::MemoryStore;
 pub use recovery::{DiskOptions, StartError};
 pub use reserve::Space;
 pub use worker::Wake;
+
+/// Items for `quorate-server`. They are not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::mirrored_file::MirroredFile;
+    pub use crate::small_files::describe_damage;
+}
 
 use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
 use quorate_core::storage::wal::Disk;
@@ -248,5 +259,7 @@ mod read_pool_tests;
 mod reclaim_tests;
 #[cfg(all(test, feature = "rocksdb"))]
 mod rocks_tests;
+#[cfg(test)]
+mod small_file_tests;
 #[cfg(test)]
 mod tests;

@@ -8,25 +8,57 @@
 //! stop if that fails. Raising the disk version therefore first creates a *guard*, an empty directory with such a name,
 //! and then replaces the marker. Either one records the version, and the next start restores the other. Both are
 //! outside the tree, so they survive its repair.
+//!
+//! Release 8616ce8 accepts only the exact text, so the marker has no checksum, and one flipped bit can make it name a
+//! newer format. The checksummed file `FORMAT.copy` tells the two apart. Every later release must write it first.
+//!
+//! | copy | marker | result |
+//! |---|---|---|
+//! | unknown formats | any | refused: a newer release wrote it |
+//! | any other | known formats | accepted; 8616ce8 does not update the copy |
+//! | known formats, or missing | missing, or not what a newer release would write | restored from the copy and the guard |
+//! | known formats | newer formats | refused as damaged; a wrong repair could not be undone, so the operator deletes it |
+//! | missing | newer formats | refused: either cause is possible |
+//! | damaged | unknown | refused: either cause is possible |
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use quorate_core::cluster::ClusterVersion;
+use quorate_core::storage::wal;
+use rustix::io::Errno;
 
-use crate::atomic_file::sync_parent_dir;
+use crate::atomic_file::{self, Magic, sync_parent_dir};
 use crate::disk::{DirectoryError, VERSION_GUARD, is_transient};
 use crate::lsm;
 
 const FILE: &str = "FORMAT";
+const COPY: &str = "FORMAT.copy";
+const COPY_MAGIC: &Magic = b"QFORMAT1";
 /// Maximum bytes of an unknown marker that are read and shown.
 const BYTES_MAX: u64 = 256;
 /// The disk version that the guard records.
 const GUARDED: ClusterVersion = ClusterVersion(2);
 const _: () = assert!(ClusterVersion::LATEST.0 == GUARDED.0, "a new cluster version needs its own guard");
 
-/// Rejects a data directory that has an unknown marker.
+/// What the marker and its copy say.
+struct Marker {
+    /// The disk version, if either file records one.
+    version: Option<ClusterVersion>,
+    /// Whether the marker exists and differs from every text that this release writes.
+    is_damaged: bool,
+    /// Whether both files are intact and agree.
+    is_complete: bool,
+}
+
+impl Marker {
+    fn is_up_to_date(&self, version: ClusterVersion) -> bool {
+        self.is_complete && self.version == Some(version)
+    }
+}
+
+/// Rejects a data directory whose marker may be that of a newer release.
 pub fn check(data_dir: &Path) -> Result<(), DirectoryError> {
     read(data_dir).map(drop)
 }
@@ -34,7 +66,7 @@ pub fn check(data_dir: &Path) -> Result<(), DirectoryError> {
 /// Returns the disk version of a data directory.
 fn disk_version(data_dir: &Path) -> Result<ClusterVersion, DirectoryError> {
     let guarded = guard(data_dir).is_dir().then_some(GUARDED);
-    Ok(read(data_dir)?.max(guarded).unwrap_or(ClusterVersion::INITIAL))
+    Ok(read(data_dir)?.version.max(guarded).unwrap_or(ClusterVersion::INITIAL))
 }
 
 /// Durably raises the disk version of an open data directory to at least `version`, and returns the result. The call
@@ -47,7 +79,7 @@ pub fn raise(data_dir: &Path, version: ClusterVersion) -> Result<ClusterVersion,
     let version = version.max(disk_version(data_dir)?);
     let path = guard(data_dir);
     // A guard without its marker is synced again, because the attempt that created it may have failed before its sync.
-    if version == GUARDED && !(path.is_dir() && read(data_dir)? == Some(version)) {
+    if version == GUARDED && !(path.is_dir() && read(data_dir)?.is_up_to_date(version)) {
         let created = if path.is_dir() { Ok(()) } else { fs::create_dir(&path) };
         let synced = created.and_then(|()| sync_parent_dir(&path));
         synced.map_err(|source| DirectoryError::Io { operation: "create", path, source })?;
@@ -58,7 +90,7 @@ pub fn raise(data_dir: &Path, version: ClusterVersion) -> Result<ClusterVersion,
 /// Writes the marker into a data directory that was opened in the current formats, unless it is up to date.
 pub fn write(data_dir: &Path) -> Result<(), DirectoryError> {
     let version = disk_version(data_dir)?;
-    if read(data_dir)? == Some(version) {
+    if read(data_dir)?.is_up_to_date(version) {
         return Ok(());
     }
     match replace(data_dir, version) {
@@ -70,6 +102,13 @@ pub fn write(data_dir: &Path) -> Result<(), DirectoryError> {
     }
 }
 
+/// Returns which of the marker and its copy are damaged. [`write()`] restores them.
+pub(super) fn damaged_files(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    // `check` reports a marker that cannot be restored.
+    let marker = read(data_dir).is_ok_and(|marker| marker.is_damaged).then(|| data_dir.join(FILE));
+    marker.into_iter().chain(Some(data_dir.join(COPY)).filter(|copy| atomic_file::is_damaged(copy, COPY_MAGIC)))
+}
+
 /// Returns whether a data directory has a marker, known or not.
 pub(super) fn exists(data_dir: &Path) -> bool {
     data_dir.join(FILE).exists()
@@ -77,7 +116,7 @@ pub(super) fn exists(data_dir: &Path) -> bool {
 
 /// Names the formats of the WAL and the tree that this release writes.
 pub(super) fn current() -> String {
-    format!("log {}, tree {}", quorate_core::storage::wal::FORMAT, lsm::FORMAT)
+    format!("log {}, tree {}", wal::FORMAT, lsm::FORMAT)
 }
 
 fn text(version: ClusterVersion) -> String {
@@ -88,30 +127,80 @@ fn guard(data_dir: &Path) -> PathBuf {
     data_dir.join("log").join(VERSION_GUARD)
 }
 
-/// Returns the disk version in the marker, or `None` if there is no marker.
-fn read(data_dir: &Path) -> Result<Option<ClusterVersion>, DirectoryError> {
-    let path = data_dir.join(FILE);
-    let mut found = Vec::new();
-    match File::open(&path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut found)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(DirectoryError::Io { operation: "read", path, source }),
-        Ok(_) => {}
-    }
-    let mut supported = (ClusterVersion::INITIAL.0..=ClusterVersion::LATEST.0).map(ClusterVersion);
-    supported.find(|version| found.trim_ascii() == text(*version).as_bytes()).map(Some).ok_or_else(|| {
-        let reason = format!(
-            "its file {FILE} says \"{}\", and this release reads up to \"{}\"; nothing was changed; start the newer \
-             release that wrote it",
-            found.trim_ascii().escape_ascii(),
-            text(ClusterVersion::LATEST),
-        );
+/// Reads both files, and applies the table in the module documentation.
+fn read(data_dir: &Path) -> Result<Marker, DirectoryError> {
+    let refuse = |reason: String| {
         let source = io::Error::new(ErrorKind::InvalidData, reason);
-        DirectoryError::Io { operation: "use", path: data_dir.to_owned(), source }
+        Err(DirectoryError::Io { operation: "use", path: data_dir.to_owned(), source })
+    };
+    let limit = || format!("this release reads up to \"{}\"; nothing was changed", text(ClusterVersion::LATEST));
+    let copy: Option<String> = atomic_file::read(&data_dir.join(COPY), COPY_MAGIC);
+    let copied = copy.as_ref().and_then(|copy| version_named_by(copy.as_bytes()));
+    if let (Some(copy), None) = (&copy, copied) {
+        let (copy, limit) = (copy.escape_debug(), limit());
+        return refuse(format!("its file {COPY} says \"{copy}\", and {limit}; start the newer release that wrote it"));
+    }
+    let Some(found) = read_text(data_dir)? else {
+        return Ok(Marker { version: copied, is_damaged: false, is_complete: false });
+    };
+    let (named, shown) = (version_named_by(found.trim_ascii()), found.trim_ascii().escape_ascii());
+    if found.strip_suffix(b"\n").and_then(version_named_by).is_some() {
+        return Ok(Marker { version: named, is_damaged: false, is_complete: named == copied });
+    }
+    let is_copy_damaged = copy.is_none() && data_dir.join(COPY).exists();
+    if named.is_some() || !(is_copy_damaged || may_be_newer(found.trim_ascii())) {
+        // A truncated marker can name a lower version than the disk has.
+        return Ok(Marker { version: named.max(copied), is_damaged: true, is_complete: false });
+    }
+    let remedy = format!("delete {FILE}, and the next start restores it");
+    refuse(match copy {
+        Some(copy) => format!(
+            "its file {FILE} is damaged: it says \"{shown}\", but its checksummed copy says \"{copy}\"; nothing was \
+             changed; {remedy}"
+        ),
+        None => format!(
+            "its file {FILE} says \"{shown}\", and {}; if a newer release has run on this directory, start that \
+             release; otherwise the file is damaged: {remedy}",
+            limit()
+        ),
     })
+}
+
+/// Returns the content of the marker, or `None` if there is no marker.
+fn read_text(data_dir: &Path) -> Result<Option<Vec<u8>>, DirectoryError> {
+    let (path, mut found) = (data_dir.join(FILE), Vec::new());
+    match File::open(&path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut found)) {
+        Ok(_) => Ok(Some(found)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        // A bad sector is damage like any other.
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => Ok(Some(Vec::new())),
+        Err(source) => Err(DirectoryError::Io { operation: "read", path, source }),
+    }
+}
+
+/// Returns the disk version that has exactly this text, if this release supports it.
+fn version_named_by(found: &[u8]) -> Option<ClusterVersion> {
+    let mut supported = (ClusterVersion::INITIAL.0..=ClusterVersion::LATEST.0).map(ClusterVersion);
+    supported.find(|version| found == text(*version).as_bytes())
+}
+
+/// Returns whether the first line is a well-formed marker that has a higher number than ours, or more lines after it.
+fn may_be_newer(found: &[u8]) -> bool {
+    let found = String::from_utf8_lossy(found);
+    let mut lines = found.lines();
+    let mut fields = lines.next().unwrap_or_default().splitn(3, ", ");
+    let ours = [("log ", wal::FORMAT.into()), ("tree ", lsm::FORMAT), ("cluster ", ClusterVersion::LATEST.0)];
+    let is_higher = ours.map(|(name, ours)| match fields.next() {
+        Some(field) => Some(field.strip_prefix(name)?.parse::<u32>().ok()? > ours),
+        None => (name == "cluster ").then_some(false),
+    });
+    !is_higher.contains(&None) && (is_higher.contains(&Some(true)) || lines.next().is_some())
 }
 
 fn replace(data_dir: &Path, version: ClusterVersion) -> io::Result<()> {
     let (path, unfinished) = (data_dir.join(FILE), data_dir.join(format!("{FILE}-new")));
+    atomic_file::replace(&data_dir.join(COPY), COPY_MAGIC, &text(version))?;
+    sync_parent_dir(&path)?;
     let mut file = File::create(&unfinished)?;
     file.write_all(format!("{}\n", text(version)).as_bytes())?;
     file.sync_all()?;

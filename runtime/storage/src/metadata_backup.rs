@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::atomic_file::{self, Magic};
 
-const MAGIC: &Magic = b"QLEDGER1";
+pub(super) const MAGIC: &Magic = b"QLEDGER1";
 /// The highest valid log position in a stored file. No real log gets near it, and the margin above it keeps later
 /// positions from overflowing.
 pub(super) const POSITION_MAX: LogPosition = LogPosition(3 << 62);

@@ -6,12 +6,13 @@
 //! has been declared lost. The options, in order:
 //!
 //! 1. The WAL still has every record from the first: a new tree is built from it, and nothing is lost.
-//! 2. Some tables are intact and the row ranges of the others are known: a new tree is built from the intact ones, and
+//! 2. Only the manifest is damaged: a new tree is built from the tables in the table index, and nothing is lost.
+//! 3. Some tables are intact and the row ranges of the others are known: a new tree is built from the intact ones, and
 //!    durably marks those ranges as lost (`salvage`). RocksDB does not have this option.
-//! 3. The metadata backup has the node's own rows: a new tree holds them and marks every other row as lost. In this
+//! 4. The metadata backup has the node's own rows: a new tree holds them and marks every other row as lost. In this
 //!    case and the previous one, the node stays up and serves its clients from the other replicas, and the affected
 //!    local replicas count as lost.
-//! 4. None of these apply: the node must not start, and reports which file is at fault.
+//! 5. None of these apply: the node must not start, and reports which file is at fault.
 //!
 //! The old tree is set aside as `tree.damaged`, and is deleted only when the next damaged tree takes its place. A new
 //! tree is complete on disk before it is renamed into place, so a crash at any point leaves one of the two.
@@ -39,7 +40,7 @@ use crate::lsm::{LsmOptions, LsmTree, TreeOpenError};
 use crate::metadata_backup::MetadataBackup;
 #[cfg(feature = "rocksdb")]
 use crate::rocks::Rocks;
-use crate::salvage::{damaged_path, remove_dir_if_exists, salvage, unlink_adopted_tables};
+use crate::salvage::{adopt_all_tables, damaged_path, remove_dir_if_exists, salvage, unlink_adopted_tables};
 use crate::scrub::{checksum_of, table_path};
 use crate::table_index::{self, TableIndex};
 use crate::table_trailer;
@@ -143,7 +144,8 @@ pub(super) fn open<D: Disk>(
     if !rebuild_from_wal(engine, disk, folder, &new, flushed, options)? {
         let Some(backup) = &backup else { return Err(start_error(folder, fault)) };
         let is_salvaged = engine == DiskEngine::Lsm
-            && salvage(folder, &new, backup, &options.tree).map_err(|fault| start_error(&new, fault))?;
+            && (rebuild_manifest(disk, folder, &new, flushed, options)?
+                || salvage(folder, &new, backup, &options.tree).map_err(|fault| start_error(&new, fault))?);
         if !is_salvaged {
             create_with_all_rows_lost(engine, folder, &new, backup, options, &fault)?;
         }
@@ -228,6 +230,29 @@ fn rebuild_from_wal<D: Disk>(
         "rebuilt {} from the WAL; no data was lost",
         folder.display()
     );
+    Ok(true)
+}
+
+/// Builds a complete tree from the tables of one whose manifest is damaged. Returns false if the manifest is intact, or
+/// if those tables and the WAL together do not reach the position that the old tree had reached.
+fn rebuild_manifest<D: Disk>(
+    disk: &mut D,
+    folder: &Path,
+    new: &Path,
+    flushed: LogPosition,
+    options: &DiskOptions,
+) -> Result<bool, StartError> {
+    if check_manifest(folder).is_ok()
+        || !adopt_all_tables(folder, new, &options.tree).map_err(|fault| start_error(new, fault))?
+    {
+        return Ok(false);
+    }
+    // Discard alarms here: they are raised again when the tree is opened under its final name.
+    let (_, _, opened) = open_without_repair(DiskEngine::Lsm, disk, new, options, &Alarms::default())?;
+    if !opened.lost.is_empty() || opened.recovered < flushed {
+        return Ok(false);
+    }
+    warn!(ev = "disk.corrupt", "rebuilt {} from its tables; no data was lost", folder.display());
     Ok(true)
 }
 

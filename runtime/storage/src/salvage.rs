@@ -37,6 +37,13 @@ pub(super) fn salvage(old: &Path, new: &Path, backup: &MetadataBackup, options: 
     Ok(true)
 }
 
+/// Builds a tree in `new` from the tables that the old tree's index lists, without reading the old manifest. Returns
+/// false unless all of them are intact. The result may be an earlier version of the old tree.
+pub(super) fn adopt_all_tables(old: &Path, new: &Path, options: &LsmOptions) -> Result<bool, Fault> {
+    let Some(table_index) = TableIndex::read_any_version(old) else { return Ok(false) };
+    Ok(adopt_intact_tables(old, new, &table_index, options, true)?.is_none())
+}
+
 /// Adds the intact tables to a new tree. Returns the row ranges of the corrupt ones, or `None` if all are intact.
 fn adopt_intact_tables(
     old: &Path,

@@ -18,7 +18,7 @@ use crate::fault::{Fault, catch_faults};
 use crate::loss::LostRange;
 use crate::metadata_backup::POSITION_MAX;
 
-const MAGIC: &Magic = b"QTABLES1";
+pub(super) const MAGIC: &Magic = b"QTABLES1";
 
 /// The table index of one version of a tree. See the module documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,8 +105,12 @@ impl TableIndex {
 
     /// Reads the index of the tree at `tree`. Returns `None` if it is missing, corrupt or describes another version.
     pub(super) fn read(tree: &Path) -> Option<Self> {
-        atomic_file::read(&path(tree), MAGIC)
-            .filter(|found: &Self| Some(found.version) == current_version(tree) && found.cut <= POSITION_MAX)
+        Self::read_any_version(tree).filter(|found| Some(found.version) == current_version(tree))
+    }
+
+    /// Like [`Self::read`], but the index may describe an earlier version of the tree.
+    pub(super) fn read_any_version(tree: &Path) -> Option<Self> {
+        atomic_file::read(&path(tree), MAGIC).filter(|found: &Self| found.cut <= POSITION_MAX)
     }
 
     /// Atomically replaces the index file.

@@ -88,8 +88,8 @@ fn start_with_fault(fixture: &Fixture, path: &str, fault: &str) -> Node {
 
 #[test]
 fn crash_at_any_step_of_the_raise_leaves_one_version_or_the_other() {
-    // The steps create the guard, then create, write, sync and rename the marker.
-    for (path, step) in [(GUARD, 1), ("FORMAT", 1), ("FORMAT", 2), ("FORMAT", 3), ("FORMAT", 4)] {
+    // The steps create the guard, then create, write (three times), sync and rename the marker's copy, and then the marker.
+    for (path, step) in [(GUARD, 1)].into_iter().chain((1..=10).map(|step| ("FORMAT", step))) {
         let fixture = Fixture::unpack("c59d46f", "single");
         let mut node = start_with_fault(&fixture, path, &format!("kill {step}"));
         let mut client = TcpStream::connect(("127.0.0.1", fixture.port("n1", "client"))).unwrap();

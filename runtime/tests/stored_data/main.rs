@@ -17,3 +17,4 @@ mod marker;
 mod migration;
 mod node;
 mod releases;
+mod small_files;

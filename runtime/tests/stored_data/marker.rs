@@ -18,7 +18,7 @@ fn unknown_marker_is_refused_before_any_write() {
         ("c59d46f", "log 2, tree 4\n"),
         ("c59d46f", "log 2, tree 3\nmore\n"),
         ("c59d46f", "log 2, tree 3, cluster 3\n"),
-        ("303aaef", ""),
+        ("8616ce8", "log 3, tree 3, cluster 2\n"),
     ] {
         let fixture = Fixture::unpack(commit, "single");
         fs::write(fixture.path("n1.data/FORMAT"), marker).unwrap();

@@ -5,34 +5,30 @@
 //! record is missing, the entry is assumed to be unchanged.
 
 use quorate_console::warn;
-use quorate_storage::atomic_file::{self, Magic};
+use quorate_storage::internal::MirroredFile;
 
 use crate::config::Settings;
 use crate::driver::OwnAddress;
 use crate::view::MemberView;
 
-const MAGIC: Magic = *b"QADDRES1";
+const FILE: MirroredFile = MirroredFile::ADDRESSES;
 
 /// Compares the configuration with the record, and updates the record. It starts anew unless `was_member` is set.
 pub(super) fn update(settings: &Settings, was_member: bool) -> OwnAddress {
-    let path = settings.data_dir().join("addresses");
     let entry = settings.members.iter().find(|member| member.id == settings.me).expect("this node is a member");
-    let recorded = atomic_file::read::<(String, bool)>(&path, &MAGIC);
-    let (first, had_moved) = recorded.clone().filter(|_| was_member).unwrap_or((entry.address(), false));
+    let recorded = FILE.read::<(String, bool)>(settings.data_dir());
+    let (first, had_moved) = recorded.filter(|_| was_member).unwrap_or((entry.address(), false));
     let original = MemberView::from_address(settings.me, &first)
         .map(|first| MemberView { name: entry.name.clone(), ..first })
         .filter(|first| first != entry);
     let has_moved = had_moved || original.is_some();
     let record = (first, has_moved);
     // A node with a full disk must still start, to serve reads and deletes.
-    if recorded.as_ref() != Some(&record)
-        && let Err(error) =
-            atomic_file::replace(&path, &MAGIC, &record).and_then(|()| atomic_file::sync_parent_dir(&path))
-    {
+    if let Err(error) = FILE.write(settings.data_dir(), &record) {
         warn!(
             ev = "disk.error",
             "cannot write {}: {error}; restart this node before you change its address",
-            path.display()
+            FILE.paths(settings.data_dir())[0].display()
         );
     }
     let configured = MemberView { admin: settings.applicant.admin.clone(), ..entry.clone() };

@@ -8,7 +8,7 @@
 //! A member stores the member list in its data directory and starts from it without a seed. The list is needed because
 //! the Raft log records joins and removals, but not the addresses of the initial members.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use quorate_core::IdentityStatus;
 use quorate_core::io::wire::Names;
 use quorate_core::operator::id_to_join_with;
 use quorate_core::types::id::NodeId;
-use quorate_storage::atomic_file::{self, Magic};
+use quorate_storage::internal::MirroredFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -35,7 +35,7 @@ use crate::view::{Cluster, ClusterView, MemberView};
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a node asks the seeds again, while it awaits admission or reaches no majority.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-const MAGIC: Magic = *b"QMEMBER1";
+const FILE: MirroredFile = MirroredFile::MEMBERS;
 
 /// Returns `settings` completed with the cluster's description, from the data directory or else from a seed. Waits as
 /// long as necessary for a seed, and meanwhile answers `clients` with a `LOADING` error.
@@ -53,15 +53,13 @@ pub(super) async fn join(settings: Settings, security: &Arc<Security>, clients: 
 /// Saves the member list to the data directory whenever it changes. Starts only once this node is a member, because
 /// until then its id may still go to another node.
 pub(super) async fn save_member_list(data_dir: PathBuf, name: String, mut views: watch::Receiver<Arc<ClusterView>>) {
-    let (path, mut written) = (path(&data_dir), Vec::new());
+    let ([path, _], mut written) = (FILE.paths(&data_dir), Vec::new());
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let me = &view.members()[view.me()];
         if view.has_known(me.id) && me.name == name && view.members() != written {
             let Invitation { founding: bootstrap, members, free } = view.invitation();
-            match atomic_file::replace(&path, &MAGIC, &(bootstrap, members, free))
-                .and_then(|()| atomic_file::sync_parent_dir(&path))
-            {
+            match FILE.write(&data_dir, &(bootstrap, members, free)) {
                 Ok(()) => written = view.members().to_vec(),
                 Err(error) => {
                     warn!(ev = "node.join", "cannot write {}: {error}; the next start may need a seed", path.display())
@@ -132,13 +130,9 @@ pub(super) fn without_seeds(settings: &Settings) -> Option<Settings> {
     saved_member_list(settings).map(|invitation| with_invitation(settings.clone(), invitation))
 }
 
-fn path(data_dir: &Path) -> PathBuf {
-    data_dir.join("members")
-}
-
 /// Returns the saved member list, if it belongs to the configured cluster.
 fn saved_member_list(settings: &Settings) -> Option<Invitation> {
-    let (bootstrap, members, free) = atomic_file::read(&path(settings.data_dir()), &MAGIC)?;
+    let (bootstrap, members, free) = FILE.read(settings.data_dir())?;
     Some(Invitation { founding: bootstrap, members, free })
         .filter(|known| known.founding.cluster() == settings.founding.cluster())
 }

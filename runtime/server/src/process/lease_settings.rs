@@ -10,37 +10,32 @@ use quorate_console::format::format_duration;
 use quorate_console::warn;
 use quorate_core::types::config::Config;
 use quorate_core::types::time::Duration;
-use quorate_storage::atomic_file::{self, Magic};
+use quorate_storage::internal::MirroredFile;
 
-const MAGIC: Magic = *b"QLEASES1";
+const FILE: MirroredFile = MirroredFile::LEASE_SETTINGS;
 
 /// Returns once the node may take part in elections with `config`.
 pub(super) async fn adopt(data_dir: &Path, config: &Config) {
-    let path = data_dir.join("lease-settings");
     let current = (config.lease, config.election_timeout);
-    match atomic_file::read::<(Duration, Duration)>(&path, &MAGIC) {
-        Some(previous) if previous == current => return,
-        Some((lease, election_timeout)) => {
-            let horizon = Config { lease, election_timeout, ..config.clone() }.lease_horizon();
-            let wait = std::time::Duration::from_micros(horizon.as_micros());
-            warn!(
-                ev = "lease.wait",
-                "timeouts.lease or timeouts.election has changed; this node starts in {}, when the read leases of its last \
+    if let Some((lease, election_timeout)) = FILE.read::<(Duration, Duration)>(data_dir).filter(|last| *last != current)
+    {
+        let horizon = Config { lease, election_timeout, ..config.clone() }.lease_horizon();
+        let wait = std::time::Duration::from_micros(horizon.as_micros());
+        warn!(
+            ev = "lease.wait",
+            "timeouts.lease or timeouts.election has changed; this node starts in {}, when the read leases of its last \
                  run have expired",
-                format_duration(wait)
-            );
-            tokio::time::sleep(wait).await;
-        }
-        None => {}
+            format_duration(wait)
+        );
+        tokio::time::sleep(wait).await;
     }
     // A node with a full disk must still start, to serve reads and deletes.
-    if let Err(error) = atomic_file::replace(&path, &MAGIC, &current).and_then(|()| atomic_file::sync_parent_dir(&path))
-    {
+    if let Err(error) = FILE.write(data_dir, &current) {
         warn!(
             ev = "disk.error",
             "cannot write {}: {error}; before restarting with a different timeouts.lease or timeouts.election, \
              leave this node stopped for the sum of both",
-            path.display()
+            FILE.paths(data_dir)[0].display()
         );
     }
 }

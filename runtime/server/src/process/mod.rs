@@ -48,6 +48,7 @@ use quorate_core::io::wire::Names;
 use quorate_core::types::id::NodeId;
 use quorate_storage::alarms::{AlarmKind, Alarms};
 use quorate_storage::disk::{DirectoryError, FileDisk};
+use quorate_storage::internal::describe_damage;
 use quorate_storage::{Engine, Failure, StartError};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -271,6 +272,9 @@ async fn serve_local<T>(
     let (grpc_listener, grpc_address) = grpc.unzip();
     let (cluster_listener, cluster_port) = bind_for_cluster_clients(&settings).await?.unzip();
     spawn_local(Arc::clone(&security).watch_files());
+    if matches!(settings.engine, EngineSettings::Lsm(_)) {
+        describe_damage(settings.data_dir()).iter().for_each(|damage| warn!(ev = "disk.corrupt", "{damage}"));
+    }
     let awaits_proofs = peer_auth::restore(&settings, &security);
     let wakeup = Arc::new(Notify::new());
     let mut stop = pin!(stop);

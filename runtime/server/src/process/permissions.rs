@@ -9,7 +9,8 @@ use quorate_console::warn;
 
 /// The permission bits of the group and of others.
 const NOT_OWNER: u32 = 0o077;
-/// The names that a node creates, in full and by prefix. The data directory may hold other files, and keeps its mode.
+/// The names that a node creates, in full and by prefix; some have a `.copy`. The data directory may hold other files,
+/// and keeps its mode.
 const OWN_NAMES: [&str; 7] = ["log", "tree", "FORMAT", "members", "addresses", "lease-settings", "peer-auth"];
 const OWN_PREFIXES: [&str; 2] = ["tree.", "aside-"];
 
@@ -20,7 +21,10 @@ pub(super) fn restrict_new_files() {
 
 /// Restricts the files that an earlier release or a restored copy left readable.
 pub(super) fn restrict_existing_files(data_dir: &Path) {
-    let is_own = |name: &str| OWN_NAMES.contains(&name) || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    let is_own = |name: &str| {
+        OWN_NAMES.contains(&name.trim_end_matches(".copy"))
+            || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    };
     for entry in fs::read_dir(data_dir).into_iter().flatten().flatten() {
         if is_own(&entry.file_name().to_string_lossy())
             && let Err(error) = restrict(&entry.path())

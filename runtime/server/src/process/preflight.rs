@@ -6,6 +6,7 @@ use quorate_console::format::size;
 use quorate_core::io::storage_op::IdentityRecord;
 use quorate_storage::disk::{DirectoryError, DirectoryLock};
 use quorate_storage::inspect::{Contents, StartupTask, inspect_with_engine};
+use quorate_storage::internal::describe_damage;
 use quorate_storage::{marker, migration};
 use rustix::fs::{Access, access};
 
@@ -26,6 +27,7 @@ pub fn check_data_dir(settings: &Settings) -> Result<Vec<String>, ServeError> {
     };
     marker::check(data_dir)?;
     let mut warnings = Vec::from_iter(check_access(data_dir)?);
+    warnings.extend(describe_damage(data_dir));
     let shown = data_dir.display();
     if quarantine::is_requested(data_dir) {
         warnings.push(format!("the next start sets the data in {shown} aside and rejoins the cluster"));
@@ -99,8 +101,8 @@ fn describe(data_dir: &Path, task: &StartupTask) -> String {
             format!("the migration of {shown} was interrupted, and the next start finishes it")
         }
         StartupTask::RepairTree(fault) => format!(
-            "the LSM tree in {shown} is corrupt ({fault}); the next start rebuilds it from the WAL if possible, and \
-             otherwise keeps what is readable"
+            "the LSM tree in {shown} is corrupt ({fault}); the next start rebuilds it from the WAL or from its tables if \
+             possible, and otherwise keeps what is readable"
         ),
     }
 }
