@@ -172,10 +172,7 @@ impl<'a> Chaos<'a> {
                 break;
             }
             let now = Instant::now();
-            while let Some(at) = self.undo.iter().position(|(due, _)| is_over || *due <= now) {
-                let (_, undo) = self.undo.remove(at);
-                self.undo_fault(undo)?;
-            }
+            self.undo_faults(|due| is_over || due <= now)?;
             if !is_over && !is_limit_reached && now >= next {
                 match self.kinds.is_sequential() {
                     true => self.start_measured_fault().await?,
@@ -210,6 +207,8 @@ impl<'a> Chaos<'a> {
         let deadline = Instant::now() + RECOVERY_TIMEOUT;
         while !self.cluster.is_ready().await && Instant::now() < deadline {
             self.supervise().await?;
+            // A node that has only now refused its corrupted files is due for a restart.
+            self.undo_faults(|due| due <= Instant::now())?;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         // If a node is still not ready, this reports which one and why.
@@ -360,6 +359,14 @@ impl<'a> Chaos<'a> {
         let time = self.random_duration(1_000, 5_000);
         (self.log_event)(&format!("shift the clock of n{} by {by} s for {} ms", victim + 1, time.as_millis()));
         self.undo_in(time, Undo::ResetClock(victim));
+        Ok(())
+    }
+
+    fn undo_faults(&mut self, is_due: impl Fn(Instant) -> bool) -> anyhow::Result<()> {
+        while let Some(at) = self.undo.iter().position(|(due, _)| is_due(*due)) {
+            let (_, undo) = self.undo.remove(at);
+            self.undo_fault(undo)?;
+        }
         Ok(())
     }
 
