@@ -93,7 +93,7 @@ impl Serve {
             if config.sections.node.data_dir == configured {
                 config.sections.node.data_dir.clone_from(&located);
             }
-            config.check()
+            config.check_for_reload()
         };
         match run(settings, reload) {
             Ok(Stopped::Asked(Signal::Interrupted)) => Ok(Exit::Interrupted),

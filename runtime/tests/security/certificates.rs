@@ -123,6 +123,27 @@ fn dialing_node_refuses_a_peer_with_another_ca() {
 }
 
 #[test]
+fn expired_ca_in_the_bundle_admits_neither_clients_nor_peers() {
+    let (ca, old, mut nodes) = (Ca::new(), Ca::valid_for(Duration::ZERO), members::<2>());
+    // Wait until the second in which the CA was created has passed.
+    expired(&old, Role::User, "app");
+    for node in &mut nodes {
+        ca.secure(node);
+        node.set_file("tls.ca_file", &format!("{}{}", ca.certificate, old.certificate));
+        node.set_file("auth.users_file", &certificate_user("app", ALL_KEYS));
+    }
+    start_all(&mut nodes);
+    let ([n1, n2], cause) = (&mut nodes, "was issued under a CA in tls.ca_file that has expired");
+    ca.user("app").assert_served(&n2.addresses);
+    ca.presenting(&old.issue(Role::User, "app")).assert_refused(&n2.addresses, cause);
+    n1.stop();
+    let [genuine, outdated] = [&ca, &old].map(|issuer| ca.presenting(&issuer.issue(Role::Node, "n1")));
+    let hello = Hello { from: NodeId(1), to: NodeId(2), ..greet(&genuine, n2, Hello::anonymous(ClusterId(1))).0 };
+    assert!(!greet(&outdated, n2, hello).1);
+    n2.wait_for_log(&format!("node/n1 {cause}"));
+}
+
+#[test]
 fn tls_to_a_node_without_it_is_explained() {
     let [mut node] = members();
     node.start();

@@ -134,6 +134,11 @@ impl Node {
         self.settings.insert(key, format!("{value:?}"));
     }
 
+    /// Removes a key for the next start or reload.
+    pub(crate) fn unset(&mut self, key: &str) {
+        self.settings.remove(key);
+    }
+
     /// Points `key` to a private file, and replaces that file's contents atomically.
     pub(crate) fn set_file(&mut self, key: &'static str, contents: &str) {
         let temporary = self.path("temporary");
@@ -199,6 +204,15 @@ impl Node {
     #[track_caller]
     pub(crate) fn wait_for_log(&self, text: &str) {
         wait_until(&format!("{} logs {text:?}", self.name), || self.log().contains(text));
+    }
+
+    /// Replaces the users file, and waits until the node has loaded it.
+    #[track_caller]
+    pub(crate) fn change_users(&mut self, users: &str) {
+        let reloads = |node: &Self| node.log().matches("loaded the users").count();
+        let before = reloads(self);
+        self.set_file("auth.users_file", users);
+        wait_until("the users are reloaded", || reloads(self) > before);
     }
 
     /// Returns the body of an admin page, if the node answers with 200.

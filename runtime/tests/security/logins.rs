@@ -40,3 +40,40 @@ fn failed_logins_are_rate_limited_across_connections() {
     assert_eq!(node.metric("quorate_auth_failures"), f64::from(3 * ATTEMPTS));
     Client::default().with_login("default", PASSWORD).assert_served(&node.addresses);
 }
+
+#[test]
+fn status_pages_admit_a_listed_default_and_answer_alike_for_all_names() {
+    for has_token in [false, true] {
+        let [mut node] = members();
+        let admin = password_user("root", "admin = true");
+        node.set_file("auth.users_file", &admin);
+        node.set_file("auth.password_file", "shared");
+        if has_token {
+            node.set_file("auth.admin_token_file", "the-token");
+        }
+        node.start();
+        let addresses = node.addresses.clone();
+        let get = |user, password| {
+            Client::default().with_login(user, password).http(
+                &addresses,
+                "GET",
+                "/v1/status",
+                &["Host: db1.example"],
+                "",
+            )
+        };
+        get("root", PASSWORD).unwrap();
+        assert_eq!(has_token, get("root", "the-token").is_ok());
+        let failures = node.metric("quorate_auth_failures");
+        assert_eq!(failures, f64::from(u8::from(!has_token)), "a right password or token is no failure");
+        let wrong = get("root", "wrong");
+        assert_eq!([get("nobody", "wrong"), get("default", "wrong")], [wrong.clone(), wrong.clone()]);
+        assert_refused(wrong, "401 WRONGPASS");
+        assert_eq!(node.metric("quorate_auth_failures"), failures + 3.0);
+        assert_refused(get("default", "shared"), "403 NOPERM user default needs an entry");
+        node.change_users(&format!("{admin}[[user]]\nname = 'default'\n"));
+        assert_refused(get("default", "shared"), "403 NOPERM user default does not have the admin right");
+        node.change_users(&format!("{admin}[[user]]\nname = 'default'\nadmin = true\n"));
+        get("default", "shared").unwrap();
+    }
+}

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::client::Client;
-use crate::harness::{ALL_KEYS, Addresses, certificate_user, members, start_all};
-use crate::pki::Ca;
+use crate::client::{Client, Protocol};
+use crate::harness::{ALL_KEYS, Addresses, assert_refused, certificate_user, members, start_all, wait_until};
+use crate::pki::{Ca, info};
 
 fn has_openssl() -> bool {
     let is_installed = Command::new("openssl").arg("version").output().is_ok();
@@ -39,7 +39,7 @@ fn issue(directory: &Path, name: &str, issuer: Option<&str>, extensions: &str) -
 }
 
 #[test]
-fn cluster_runs_on_certificates_from_an_rsa_ca_with_an_intermediate() {
+fn cluster_runs_on_certificates_from_an_intermediate_rsa_ca_until_that_is_denied() {
     if !has_openssl() {
         return;
     }
@@ -58,6 +58,7 @@ fn cluster_runs_on_certificates_from_an_rsa_ca_with_an_intermediate() {
         node.set_file("tls.cert_file", &(certificate + &intermediate));
         node.set_file("tls.key_file", &key);
         node.set_file("tls.ca_file", &root);
+        node.set_file("tls.deny_file", "");
         node.set_file("auth.users_file", &certificate_user("app", ALL_KEYS));
         node.monitor = Client::with_tls(&root, None);
     }
@@ -65,6 +66,21 @@ fn cluster_runs_on_certificates_from_an_rsa_ca_with_an_intermediate() {
     let (certificate, key) = leaf("user", "app", "clientAuth");
     let client = Client::with_tls(&root, Some((&(certificate + &intermediate), &key)));
     nodes.iter().for_each(|node| client.assert_served(&node.addresses));
+
+    let (node, cause) = (&mut nodes[0], "a CA whose serial number is on the deny list");
+    let (mut resp, mut grpc) =
+        (client.resp(&node.addresses).unwrap(), client.open(Protocol::Grpc, &node.addresses).unwrap());
+    assert_eq!([resp.call("GET k").unwrap(), grpc.get("k").unwrap()], ["v", "v"]);
+    node.set_file("tls.deny_file", &format!("serial={}", info(&intermediate).serial));
+    assert_refused(resp.read(), cause);
+    assert!(grpc.get("k").is_err());
+    client.assert_refused(&node.addresses, cause);
+    wait_until("the peer is disconnected", || !node.sees("n2"));
+    node.wait_for_status(cause);
+    node.stop();
+    node.spawn();
+    node.wait_for_status(cause);
+    client.assert_refused(&node.addresses, cause);
 }
 
 #[test]

@@ -16,7 +16,11 @@ pub(crate) struct Ca {
 
 impl Ca {
     pub(crate) fn new() -> Self {
-        let Issued { certificate, key, .. } = Authority::create(CLUSTER, 10 * YEAR).unwrap();
+        Self::valid_for(10 * YEAR)
+    }
+
+    pub(crate) fn valid_for(duration: Duration) -> Self {
+        let Issued { certificate, key, .. } = Authority::create(CLUSTER, duration).unwrap();
         Self { authority: Authority::load(certificate.as_bytes(), key.as_bytes()).unwrap(), certificate }
     }
 

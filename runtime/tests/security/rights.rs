@@ -326,12 +326,14 @@ fn admin_pages_under_a_host_name_need_the_token_or_the_admin_right() {
     let login = |user, password| ca.anonymous().with_login(user, password);
     for path in ["/v1/status", "/v1/members", "/v1/ring", "/v1/metadata", "/v1/epochs", "/v1/events", "/ui/"] {
         get(&ca.anonymous(), path, &[host, "Authorization: Bearer the-token"]).unwrap();
-        for client in [login("anyone", "the-token"), login("admin", PASSWORD), ca.user("admin")] {
+        for client in
+            [login("anyone", "the-token"), login("app", "the-token"), login("admin", PASSWORD), ca.user("admin")]
+        {
             get(&client, path, &[host]).unwrap();
         }
         for (client, cause) in [
             (ca.anonymous(), "401 admin token required"),
-            (login("anyone", "wrong"), "401 invalid admin token"),
+            (login("anyone", "wrong"), "401 WRONGPASS invalid admin token"),
             (login("app", PASSWORD), "403 NOPERM user app does not have the admin right"),
             (ca.user("app"), "403 NOPERM user app does not have the admin right"),
         ] {

@@ -2,7 +2,7 @@
 //! present the admin token, or come from a user in the users file who has the admin right.
 //!
 //! Tools send `Authorization: Bearer TOKEN`. Browsers use basic authentication, with the token as the password and any
-//! name that is not a user's.
+//! name. A wrong password gets the same answer for every name.
 //!
 //! The same-origin policy keeps other sites from reading these paths through a visitor's browser, unless the site's
 //! name is made to resolve to this machine (DNS rebinding). A request without the token must therefore have an IP
@@ -32,37 +32,43 @@ pub(super) async fn check_access(
         return None;
     }
     let credentials = credentials(headers);
-    let is_user = match &credentials {
-        Some(credentials) => security.names_listed_user(credentials),
-        None => origin.remote.identity().is_some() && security.requires_client_authentication(),
-    };
-    if is_user {
-        let login = security.authenticate(&origin.remote, credentials).await.map_err(Into::into);
-        return login.and_then(|login| authorize(security, &login.user, Right::Admin)).err().map(error_response);
-    }
     let challenge = |message: &'static str| {
         let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate admin token\", charset=\"UTF-8\"")];
         (StatusCode::UNAUTHORIZED, challenge, message).into_response()
     };
-    Some(match (token, credentials) {
-        (Some(token), Some(credentials)) => {
-            match security.check_token(&origin.remote, token, &credentials.password).await.err()? {
-                LoginError::Throttled => error_response(LoginError::Throttled.into()),
-                LoginError::Missing(_) | LoginError::Wrong => challenge("invalid admin token\n"),
-            }
+    let login = match credentials {
+        Some(credentials) if token.is_some() || security.has_listed_user() => {
+            security.authenticate_with_token(&origin.remote, token, credentials).await.transpose()?
         }
-        (Some(_), None) => challenge("admin token required\n"),
-        (None, _) if origin.is_local => {
-            let message = "use an IP address of this machine, such as 127.0.0.1, instead of a host name, or set \
-                 auth.admin_token_file\n";
-            (StatusCode::FORBIDDEN, message).into_response()
+        None if origin.remote.identity().is_some() && security.requires_client_authentication() => {
+            security.login_without_password(&origin.remote)
         }
-        (None, _) => {
-            let message = "this path is available only from the node's own machine; set auth.admin_token_file to allow remote \
-                 access\n";
-            (StatusCode::FORBIDDEN, message).into_response()
+        None if token.is_some() => return Some(challenge("admin token required\n")),
+        Some(_) | None => return Some(only_local(origin)),
+    };
+    match login {
+        // Every application may know the password of an unlisted `default`.
+        Ok(login) if login.user.is_unlisted => {
+            let message = "NOPERM user default needs an entry with admin = true in auth.users_file for this path\n";
+            Some((StatusCode::FORBIDDEN, message).into_response())
         }
-    })
+        Ok(login) => authorize(security, &login.user, Right::Admin).err().map(error_response),
+        Err(LoginError::Wrong) => Some(challenge(match (token, security.has_listed_user()) {
+            (Some(_), false) => "invalid admin token\n",
+            (Some(_), true) => "WRONGPASS invalid admin token, user name or password\n",
+            (None, _) => "WRONGPASS invalid user name or password; this node has no auth.admin_token_file\n",
+        })),
+        Err(error @ (LoginError::Missing(_) | LoginError::Throttled)) => Some(error_response(error.into())),
+    }
+}
+
+fn only_local(origin: &RequestOrigin) -> Response {
+    let message = if origin.is_local {
+        "use an IP address of this machine, such as 127.0.0.1, instead of a host name, or set auth.admin_token_file\n"
+    } else {
+        "this path is available only from the node's own machine; set auth.admin_token_file to allow remote access\n"
+    };
+    (StatusCode::FORBIDDEN, message).into_response()
 }
 
 pub(super) fn credentials(headers: &HeaderMap) -> Option<Credentials> {

@@ -54,7 +54,7 @@ pub(super) async fn serve(
         // Keys are bytes, so the path need not be UTF-8 once it is decoded.
         let key: Bytes = percent_encoding::percent_decode_str(&uri.path()[PATH.len()..]).collect();
         let (options, preconditions) = (options(&query, &headers)?, Preconditions::parse(&headers)?);
-        let value = if method == Method::PUT { Some(read_value(&headers, body).await?) } else { None };
+        let value = if method == Method::PUT { Some(read_value(&client, &headers, body).await?) } else { None };
         let _slot = client.service.admit()?;
         match (method, value) {
             (Method::GET | Method::HEAD, _) => Ok(read_response(client.get(key, options).await?, &preconditions)),
@@ -84,8 +84,9 @@ pub(super) async fn log_in(
         return Err(Box::new(refusal));
     }
     let login = security.authenticate(&origin.remote, auth::credentials(headers)).await;
-    let user = login.map_err(|error| error_response(error.into()))?.user;
-    Ok(Client { service: Arc::clone(service), api: Api::Http, user, deadline: None })
+    let login = login.map_err(|error| error_response(error.into()))?;
+    let remote = Arc::clone(&origin.remote);
+    Ok(Client { service: Arc::clone(service), api: Api::Http, login, remote, deadline: None })
 }
 
 fn options<'a>(query: &BTreeMap<String, String>, headers: &'a HeaderMap) -> Result<Options<'a>, ServiceError> {
@@ -98,7 +99,7 @@ fn options<'a>(query: &BTreeMap<String, String>, headers: &'a HeaderMap) -> Resu
     Ok(Options { consistency, context, retry_token })
 }
 
-async fn read_value(headers: &HeaderMap, body: Body) -> Result<Bytes, ServiceError> {
+async fn read_value(client: &Client, headers: &HeaderMap, body: Body) -> Result<Bytes, ServiceError> {
     if headers.contains_key(header::CONTENT_RANGE) {
         return Err(ServiceError::invalid(
             "a PUT replaces the whole value, so it cannot have Content-Range; nothing was done",
@@ -107,6 +108,8 @@ async fn read_value(headers: &HeaderMap, body: Body) -> Result<Bytes, ServiceErr
     let (mut body, mut value) = (Limited::new(body, Config::VALUE_BYTES_LIMIT), Vec::new());
     let incomplete = || ServiceError::invalid("the body is incomplete; nothing was done");
     while let Some(frame) = tokio::time::timeout(CLIENT_TIMEOUT, body.frame()).await.map_err(|_| incomplete())? {
+        // A slow body must not keep the connection of a removed user open.
+        client.user()?;
         match frame {
             Ok(frame) => value.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
             Err(error) if error.is::<LengthLimitError>() => {

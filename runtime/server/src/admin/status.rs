@@ -145,7 +145,7 @@ fn node(status: &Status, health: &Health) -> Value {
         .extend(health.clock.iter().map(|reason| format!("clock: {reason}; new writes in lww keyspaces are rejected")));
     problems.extend(metrics.not_serving().map(|condition| condition.to_string()));
     let (peer_problems, mut notes) = metrics.peer_auth();
-    problems.extend(peer_problems.into_iter().chain(status.security.reload_problem()));
+    problems.extend(peer_problems.into_iter().chain(status.security.reload_problems()));
     notes.extend(status.security.expiry_notes());
     notes.extend(metrics.admission_notes());
     let maintenance = metrics.maintenance();

@@ -8,7 +8,7 @@ use super::security::{self, read_secret};
 use crate::join_request::JoinRequest;
 use crate::resp::{Endpoint, SessionLimits};
 use crate::secret::Secret;
-use crate::security::Sources;
+use crate::security::{Sources, check_files};
 use crate::service::token::Tokens;
 use crate::view::{Cluster, ClusterView, MemberView};
 use bytes::Bytes;
@@ -72,6 +72,16 @@ impl Config {
     /// # Errors
     /// Returns [`Problems`] with every violated constraint and the key to change.
     pub fn check(&self) -> Result<Settings, Problems> {
+        let mut settings = self.check_for_reload()?;
+        let warnings = check_files(settings.security_sources()).map_err(Problems)?;
+        settings.warnings.extend(warnings);
+        Ok(settings)
+    }
+
+    /// Like [`Self::check`], without the TLS and users files. A running node loads each of those by itself, so that an
+    /// invalid one blocks no other change.
+    #[doc(hidden)]
+    pub fn check_for_reload(&self) -> Result<Settings, Problems> {
         let mut problems = Vec::new();
         let settings = self.settings(&mut problems);
         match settings {
@@ -104,7 +114,6 @@ impl Config {
             return None;
         }
         let (me, bootstrap, password, admin_token, secret) = (me?, bootstrap?, password?, admin_token?, secret?);
-        problems.extend(security::sources(sections, &me.name, password.clone(), secret.clone()).problems());
         if !self.members.is_empty() {
             warnings.extend(addresses::check_advertised(me, sections));
         }

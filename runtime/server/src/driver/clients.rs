@@ -23,7 +23,7 @@ use slab::Slab;
 
 use super::callers::ConnectionId;
 use crate::resp::{Arrival, Close, Endpoint, ListingResult, Session, SessionCall, SessionLimits, SharedState};
-use crate::security::{Remote, Security};
+use crate::security::{Remote, Security, User};
 use crate::stream::Stream;
 
 /// Maximum number of buffers in one vectored write.
@@ -140,6 +140,11 @@ impl Clients {
         let client = self.table.remove(slot);
         self.endpoint.cluster.metrics.on_client_disconnected();
         (client.session.waiting_calls(), (!client.is_broken).then_some(client.stream))
+    }
+
+    /// Returns the user of a connection, unless it has none or is gone.
+    pub(super) fn user(&self, id: ConnectionId) -> Option<Arc<User>> {
+        self.table[self.slot(id)?].session.user()
     }
 
     /// Passes a response to its session, or drops it if the connection is gone.

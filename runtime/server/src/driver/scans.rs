@@ -10,6 +10,7 @@
 //! State: the requests in progress and the most recent bookmarks.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
@@ -22,6 +23,7 @@ use quorate_core::{IdentityStatus, hint_target};
 use super::Driver;
 use super::callers::CallOrigin;
 use crate::resp::{Bookmarks, ListingResult, Position, ScanRequest, matches, require_serving};
+use crate::security::{Right, User};
 
 /// Bytes of rows per storage read.
 const PAGE_BYTES: u32 = 256 << 10;
@@ -47,6 +49,8 @@ pub(super) struct Listings {
 pub(super) struct Listing {
     call: CallId,
     wanted: ScanRequest,
+    /// Keys that this user may not read are not counted, because the cursor would then reveal them.
+    user: Arc<User>,
     /// Index of the current partition among all partitions. `after` is the key after which reading continues.
     pub(super) partition_index: u32,
     after: Option<Bytes>,
@@ -78,11 +82,12 @@ pub(super) enum ScanProgress {
 }
 
 impl Listings {
-    pub(super) fn begin(&mut self, call: CallId, wanted: ScanRequest) -> Listing {
-        let Position { partition_index, after } = self.bookmarks.position(wanted.cursor);
+    fn begin(&mut self, call: CallId, wanted: ScanRequest, user: Arc<User>) -> Listing {
+        let Position { partition_index, after } = self.bookmarks.position(&user, wanted.cursor);
         Listing {
             call,
             wanted,
+            user,
             partition_index,
             after,
             unapplied: BTreeMap::new(),
@@ -145,7 +150,7 @@ impl Listings {
         let unapplied = listing.unapplied.iter().map(|(key, exists)| (key.bytes().clone(), *exists));
         page.extend(unapplied.filter(|(key, _)| is_in_page(key)));
         for (key, exists) in page {
-            if exists && matches(&listing.wanted.pattern, &key) {
+            if exists && listing.user.has(Right::Read(&key)) && matches(&listing.wanted.pattern, &key) {
                 listing.bytes += key.len();
                 listing.keys.push(key.clone());
             }
@@ -163,8 +168,8 @@ impl Listings {
 
     /// Builds the reply: the keys found so far and the cursor from which to continue.
     fn build_reply(&mut self, listing: Listing) -> (CallId, ListingResult) {
-        let Listing { call, partition_index, after, keys, .. } = listing;
-        (call, ListingResult::Keys { cursor: self.bookmarks.save(&Position { partition_index, after }), keys })
+        let Listing { call, user, partition_index, after, keys, .. } = listing;
+        (call, ListingResult::Keys { cursor: self.bookmarks.save(&user, &Position { partition_index, after }), keys })
     }
 }
 
@@ -181,8 +186,18 @@ impl Listing {
 }
 
 impl Driver {
+    /// Starts a listing of the keys that the user of the calling connection may read.
+    pub(super) fn begin_listing(&mut self, call: CallId, wanted: ScanRequest) {
+        let CallOrigin::Resp(id) = CallOrigin::from_call_id(call) else {
+            unreachable!("only RESP sessions request listings")
+        };
+        let Some(user) = self.clients.user(id) else { return self.refuse_listing(call, "the login has ended") };
+        let listing = self.listings.begin(call, wanted, user);
+        self.continue_listing(listing);
+    }
+
     /// Continues a listing in the next partition that this node must list. Fails if keys could be missing.
-    pub(super) fn continue_listing(&mut self, mut listing: Listing) {
+    fn continue_listing(&mut self, mut listing: Listing) {
         let me = self.peers.me();
         let Some(cluster) = self.node.cluster().filter(|_| self.node.standing() == IdentityStatus::Member) else {
             return match require_serving(&self.cluster) {

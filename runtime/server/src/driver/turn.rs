@@ -143,10 +143,7 @@ impl Driver {
     pub(super) fn submit_call(&mut self, call: CallId, request: CallRequest) {
         match request {
             CallRequest::Node(request) => self.submit_request(call, request),
-            CallRequest::Keys(wanted) => {
-                let listing = self.listings.begin(call, wanted);
-                self.continue_listing(listing);
-            }
+            CallRequest::Keys(wanted) => self.begin_listing(call, wanted),
             CallRequest::Missed(key) => self.search_hints(call, key),
         }
     }

@@ -1,12 +1,14 @@
 //! gRPC connections: the listener, the HTTP/2 limits, and the checks that run before a call's message is read.
 //!
 //! A connection takes one of the node's client slots. It is asked to go away when the node stops, when its certificate
-//! stops being valid, and when it has made no authenticated call for the first ten seconds. Calls in progress finish.
+//! stops being valid, and when it has had no valid login for ten seconds: it has made no authenticated call, or the
+//! user of its latest one has been removed. Calls in progress finish, but get only ten more seconds unless the
+//! node stops.
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::serve::Listener;
@@ -24,7 +26,7 @@ use tonic::service::Routes;
 
 use crate::descriptors::Budget;
 use crate::observe::metrics::Api;
-use crate::security::{Credentials, Remote};
+use crate::security::{Credentials, Login, Remote};
 use crate::service::{Client, ErrorKind, Service, ServiceError};
 use crate::tls::Port;
 
@@ -32,7 +34,7 @@ const KV_PATH: &str = "/quorate.v1.Kv/";
 const STREAMS_MAX: u32 = 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a connection may go without an authenticated call, and how long an unauthenticated call may take.
+/// How long a connection may go without a valid login, and how long an unauthenticated call may take.
 const UNAUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bounds a call whose message arrives slowly. It is longer than any timeout of the node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(70);
@@ -43,10 +45,11 @@ const DEADLINE_MARGIN: Duration = Duration::from_millis(100);
 struct Connection {
     service: Arc<Service>,
     routes: Routes,
-    remote: Remote,
+    remote: Arc<Remote>,
     /// The error for all calls, if the connection got no slot.
     refusal: Option<ServiceError>,
-    has_authenticated: AtomicBool,
+    /// The login of the latest authenticated call.
+    login: Mutex<Option<Login>>,
     calls: AtomicUsize,
 }
 
@@ -91,8 +94,8 @@ async fn serve_connection(socket: TcpStream, routes: Routes, service: Arc<Servic
         () = service.slots.until_draining() => None,
     };
     let Some((socket, remote)) = accepted else { return };
-    let (has_authenticated, calls) = Default::default();
-    let shared = Arc::new(Connection { service, routes, remote, refusal, has_authenticated, calls });
+    let (login, calls) = Default::default();
+    let shared = Arc::new(Connection { service, routes, remote: Arc::new(remote), refusal, login, calls });
     let handler = service_fn(|request: Request<Incoming>| {
         shared.calls.fetch_add(1, Ordering::Relaxed);
         let guard = CallGuard(Arc::clone(&shared));
@@ -103,23 +106,25 @@ async fn serve_connection(socket: TcpStream, routes: Routes, service: Arc<Servic
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX).max_header_list_size(HEADER_BYTES_MAX);
     builder.max_pending_accept_reset_streams(STREAMS_MAX as usize).max_local_error_reset_streams(1_024);
-    let (mut connection, started_at) = (pin!(builder.serve_connection(TokioIo::new(socket), handler)), Instant::now());
-    loop {
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), handler));
+    let mut logged_in_at = Instant::now();
+    let grace = loop {
         tokio::select! {
             // An error is the client's: it broke the protocol, or went away.
             _ = connection.as_mut() => return,
-            () = shared.service.slots.until_draining() => break,
+            () = shared.service.slots.until_draining() => break CALL_TIMEOUT,
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
-        let is_unknown =
-            !shared.has_authenticated.load(Ordering::Relaxed) && started_at.elapsed() > UNAUTHENTICATED_TIMEOUT;
-        if is_unknown || shared.check().is_err() {
-            break;
+        if shared.has_valid_login() {
+            logged_in_at = Instant::now();
         }
-    }
+        if logged_in_at.elapsed() > UNAUTHENTICATED_TIMEOUT || shared.check().is_err() {
+            break UNAUTHENTICATED_TIMEOUT;
+        }
+    };
     connection.as_mut().graceful_shutdown();
     // A client may ignore the request to go away, or keep a health or reflection stream open.
-    let (mut was_idle, give_up_at) = (false, Instant::now() + CALL_TIMEOUT);
+    let (mut was_idle, give_up_at) = (false, Instant::now() + grace);
     while tokio::time::timeout(CHECK_INTERVAL / 2, connection.as_mut()).await.is_err() {
         let is_idle = shared.calls.load(Ordering::Relaxed) == 0;
         if (is_idle && was_idle) || Instant::now() > give_up_at {
@@ -130,6 +135,14 @@ async fn serve_connection(socket: TcpStream, routes: Routes, service: Arc<Servic
 }
 
 impl Connection {
+    fn login(&self) -> MutexGuard<'_, Option<Login>> {
+        self.login.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn has_valid_login(&self) -> bool {
+        self.login().as_ref().is_some_and(|login| self.service.security.confirm(login, &self.remote).is_ok())
+    }
+
     fn check(&self) -> Result<(), ServiceError> {
         let security = &self.service.security;
         self.refusal.clone().map_or(Ok(()), Err)?;
@@ -148,17 +161,20 @@ impl Connection {
                 timeout(request.headers()).map(|time| Instant::now() + time - DEADLINE_MARGIN.min(time / 10));
             let header = request.headers().get(header::AUTHORIZATION);
             let credentials = header.and_then(|value| Credentials::from_header(value.as_bytes()));
-            let user = security.authenticate(&self.remote, credentials).await?.user;
-            self.has_authenticated.store(true, Ordering::Relaxed);
+            let login = security.authenticate(&self.remote, credentials).await?;
+            *self.login() = Some(login.clone());
             request.extensions_mut().insert(Client {
                 service: Arc::clone(&self.service),
                 api: Api::Grpc,
-                user,
+                login,
+                remote: Arc::clone(&self.remote),
                 deadline,
             });
             (CALL_TIMEOUT, ErrorKind::Indeterminate, "the call took too long (indeterminate)")
         } else {
-            self.has_authenticated.fetch_or(security.login_without_password(&self.remote).is_ok(), Ordering::Relaxed);
+            if let Ok(login) = security.login_without_password(&self.remote) {
+                *self.login() = Some(login);
+            }
             (UNAUTHENTICATED_TIMEOUT, ErrorKind::Unavailable, "the request did not arrive in time")
         };
         let response = tokio::time::timeout(limit, self.routes.clone().call(request)).await;

@@ -7,7 +7,7 @@ use quorate_console::{info, warn};
 use super::{limit_clients, logging};
 use crate::config::{Sections, Settings};
 use crate::driver::Host;
-use crate::security::Security;
+use crate::security::{Security, TlsMode};
 
 /// Applies the reloadable settings of `new`, updates `running` to match, and logs which changes were applied and which
 /// need a restart. `host` is `None` while the node is still starting.
@@ -27,8 +27,15 @@ pub(super) fn apply(running: &mut Settings, new: Settings, host: Option<&Host>, 
         (applied.slowlog_threshold, applied.slowlog_length) = (redis.slowlog_threshold, redis.slowlog_length);
     }
     logging::reconfigure(&log);
-    (running.sections.log, running.sections.listen.tls) = (log, listen.tls);
-    running.sections.cluster.peer_auth = cluster.peer_auth;
+    running.sections.log = log;
+    // A file that has lost its contents is valid too, so protection ends only if a key says so.
+    let drops_tls = new.security_sources().tls_mode == TlsMode::Off && listen.tls.mode != "off";
+    if !drops_tls || matches!(security.tls_mode(), TlsMode::Off | TlsMode::Accept) {
+        running.sections.listen.tls = listen.tls;
+    }
+    if new.secret.is_some() || cluster.peer_auth == "optional" || running.secret.is_none() {
+        running.sections.cluster.peer_auth = cluster.peer_auth;
+    }
     // The new file may rely on a password or a listen address that needs a restart, so never end up without logins.
     if !auth.users_file.is_empty() || running.password.is_some() {
         running.sections.auth.users_file = auth.users_file;

@@ -6,11 +6,15 @@
 //!
 //! A *session* remembers the contexts of keys in all keyspaces, and its reads never return anything older than what it
 //! has seen. `Q.SESSION` returns a token with which another connection, to any node, can resume the session.
+//!
+//! The contexts belong to one user. A token holds key names, so it has only keys to which that user has a right.
 
+use crate::security::{Right, User};
 use crate::service::token::{NotAToken, Tokens};
 use quick_cache::unsync::Cache;
 use quorate_core::types::id::Key;
 use quorate_core::types::version::CausalContext;
+use std::sync::Arc;
 
 /// Approximate number of keys remembered. A `SET` of an evicted key creates a sibling.
 const KEYS_MAX: usize = 1_024;
@@ -26,6 +30,8 @@ const SESSION_TOKEN_KEY: &[u8] = b"";
 #[derive(Default)]
 pub(super) struct ContextCache {
     known: Option<Box<Cache<Key, CausalContext>>>,
+    /// The user of the latest command, with the rights that it had then.
+    user: Option<Arc<User>>,
     /// Whether session mode is on: contexts of all keys are remembered, and reads pass them along.
     pub(super) is_session: bool,
 }
@@ -37,6 +43,15 @@ impl std::fmt::Debug for ContextCache {
 }
 
 impl ContextCache {
+    /// Sets the user of the next command, and forgets what another user has seen.
+    pub(super) fn set_user(&mut self, user: &Arc<User>) {
+        if !self.user.as_ref().is_some_and(|current| Arc::ptr_eq(current, user))
+            && self.user.replace(Arc::clone(user)).is_some_and(|previous| previous.name != user.name)
+        {
+            self.known = None;
+        }
+    }
+
     /// Stores the context that a response returned for `key`.
     pub(super) fn remember(&mut self, key: Key, context: CausalContext) {
         self.known.get_or_insert_with(|| Box::new(Cache::new(KEYS_MAX))).insert(key, context);
@@ -50,6 +65,9 @@ impl ContextCache {
     /// Encodes the session as a token.
     pub(super) fn token(&self, tokens: &Tokens) -> String {
         let mut known: Vec<_> = self.known.iter().flat_map(|known| known.iter()).collect();
+        if let Some(user) = &self.user {
+            known.retain(|(key, _)| user.has(Right::Read(key.bytes())) || user.has(Right::Write(key.bytes())));
+        }
         known.sort_by_key(|(_, context)| std::cmp::Reverse(context.summary().newest()));
         let mut bytes = Vec::new();
         for (key, context) in known {

@@ -38,6 +38,11 @@ impl Authentication {
         self.login.as_ref().map(|login| &*login.user)
     }
 
+    /// Like [`Self::user`], for a caller that keeps the user.
+    pub(super) fn shared_user(&self) -> Option<&Arc<User>> {
+        self.login.as_ref().map(|login| &login.user)
+    }
+
     /// Returns whether the node requires no authentication.
     pub(super) fn is_open(&self) -> bool {
         !self.security.requires_client_authentication()
@@ -73,8 +78,7 @@ impl Authentication {
         let Poll::Ready(result) = std::pin::Pin::new(&mut self.pending.as_mut()?.1).poll(cx) else { return None };
         let (command, _) = self.pending.take()?;
         // The users may have been reloaded during the wait.
-        let result =
-            result.and_then(|login| self.security.refresh(Some(&login), &self.remote).ok_or(LoginError::Wrong));
+        let result = result.and_then(|login| self.security.confirm(&login, &self.remote));
         Some((command, self.finish(result)))
     }
 
@@ -89,12 +93,14 @@ impl Authentication {
         self.login = self.security.refresh(None, &self.remote);
     }
 
-    /// Applies reloaded users.
-    pub(super) fn refresh(&mut self) {
+    /// Applies reloaded users. Returns whether any security setting has changed since the last call.
+    pub(super) fn refresh(&mut self) -> bool {
         let generation = self.security.generation();
-        if self.generation != generation {
+        let has_changed = self.generation != generation;
+        if has_changed {
             (self.generation, self.login) = (generation, self.security.refresh(self.login.as_ref(), &self.remote));
         }
+        has_changed
     }
 
     /// Fails if the connection is no longer acceptable, and reports that.

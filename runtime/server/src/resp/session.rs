@@ -24,7 +24,7 @@ use super::registry::Arrival;
 use super::shared::SharedState;
 use super::tracker::Tracker;
 use super::unsupported;
-use crate::security::{Remote, Right, Security};
+use crate::security::{Remote, Right, Security, User};
 use crate::service::ServiceError;
 use bytes::{Buf, BytesMut};
 use quorate_core::io::effect::ClientResponse;
@@ -167,7 +167,9 @@ impl Session {
         let received = input.len() - self.input_counted;
         let mut has_accepted = false;
         self.is_blocked = false;
-        self.exchange.auth.refresh();
+        if self.exchange.auth.refresh() {
+            self.close_if_refused();
+        }
         while self.exchange.close == Close::No && !self.close_if_killed() {
             // The result of a login determines the limits of the next request, so do not even parse it yet.
             if self.exchange.auth.is_pending() || !self.advance_listing(&mut turn) {
@@ -279,6 +281,18 @@ impl Session {
         is_killed
     }
 
+    /// Starts to close the connection if the TLS settings no longer allow it, and returns whether it has.
+    fn close_if_refused(&mut self) -> bool {
+        let Err(error) = self.exchange.auth.check_connection() else { return false };
+        self.exchange.error(error);
+        self.exchange.close = Close::AfterOutput;
+        true
+    }
+
+    pub(crate) fn user(&self) -> Option<Arc<User>> {
+        self.exchange.auth.shared_user().cloned()
+    }
+
     /// Returns whether a login is waiting for [`Self::poll_login`].
     pub(crate) fn has_pending_login(&self) -> bool {
         self.exchange.auth.is_pending()
@@ -330,9 +344,7 @@ impl Session {
             return self.check_closing_timeout(now);
         }
         self.exchange.auth.refresh();
-        if let Err(error) = self.exchange.auth.check_connection() {
-            self.exchange.error(error);
-            self.exchange.close = Close::AfterOutput;
+        if self.close_if_refused() {
             return;
         }
         let Exchange { output, auth, .. } = &self.exchange;
@@ -462,7 +474,9 @@ fn execute(
     }
     exchange.client.begin_request();
     let is_handshake = command.is_some_and(|command| matches!(command.action, Action::Handshake(_)));
-    if exchange.auth.user().is_none() && !is_handshake {
+    if let Some(user) = exchange.auth.shared_user() {
+        exchange.contexts.set_user(user);
+    } else if !is_handshake {
         exchange.error(exchange.auth.missing_login());
         return false;
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use quorate_console::warn;
+use rustls::pki_types::UnixTime;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -106,7 +107,7 @@ impl Security {
 
     /// Returns the certificate with which peers are dialed, or `None` if they are dialed without TLS.
     pub(crate) fn dialing_certificate(&self) -> Option<CertificateInfo> {
-        self.policy().dialing_tls().map(|tls| tls.own.clone())
+        self.policy().dialing_tls().map(|tls| tls.own.info.clone())
     }
 
     /// Performs the TLS handshake with a peer if the mode says so. A failed handshake never falls back to plaintext.
@@ -138,7 +139,7 @@ impl Security {
     /// the cluster and the port. The error is the reason for refusing or closing it, and may be sent to the other side.
     pub(crate) fn check(&self, remote: &Remote, port: Port) -> Result<(), String> {
         let policy = self.policy();
-        if remote.is_plaintext() && policy.sources.tls_mode == TlsMode::Require {
+        if remote.is_plaintext() && policy.tls_mode() == TlsMode::Require {
             return Err(format!("the {} port of {} requires TLS", port.name(), policy.sources.node));
         }
         let Some(certificate) = &remote.certificate else { return Ok(()) };
@@ -149,7 +150,7 @@ impl Security {
                 .identity()
                 .map_or_else(|| "the certificate".to_owned(), |holder| format!("the certificate of {holder}"))
         };
-        tls.verify(certificate).map_err(|problem| format!("{} {problem}", name()))?;
+        tls.verify(certificate, UnixTime::now()).map_err(|problem| format!("{} {problem}", name()))?;
         match remote.identity() {
             Some(holder) if holder.cluster != policy.sources.cluster => {
                 Err(format!("{} is for another cluster than {:?}", name(), policy.sources.cluster))

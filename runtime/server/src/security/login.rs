@@ -85,6 +85,14 @@ impl Security {
         Some(Login { user: Arc::clone(current), used_password: true })
     }
 
+    /// Like [`Self::refresh`], with the error that a new request with the same credentials would get.
+    pub(crate) fn confirm(&self, login: &Login, remote: &Remote) -> Result<Login, LoginError> {
+        if !login.used_password {
+            return self.login_without_password(remote);
+        }
+        self.refresh(Some(login), remote).ok_or(LoginError::Wrong)
+    }
+
     /// Starts a login with a password.
     pub(crate) fn start_login(self: &Arc<Self>, remote: &Remote, credentials: Credentials) -> LoginProgress {
         let address = remote.ip();
@@ -108,39 +116,55 @@ impl Security {
             return self.login_without_password(remote);
         };
         let generation = self.generation();
-        if let Some((last, at, login)) = &*lock(&remote.last_login)
-            && (last, *at) == (&credentials, generation)
-        {
-            return Ok(login.clone());
+        if let Some(login) = self.repeated_login(remote, &credentials) {
+            return Ok(login);
         }
         let login = match self.start_login(remote, credentials.clone()) {
             LoginProgress::Done(result) => result,
-            LoginProgress::Pending(login) => login.await,
+            // The users may be reloaded during the wait.
+            LoginProgress::Pending(login) => login.await.and_then(|login| self.confirm(&login, remote)),
         };
         *lock(&remote.last_login) = login.as_ref().ok().map(|login| (credentials, generation, login.clone()));
         login
     }
 
-    /// Checks a token that belongs to no user, under the same rate limit as passwords.
-    pub(crate) async fn check_token(
-        &self,
+    /// Checks credentials whose password is either `token`, with any name, or that of a user in the users file. Returns
+    /// the login of that user, or `None` for the token. The name does not affect how a failure is treated.
+    pub(crate) async fn authenticate_with_token(
+        self: &Arc<Self>,
         remote: &Remote,
-        token: &Secret,
-        presented: &Secret,
-    ) -> Result<(), LoginError> {
+        token: Option<&Secret>,
+        credentials: Credentials,
+    ) -> Result<Option<Login>, LoginError> {
+        if let Some(login) = self.repeated_login(remote, &credentials) {
+            return Ok(Some(login));
+        }
         let (address, deadline) = (remote.ip(), Instant::now() + WAIT_MAX);
         loop {
-            match self.guess(address, || token.matches(presented.bytes())) {
-                Ok(true) => return Ok(()),
-                Ok(false) => return Err(self.report_failure(address, "the admin token")),
+            match self.guess(address, || token.is_some_and(|token| token.matches(credentials.password.bytes()))) {
+                Ok(true) => return Ok(None),
+                Ok(false) => break,
                 Err(delay) => wait(delay, deadline).await?,
             }
         }
+        if !self.has_listed_user() {
+            return Err(self.report_failure(address, "the admin token"));
+        }
+        // Both checks are one attempt, for which the login is charged.
+        address.inspect(|address| lock(&self.throttle).refund(*address));
+        self.authenticate(remote, Some(credentials)).await.map(Some)
     }
 
-    /// Returns whether `credentials` name a user in the users file other than `default`.
-    pub(crate) fn names_listed_user(&self, credentials: &Credentials) -> bool {
-        self.policy().users.named_by(credentials).is_some_and(|user| user.name != DEFAULT)
+    /// Returns whether the users file has any entry.
+    pub(crate) fn has_listed_user(&self) -> bool {
+        self.policy().users.has_listed_user()
+    }
+
+    /// Returns the login of the connection's previous request, if it had the same credentials and is up to date.
+    fn repeated_login(&self, remote: &Remote, credentials: &Credentials) -> Option<Login> {
+        let last_login = lock(&remote.last_login);
+        let (last, generation, login) = last_login.as_ref()?;
+        ((last, *generation) == (credentials, self.generation())).then(|| login.clone())
     }
 
     /// Counts and logs a request that `user` may not make. The key is never logged.

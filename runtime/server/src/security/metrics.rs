@@ -43,7 +43,7 @@ impl SecurityMetrics {
         );
         registry.register(
             "quorate_tls_certificate_expiry_timestamp_seconds",
-            "Time at which this node's certificate, or the first certificate in its CA bundle to do so, expires",
+            "Time at which the first certificate in this node's chain, or in its CA bundle, expires",
             metrics.certificate_expiry.clone(),
         );
         metrics

@@ -6,7 +6,8 @@
 //! | file | contents |
 //! |---|---|
 //! | `sources` | the settings and files from which the state is loaded |
-//! | `state` | [`Security`] itself, and reloading |
+//! | `policy` | the settings in effect, and which changed files replace them |
+//! | `state` | [`Security`] itself, which watches the files |
 //! | `connections` | accepts and dials connections, and checks their certificates |
 //! | `users` | users and their rights |
 //! | `users_file` | parses `auth.users_file` |
@@ -19,6 +20,7 @@ mod connections;
 mod login;
 mod metrics;
 mod password;
+mod policy;
 mod sources;
 mod state;
 mod throttle;
@@ -30,6 +32,7 @@ pub(crate) use login::{LoginError, LoginProgress, PendingLogin};
 pub(crate) use metrics::SecurityMetrics;
 pub(crate) use password::Credentials;
 pub use password::hash_password;
+pub(crate) use policy::check_files;
 pub(crate) use sources::{PeerAuth, Sources, TlsMode, read_private_file};
 pub(crate) use state::Security;
 pub(crate) use users::{Login, Right, User};

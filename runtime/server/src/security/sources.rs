@@ -2,11 +2,12 @@
 
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
 
 use super::users::Users;
 use super::users_file;
 use crate::secret::Secret;
-use crate::tls::{Identity, NodeFiles, NodeTls, Role};
+use crate::tls::{Authorities, DenyList, Identity, NodeFiles, NodeTls, OwnCertificate, Role};
 
 /// Maximum size of a certificate, key, deny or users file.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -63,56 +64,94 @@ pub(crate) struct Sources {
     pub(crate) peer_auth: PeerAuth,
 }
 
-/// The contents of the files at one moment. An unreadable file has the reason instead.
+/// The contents of a file, `None` if it is not in use, or the reason why it cannot be read.
+pub(super) type File = Result<Option<Secret>, String>;
+
+/// The contents of the files at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Contents {
-    pub(super) tls: Result<Option<NodeFiles<Secret>>, String>,
-    pub(super) users: Result<Option<Secret>, String>,
+    /// The node's certificate and its key.
+    pub(super) own: [File; 2],
+    pub(super) ca: File,
+    pub(super) deny: File,
+    pub(super) users: File,
+}
+
+impl Contents {
+    /// Takes the parts on which two consecutive reads agree.
+    pub(super) fn settle(&mut self, previous: &Self, latest: &Self) {
+        fn take<T: Clone + PartialEq>(settled: &mut T, previous: &T, latest: &T) {
+            if previous == latest {
+                settled.clone_from(latest);
+            }
+        }
+        take(&mut self.own, &previous.own, &latest.own);
+        take(&mut self.ca, &previous.ca, &latest.ca);
+        take(&mut self.deny, &previous.deny, &latest.deny);
+        take(&mut self.users, &previous.users, &latest.users);
+    }
 }
 
 impl Sources {
-    /// Returns what is wrong with the files.
-    pub(crate) fn problems(&self) -> Vec<String> {
-        let contents = self.read();
-        [self.load_tls(&contents).err(), self.load_users(&contents).err()].into_iter().flatten().collect()
-    }
-
     pub(super) fn read(&self) -> Contents {
         let NodeFiles { certificate, key, ca, deny } = &self.tls_files;
-        let tls = || {
-            Ok(NodeFiles {
-                certificate: Secret::new(read_file("tls.cert_file", certificate)?.0),
-                key: Secret::new(read_private_file("tls.key_file", key)?),
-                ca: Secret::new(read_file("tls.ca_file", ca)?.0),
-                deny: Secret::new(if deny.is_empty() { Vec::new() } else { read_file("tls.deny_file", deny)?.0 }),
-            })
-        };
-        let users = || read_private_file("auth.users_file", &self.users_file).map(Secret::new);
+        let has_tls = self.tls_mode != TlsMode::Off;
+        let public = |is_used: bool, key, path| is_used.then(|| Ok(Secret::new(read_file(key, path)?.0))).transpose();
+        let private =
+            |is_used: bool, key, path| is_used.then(|| read_private_file(key, path).map(Secret::new)).transpose();
         Contents {
-            tls: (self.tls_mode != TlsMode::Off).then(tls).transpose(),
-            users: (!self.users_file.is_empty()).then(users).transpose(),
+            own: [public(has_tls, "tls.cert_file", certificate), private(has_tls, "tls.key_file", key)],
+            ca: public(has_tls, "tls.ca_file", ca),
+            deny: public(has_tls && !deny.is_empty(), "tls.deny_file", deny),
+            users: private(!self.users_file.is_empty(), "auth.users_file", &self.users_file),
         }
     }
 
+    /// Loads all TLS files, unless the mode is off.
     pub(super) fn load_tls(&self, contents: &Contents) -> Result<Option<NodeTls>, String> {
-        let Some(NodeFiles { certificate, key, ca, deny }) = contents.tls.as_ref()? else { return Ok(None) };
-        let files =
-            NodeFiles { certificate: certificate.bytes(), key: key.bytes(), ca: ca.bytes(), deny: deny.bytes() };
-        let names = NodeFiles {
-            certificate: format!("tls.cert_file {}", self.tls_files.certificate),
-            key: format!("tls.key_file {}", self.tls_files.key),
-            ca: format!("tls.ca_file {}", self.tls_files.ca),
-            deny: format!("tls.deny_file {}", self.tls_files.deny),
-        };
-        let identity = Identity::new(&self.cluster, Role::Node, &self.node);
-        NodeTls::new(files, &names, &identity).map(Some).map_err(|error| error.to_string())
+        if self.tls_mode == TlsMode::Off {
+            return Ok(None);
+        }
+        let (own, authorities) = (self.load_own(contents)?, self.load_authorities(contents)?);
+        let deny = self.load_deny_list(contents)?;
+        self.check_own(&own, &authorities)?;
+        Ok(Some(NodeTls::new(Arc::new(own), Arc::new(authorities), Arc::new(deny))))
     }
 
-    pub(super) fn load_users(&self, contents: &Contents) -> Result<Users, String> {
+    pub(super) fn load_own(&self, contents: &Contents) -> Result<OwnCertificate, String> {
+        let [certificate, key] = &contents.own;
+        OwnCertificate::parse(
+            (bytes(certificate)?, &format!("tls.cert_file {}", self.tls_files.certificate)),
+            (bytes(key)?, &format!("tls.key_file {}", self.tls_files.key)),
+            &Identity::new(&self.cluster, Role::Node, &self.node),
+        )
+        .map_err(|error| error.to_string())
+    }
+
+    pub(super) fn load_authorities(&self, contents: &Contents) -> Result<Authorities, String> {
+        Authorities::parse(bytes(&contents.ca)?).map_err(|error| format!("tls.ca_file {} {error}", self.tls_files.ca))
+    }
+
+    pub(super) fn load_deny_list(&self, contents: &Contents) -> Result<DenyList, String> {
+        let list = DenyList::parse(bytes(&contents.deny)?);
+        list.map_err(|error| format!("tls.deny_file {} {error}", self.tls_files.deny))
+    }
+
+    pub(super) fn check_own(&self, own: &OwnCertificate, authorities: &Authorities) -> Result<(), String> {
+        own.check(authorities).map_err(|problem| format!("tls.cert_file {} {problem}", self.tls_files.certificate))
+    }
+
+    /// Loads the users that replace `current`, which is `None` at the start.
+    pub(super) fn load_users(&self, contents: &Contents, current: Option<&Users>) -> Result<Users, String> {
         let listed = contents.users.as_ref()?.as_ref().map(|text| users_file::parse(text.bytes())).transpose();
-        let users = listed.and_then(|listed| Users::new(listed, self.password.as_ref()));
+        let users = listed.and_then(|listed| Users::new(listed, self.password.as_ref(), current));
         users.map_err(|problem| format!("auth.users_file {} {problem}", self.users_file))
     }
+}
+
+/// Returns the contents of a file, which are empty if it is not in use.
+pub(super) fn bytes(file: &File) -> Result<&[u8], String> {
+    Ok(file.as_ref()?.as_ref().map_or(&[], Secret::bytes))
 }
 
 /// Reads the file at `path`, the value of `key`, unless all users of the machine can access it.

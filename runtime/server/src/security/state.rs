@@ -1,7 +1,4 @@
-//! The current security state of a node, and how it is reloaded.
-//!
-//! The TLS files and the users file are loaded independently. If either is invalid, its previous contents stay in
-//! effect.
+//! The current security state of a node, and the watching of its files.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,12 +10,12 @@ use tokio::sync::Semaphore;
 
 use super::metrics::SecurityMetrics;
 use super::password::fingerprint;
-use super::sources::{Contents, PeerAuth, Sources, TlsMode};
+use super::policy::Policy;
+use super::sources::{Contents, File, PeerAuth, Sources, TlsMode, bytes};
 use super::throttle::Throttle;
-use super::users::Users;
 use crate::log_limiter::LogLimiter;
 use crate::secret::Secret;
-use crate::tls::{NodeFiles, NodeTls, Port};
+use crate::tls::Port;
 
 /// How often the files are read. A change takes effect once two reads agree, so that a file is not loaded while it is
 /// being written.
@@ -45,23 +42,6 @@ pub(crate) struct Security {
     pub(super) metrics: SecurityMetrics,
 }
 
-/// The settings with the files that were loaded for them.
-#[derive(Clone, Debug)]
-pub(super) struct Policy {
-    pub(super) sources: Sources,
-    /// `Some` unless the mode is off.
-    pub(super) tls: Option<Arc<NodeTls>>,
-    pub(super) users: Arc<Users>,
-    contents: Contents,
-}
-
-impl Policy {
-    /// Returns the TLS configuration if peers are dialed with it.
-    pub(super) fn dialing_tls(&self) -> Option<&NodeTls> {
-        self.tls.as_deref().filter(|_| self.sources.tls_mode != TlsMode::Accept)
-    }
-}
-
 /// Locks a mutex whose data is valid after any panic.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -70,10 +50,9 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Security {
     /// Loads the files that `sources` name.
     pub(crate) fn load(sources: Sources, metrics: SecurityMetrics) -> Result<Arc<Self>, String> {
-        let contents = sources.read();
-        let (tls, users) = (sources.load_tls(&contents)?.map(Arc::new), Arc::new(sources.load_users(&contents)?));
+        let policy = Policy::load(sources).map_err(|problems| problems.join("; "))?;
         let security = Self {
-            policy: Mutex::new(Arc::new(Policy { sources, tls, users, contents })),
+            policy: Mutex::new(Arc::new(policy)),
             generation: AtomicU64::new(0),
             has_all_proofs: AtomicBool::new(false),
             fingerprints: OnceLock::new(),
@@ -111,7 +90,7 @@ impl Security {
 
     /// Reloads the files whenever they change. Never returns.
     pub(crate) async fn watch_files(self: Arc<Self>) {
-        let (mut previous, mut tried) = (None, None);
+        let (mut previous, mut reported) = (None, Vec::new());
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let policy = self.policy();
@@ -120,51 +99,33 @@ impl Security {
                 continue;
             }
             // The task fails only when the runtime shuts down.
-            let Ok(contents) = tokio::task::spawn_blocking(move || sources.read()).await else { continue };
-            let is_stable = previous.replace(contents.clone()).as_ref() == Some(&contents);
+            let Ok(latest) = tokio::task::spawn_blocking(move || sources.read()).await else { continue };
+            let mut settled = policy.wanted.clone();
+            if let Some(previous) = &previous {
+                settled.settle(previous, &latest);
+            }
+            previous = Some(latest);
             let mut current = lock(&self.policy);
-            if contents == current.contents {
-                self.metrics.reload_failed.set(0);
-                tried = None;
-            } else if is_stable && Arc::ptr_eq(&current, &policy) {
+            if settled == policy.wanted && settled == policy.loaded {
+                reported.clear();
+            } else if Arc::ptr_eq(&current, &policy) {
                 // Invalid files are tried again, because a certificate may not be valid yet, but are reported once.
-                let problems = self.apply(&mut current, policy.sources.clone(), contents);
-                if tried.replace(problems.clone()).as_ref() != Some(&problems) {
-                    report(&problems);
-                }
+                let problems = self.apply(&mut current, policy.sources.clone(), settled);
+                report(problems.iter().filter(|problem| !reported.contains(*problem)));
+                reported = problems;
             }
         }
     }
 
     /// Replaces the parts of the policy that have changed and are valid. Returns the problems of the others.
     fn apply(&self, current: &mut Arc<Policy>, sources: Sources, contents: Contents) -> Vec<String> {
-        let (mut next, mut problems) = (Policy::clone(current), Vec::new());
-        if (&contents.tls, sources.tls_mode) != (&current.contents.tls, current.sources.tls_mode) {
-            match sources.load_tls(&contents) {
-                Ok(tls) => {
-                    let serial = tls.as_ref().map(|tls| tls.own.serial.clone());
-                    info!(ev = "tls.reload", mode = sources.tls_mode.name(), serial, "loaded the TLS configuration");
-                    (next.tls, next.contents.tls) = (tls.map(Arc::new), contents.tls.clone());
-                    next.sources.tls_mode = sources.tls_mode;
-                }
-                Err(problem) => problems.push(problem),
-            }
-        }
-        if contents.users != current.contents.users {
-            match sources.load_users(&contents) {
-                Ok(users) => {
-                    info!(ev = "auth.reload", "loaded the users");
-                    (next.users, next.contents.users) = (Arc::new(users), contents.users);
-                }
-                Err(problem) => problems.push(problem),
-            }
-        }
-        next.sources = Sources { tls_mode: next.sources.tls_mode, ..sources };
+        let (next, problems) = current.reload(sources, contents);
+        let previous = std::mem::replace(current, Arc::new(next));
         self.metrics.reload_failed.set(i64::from(!problems.is_empty()));
-        if (&next.sources, &next.contents) != (&current.sources, &current.contents) {
-            self.export_expiry(&next);
-            *current = Arc::new(next);
+        if (&current.sources, &current.loaded) != (&previous.sources, &previous.loaded) {
             self.generation.fetch_add(1, Ordering::Release);
+            self.export_expiry(current);
+            log_changes(&previous, current);
         }
         problems
     }
@@ -172,19 +133,20 @@ impl Security {
     fn export_expiry(&self, policy: &Policy) {
         let expiry = &self.metrics.certificate_expiry;
         let Some(tls) = &policy.tls else { return expiry.clear() };
-        for (kind, time) in [("node", tls.own.expires_at), ("ca", tls.ca_expires_at)] {
+        for (kind, time) in [("node", tls.own.expires_at), ("ca", tls.authorities.expires_at())] {
             expiry.get_or_create(&[("kind", kind)]).set(time);
         }
     }
 
     pub(crate) fn tls_mode(&self) -> TlsMode {
-        self.policy().sources.tls_mode
+        self.policy().tls_mode()
     }
 
-    /// Describes the last reload if it has failed.
-    pub(crate) fn reload_problem(&self) -> Option<String> {
-        let problem = "a changed TLS or users file is invalid, so its previous contents are in effect; see the log";
-        (self.metrics.reload_failed.get() != 0).then(|| problem.to_owned())
+    /// Describes what is wrong with the files that were last reloaded.
+    pub(crate) fn reload_problems(&self) -> Vec<String> {
+        let failure = "a changed TLS or users file is invalid, so its previous contents are in effect; see the log";
+        let failure = (self.metrics.reload_failed.get() != 0).then_some(failure);
+        failure.into_iter().chain(self.policy().users.problem).map(str::to_owned).collect()
     }
 
     /// Describes the certificates of this node that have expired or soon will.
@@ -196,7 +158,7 @@ impl Security {
             left @ ..EXPIRY_WARNING_SECONDS => Some(format!("a certificate in {key} expires in {} h", left / 3_600)),
             _ => None,
         };
-        [("tls.cert_file", tls.own.expires_at), ("tls.ca_file", tls.ca_expires_at)]
+        [("tls.cert_file", tls.own.expires_at), ("tls.ca_file", tls.authorities.expires_at())]
             .into_iter()
             .filter_map(note)
             .collect()
@@ -231,23 +193,23 @@ impl Security {
     /// call computes two slow hashes.
     pub(crate) fn cluster_wide_settings(&self) -> BTreeMap<String, String> {
         const UNSET: &str = "not set";
-        let Policy { sources, contents, .. } = &*self.policy();
+        let policy = self.policy();
+        let Policy { sources, loaded, .. } = &*policy;
         let [password, secret] = self.fingerprints.get_or_init(|| {
             let show = |secret: &Secret| format!("fingerprint {}", fingerprint(secret, &sources.cluster));
             [&sources.password, &sources.secret].map(|secret| secret.as_ref().map_or_else(|| UNSET.to_owned(), show))
         });
-        let digest = |file: Option<&Secret>| match file.filter(|file| !file.bytes().is_empty()) {
-            None => UNSET.to_owned(),
-            Some(file) => format!("fingerprint {}", &blake3::hash(file.bytes()).to_hex()[..8]),
+        let digest = |file: &File| match bytes(file).expect("a loaded file has been read") {
+            [] => UNSET.to_owned(),
+            text => format!("fingerprint {}", &blake3::hash(text).to_hex()[..8]),
         };
-        let tls: Option<&NodeFiles<Secret>> = contents.tls.iter().flatten().next();
         let settings = [
             ("auth.password_file", password.clone()),
-            ("auth.users_file", digest(contents.users.iter().flatten().next())),
+            ("auth.users_file", digest(&loaded.users)),
             ("cluster.secret_file", secret.clone()),
-            ("tls.ca_file", digest(tls.map(|files| &files.ca))),
-            ("tls.deny_file", digest(tls.map(|files| &files.deny))),
-            ("tls.mode", sources.tls_mode.name().to_owned()),
+            ("tls.ca_file", digest(&loaded.ca)),
+            ("tls.deny_file", digest(&loaded.deny)),
+            ("tls.mode", policy.tls_mode().name().to_owned()),
         ];
         settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
     }
@@ -258,7 +220,28 @@ impl Security {
     }
 }
 
-fn report(problems: &[String]) {
+fn log_changes(previous: &Policy, current: &Policy) {
+    let (old, new) = (&previous.loaded, &current.loaded);
+    let parts = [
+        ("tls.mode", previous.tls_mode() != current.tls_mode()),
+        ("tls.cert_file", old.own != new.own),
+        ("tls.ca_file", old.ca != new.ca),
+        ("tls.deny_file", old.deny != new.deny),
+    ];
+    let changed: Vec<_> = parts.into_iter().filter_map(|(key, has_changed)| has_changed.then_some(key)).collect();
+    if !changed.is_empty() {
+        let (mode, serial) = (current.tls_mode().name(), current.tls.as_ref().map(|tls| tls.own.info.serial.clone()));
+        info!(ev = "tls.reload", mode, serial, changed = changed.join(","), "loaded the TLS configuration");
+    }
+    if old.users != new.users {
+        info!(ev = "auth.reload", "loaded the users");
+        if let Some(problem) = current.users.problem {
+            warn!(ev = "config.reload", "{problem}");
+        }
+    }
+}
+
+fn report<'a>(problems: impl IntoIterator<Item = &'a String>) {
     for problem in problems {
         warn!(ev = "config.reload", "{problem}; the previous contents stay in effect");
     }

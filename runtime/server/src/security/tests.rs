@@ -74,7 +74,56 @@ fn reload_updates_rights_and_ends_logins_of_removed_users() {
     };
     assert!(reload(&format!("{APP}admin = true\n")).unwrap().user.has(Right::Admin));
     assert!(reload("[[user]").unwrap().user.has(Right::Admin), "an invalid file changes nothing");
-    assert!(security.reload_problem().is_some());
+    assert_eq!(security.reload_problems().len(), 1);
     assert!(reload(&APP.replace("HASH", &hash_password(b"new").unwrap())).is_none());
-    assert!(reload("").is_none() && security.reload_problem().is_none());
+    assert!(security.reload_problems().is_empty());
+    assert!(reload(APP).is_some() && reload("").is_none());
+    assert!(log_in(&security, "default", "shared").is_ok(), "it has the rights that it had");
+}
+
+const DEFAULT: &str = "[[user]]\nname = 'default'\nread = ['a:']\n";
+
+#[test]
+fn default_gains_no_rights_by_losing_its_entry() {
+    for remains in [Some(""), Some("# Users\n"), Some(APP), None] {
+        let security = with_users(&format!("{APP}{DEFAULT}"));
+        let login = log_in(&security, "default", "shared").unwrap();
+        // The second reload starts from users without `default`.
+        for comment in ["", "# again\n"] {
+            let (sources, _file) = sources(&format!("{}{comment}", remains.unwrap_or_default()));
+            let users_file = remains.map_or(String::new(), |_| sources.users_file.clone());
+            security.reconfigure(Sources { users_file, ..sources });
+            assert!(security.refresh(Some(&login), &Remote::default()).is_none(), "{remains:?}");
+            assert_eq!(log_in(&security, "default", "shared").err(), Some(LoginError::Wrong), "{remains:?}");
+            assert_eq!(security.reload_problems().len(), 1, "{remains:?}");
+        }
+        let (sources, _file) = sources(DEFAULT);
+        security.reconfigure(sources);
+        assert!(log_in(&security, "default", "shared").is_ok() && security.reload_problems().is_empty());
+    }
+}
+
+#[test]
+fn start_refuses_a_file_without_users_and_warns_of_one_without_default() {
+    let check = |users: &str, has_password: bool| {
+        let (sources, _file) = sources(users);
+        check_files(Sources { password: sources.password.clone().filter(|_| has_password), ..sources })
+    };
+    for empty in ["", "\n", "# Users\n", "user = []"] {
+        assert!(check(empty, true).unwrap_err()[0].contains("has no users"), "{empty:?}");
+        assert_eq!(check(empty, false), Ok(Vec::new()), "no client can log in");
+    }
+    assert!(check(APP, true).unwrap()[0].contains("no entry for the user default"));
+    assert_eq!(check(DEFAULT, true), Ok(Vec::new()));
+}
+
+#[test]
+fn file_that_keeps_changing_delays_no_other() {
+    let read = |users: &str, deny: &str| {
+        let [users, deny] = [users, deny].map(|text| Ok(Some(Secret::new(text))));
+        super::sources::Contents { own: [Ok(None), Ok(None)], ca: Ok(None), deny, users }
+    };
+    let mut settled = read("old", "old");
+    settled.settle(&read("half", "new"), &read("new", "new"));
+    assert_eq!(settled, read("old", "new"));
 }

@@ -2,6 +2,9 @@
 //!
 //! Without a password and a users file, every client is the user `default`, which has all rights. With
 //! `auth.password_file`, `default` needs that password. The users file adds users, and may restrict `default`.
+//!
+//! The absence of an entry thus grants rights, and a file can lose entries by accident. So a reload never gives an
+//! unlisted `default` rights that it did not have, and a node with a password does not start with a file without users.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -10,6 +13,11 @@ use super::password::{Credentials, StoredHash};
 use crate::secret::Secret;
 
 pub(super) const DEFAULT: &str = "default";
+
+const EMPTIED: &str = "auth.users_file has no users: those that it had cannot log in, and this node would not start \
+    with it; restore the file, or add an entry for the user default";
+const DEFAULT_REMOVED: &str = "the user default has lost its entry in auth.users_file: it cannot log in, but would \
+    have all rights after a restart; add an entry with the rights that it should have";
 
 /// Something that a user may be allowed to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +45,8 @@ pub(crate) struct User {
     pub(super) read: Vec<String>,
     pub(super) write: Vec<String>,
     pub(super) is_admin: bool,
+    /// Whether this is `default` without an entry in the users file.
+    pub(crate) is_unlisted: bool,
     /// A fast hash of the password once it has been verified. HTTP and gRPC clients send it with every request.
     pub(super) verified: OnceLock<blake3::Hash>,
 }
@@ -49,6 +59,11 @@ impl User {
             Right::Write(key) => covers(&self.write, key),
             Right::Admin => self.is_admin,
         }
+    }
+
+    /// Returns the first prefix after `key` whose keys the user may read.
+    pub(crate) fn next_read_prefix(&self, key: &[u8]) -> Option<&[u8]> {
+        self.read.iter().map(String::as_bytes).filter(|prefix| *prefix > key).min()
     }
 
     /// Returns whether `password` is right, as far as that is known without computing a slow hash.
@@ -76,16 +91,36 @@ pub(super) struct Users {
     by_name: BTreeMap<Vec<u8>, Arc<User>>,
     /// Whether clients need no authentication.
     pub(super) is_open: bool,
+    /// Describes how a restart would treat the same file differently.
+    pub(super) problem: Option<&'static str>,
 }
 
 impl Users {
-    /// Combines the entries of the users file, if there is one, with the password of `default`.
-    pub(super) fn new(listed: Option<Vec<User>>, password: Option<&Secret>) -> Result<Self, String> {
+    /// Combines the entries of the users file, if there is one, with the password of `default`. `current` are the users
+    /// that a reload replaces.
+    pub(super) fn new(
+        listed: Option<Vec<User>>,
+        password: Option<&Secret>,
+        current: Option<&Self>,
+    ) -> Result<Self, String> {
         let is_open = listed.is_none() && password.is_none();
-        let mut users = listed.unwrap_or_default();
+        let is_emptied = password.is_some() && listed.as_ref().is_some_and(Vec::is_empty);
+        if is_emptied && current.is_none() {
+            return Err(
+                "has no users, so the password in auth.password_file would give all rights; restore the file, \
+                        add an entry for the user default, or remove the key auth.users_file"
+                    .to_owned(),
+            );
+        }
+        let (mut users, mut problem) = (listed.unwrap_or_default(), is_emptied.then_some(EMPTIED));
         if (is_open || password.is_some()) && users.iter().all(|user| user.name != DEFAULT) {
-            let (name, all) = (DEFAULT.to_owned(), vec![String::new()]);
-            users.push(User { name, read: all.clone(), write: all, is_admin: true, ..User::default() });
+            if current.is_none_or(Self::has_unlisted_default) {
+                let (name, all) = (DEFAULT.to_owned(), vec![String::new()]);
+                let (read, write) = (all.clone(), all);
+                users.push(User { name, read, write, is_admin: true, is_unlisted: true, ..User::default() });
+            } else {
+                problem = problem.or(Some(DEFAULT_REMOVED));
+            }
         }
         for user in &mut users {
             match (&user.password, password.filter(|_| user.name == DEFAULT)) {
@@ -105,7 +140,15 @@ impl Users {
             }
         }
         let by_name = users.into_iter().map(|user| (user.name.clone().into_bytes(), Arc::new(user))).collect();
-        Ok(Self { by_name, is_open })
+        Ok(Self { by_name, is_open, problem })
+    }
+
+    pub(super) fn has_unlisted_default(&self) -> bool {
+        self.get(DEFAULT).is_some_and(|user| user.is_unlisted)
+    }
+
+    pub(super) fn has_listed_user(&self) -> bool {
+        self.by_name.values().any(|user| !user.is_unlisted)
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Arc<User>> {

@@ -19,7 +19,8 @@ use super::error::ServiceError;
 use super::outcome::{self, RequestContext};
 use super::queue::Service;
 use crate::observe::metrics::{Api, Op};
-use crate::security::{Right, User};
+use crate::security::{Login, Remote, Right, User};
+use crate::tls::Port;
 
 /// Maximum bytes of values in the result of a batch, as for `MGET`.
 const BATCH_BYTES_MAX: usize = 6 << 20;
@@ -70,7 +71,9 @@ pub(crate) struct Attempted {
 pub(crate) struct Client {
     pub(crate) service: Arc<Service>,
     pub(crate) api: Api,
-    pub(crate) user: Arc<User>,
+    /// The login with which the request began. [`Self::user`] has its current rights.
+    pub(crate) login: Login,
+    pub(crate) remote: Arc<Remote>,
     /// When results are needed. Without it, `timeouts.request` applies to each operation.
     pub(crate) deadline: Option<Instant>,
 }
@@ -180,8 +183,20 @@ impl Client {
         Ok((sum, written.map_or(Version::ABSENT, |written| written.version)))
     }
 
+    /// Returns the user with the rights that it has now. A request can arrive long after its login, so this fails if
+    /// the user has been removed since, or the connection is no longer acceptable.
+    pub(crate) fn user(&self) -> Result<Arc<User>, ServiceError> {
+        let security = &self.service.security;
+        let port = if self.api == Api::Grpc { Port::Grpc } else { Port::Admin };
+        security.check(&self.remote, port).map_err(|reason| {
+            security.report_refusal(port, self.remote.ip(), &reason);
+            ServiceError::refused_connection(&reason)
+        })?;
+        Ok(security.confirm(&self.login, &self.remote)?.user)
+    }
+
     fn authorize(&self, right: Right<'_>) -> Result<(), ServiceError> {
-        checks::authorize(&self.service.security, &self.user, right)
+        checks::authorize(&self.service.security, &*self.user()?, right)
     }
 
     fn context(&self, key: &Key, options: Options<'_>) -> Result<Option<CausalContext>, ServiceError> {

@@ -19,6 +19,7 @@
 //! | `queue` | hands requests from other threads to the event loop |
 //! | `client` | typed operations on behalf of one user |
 //! | `scan` | listing keys on behalf of one user |
+//! | `scan_budget` | where a reply of a listing ends, whichever keys are hidden from its user |
 //! | `handoff` | finds a node's service through a socket, for the interface of release 0.1.0 |
 
 pub(crate) mod checks;
@@ -29,6 +30,7 @@ pub(crate) mod level;
 pub(crate) mod outcome;
 mod queue;
 mod scan;
+pub(crate) mod scan_budget;
 mod slots;
 pub mod token;
 

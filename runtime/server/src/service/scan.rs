@@ -2,19 +2,18 @@
 
 use bytes::Bytes;
 use quorate_core::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage, ScanQuery};
-use quorate_core::types::id::Key;
 use quorate_core::types::keyspace::Consistency;
 
 use super::client::Client;
 use super::error::{ErrorKind, ServiceError};
 use super::outcome::{self, RequestContext};
+use super::scan_budget::ScanBudget;
 use crate::security::Right;
 
 /// A reply ends with the entry that takes it beyond this size.
 const REPLY_BYTES_MAX: usize = 1 << 20;
-/// A reply ends after this many pages or examined keys, however few keys matched.
+/// A reply ends after about this many pages, however few keys matched.
 const PAGES_MAX: usize = 512;
-const EXAMINED_KEYS_MAX: usize = 10_000;
 
 /// The arguments of a listing.
 #[derive(Clone, Debug, Default)]
@@ -47,16 +46,12 @@ impl Client {
         let start = if cursor.is_empty() { ScanCursor::START } else { cursor.parse()? };
         let limit = if limit == 0 { ScanQuery::LIMIT_DEFAULT } else { limit.min(ScanQuery::LIMIT_MAX) } as usize;
         let mut query = ScanQuery::new(start).with_prefix(prefix).with_values(has_values);
-        let is_readable = |key: &Key| self.user.has(Right::Read(key.bytes()));
-        let (mut entries, mut bytes, mut pages, mut examined) = (Vec::new(), 0, 0, 0);
-        loop {
-            // A cursor holds a key, so the reply must not end at one that the user may not read.
-            let may_end = pages > 0 && query.cursor().after().is_none_or(is_readable);
-            if may_end && (pages >= PAGES_MAX || examined >= EXAMINED_KEYS_MAX) {
-                break;
-            }
+        let (mut entries, mut bytes, mut budget, mut may_end) = (Vec::new(), 0, ScanBudget::new(PAGES_MAX), false);
+        // Refuse a removed user before anything is read.
+        self.user()?;
+        while !budget.is_spent() {
             // Read further ahead as more keys fail to match.
-            let wanted = limit - entries.len() + (examined - entries.len());
+            let wanted = limit - entries.len() + (budget.examined_keys() - entries.len());
             query = query.with_limit(u32::try_from(wanted).unwrap_or(u32::MAX));
             let page = match self.read_page(query.clone(), consistency).await {
                 Ok(page) => page,
@@ -64,18 +59,25 @@ impl Client {
                 Err(_) if may_end => break,
                 Err(error) => return Err(error),
             };
-            (pages, examined) = (pages + 1, examined + page.entries.len());
-            for entry in page.entries.into_iter().filter(|entry| is_readable(&entry.key) && is_match(entry.key.bytes()))
-            {
-                bytes += entry.key.bytes().len() + entry.values.iter().map(|value| value.value.len()).sum::<usize>();
+            let user = self.user()?;
+            for entry in page.entries {
+                if !budget.examine(&user, &entry.key) {
+                    continue;
+                }
                 let key = entry.key.clone();
-                entries.push(entry);
-                if entries.len() == limit || bytes >= REPLY_BYTES_MAX {
+                if is_match(key.bytes()) {
+                    bytes += key.bytes().len() + entry.values.iter().map(|value| value.value.len()).sum::<usize>();
+                    entries.push(entry);
+                }
+                if entries.len() == limit || bytes >= REPLY_BYTES_MAX || budget.is_spent() {
                     return Ok(Listing { entries, next: Some(query.cursor().clone().with_after(Some(key))) });
                 }
             }
             let Some(next) = page.next else { return Ok(Listing { entries, next: None }) };
-            query = query.with_cursor(next);
+            // A cursor holds a key, so the reply must not end at one that the user may not read.
+            may_end = next.after().is_none_or(|key| user.has(Right::Read(key.bytes())));
+            let after = budget.finish_page(&user, next.after());
+            query = query.with_cursor(next.with_after(after));
         }
         Ok(Listing { entries, next: Some(query.cursor().clone()) })
     }

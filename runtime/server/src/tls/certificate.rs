@@ -4,7 +4,8 @@ use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rustls::CommonState;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
 use super::errors::TlsError;
@@ -95,7 +96,6 @@ impl CertificateInfo {
     }
 
     pub(super) fn from_der(der: &[u8]) -> Result<Self, TlsError> {
-        let invalid = |error: &dyn fmt::Display| TlsError(format!("has an invalid certificate: {error}"));
         let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(|error| invalid(&error))?;
         let names = certificate.subject_alternative_name().map_err(|error| invalid(&error))?;
         let mut uris = names.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
@@ -109,13 +109,40 @@ impl CertificateInfo {
             })?),
             (Some(_), Some(_)) => return Err(invalid(&format_args!("it has more than one {SCHEME} URI"))),
         };
-        Ok(Self {
-            identity,
-            serial: format!("{:X}", certificate.serial),
-            expires_at: certificate.validity().not_after.timestamp(),
-            is_ca: certificate.is_ca(),
-        })
+        let Issuance { serial, expires_at, .. } = Issuance::of(&certificate);
+        Ok(Self { identity, serial, expires_at, is_ca: certificate.is_ca() })
     }
+}
+
+/// The serial number and validity period of any certificate, including a CA's. The forms are those of
+/// [`CertificateInfo`].
+#[derive(Debug)]
+pub(super) struct Issuance {
+    pub(super) serial: String,
+    pub(super) starts_at: i64,
+    pub(super) expires_at: i64,
+}
+
+impl Issuance {
+    pub(super) fn from_der(der: &[u8]) -> Result<Self, TlsError> {
+        Ok(Self::of(&x509_parser::parse_x509_certificate(der).map_err(|error| invalid(&error))?.1))
+    }
+
+    fn of(certificate: &X509Certificate<'_>) -> Self {
+        Self {
+            serial: format!("{:X}", certificate.serial),
+            starts_at: certificate.validity().not_before.timestamp(),
+            expires_at: certificate.validity().not_after.timestamp(),
+        }
+    }
+
+    pub(super) fn is_valid_at(&self, now: UnixTime) -> bool {
+        (self.starts_at..=self.expires_at).contains(&(now.as_secs() as i64))
+    }
+}
+
+fn invalid(error: &dyn fmt::Display) -> TlsError {
+    TlsError(format!("has an invalid certificate: {error}"))
 }
 
 /// The certificate that the other side of a connection presented. It is kept so that it can be verified again.

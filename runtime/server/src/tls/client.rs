@@ -4,12 +4,13 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{ServerName, UnixTime};
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use super::authorities::Authorities;
 use super::errors::{TlsError, explain_connect};
 use super::{Socket, pem, provider};
 
@@ -19,14 +20,20 @@ pub struct ClientTls(Arc<ClientConfig>);
 
 impl ClientTls {
     /// Creates the configuration from PEM text: a CA bundle, and optionally a certificate chain with its key.
+    /// A CA that is not valid at this time is not trusted.
     ///
     /// # Errors
     /// Names the file that is invalid.
     pub fn new(ca: &[u8], certificate_and_key: Option<(&[u8], &[u8])>) -> Result<Self, TlsError> {
+        let authorities = Authorities::parse(ca).map_err(|error| error.of("the CA file"))?;
+        let roots = authorities.roots(|ca| ca.is_valid_at(UnixTime::now()));
+        if roots.is_empty() {
+            return Err(TlsError("every certificate in the CA file has expired or is not yet valid".to_owned()));
+        }
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .expect("the provider supports TLS 1.3")
-            .with_root_certificates(pem::roots(ca).map_err(|error| error.of("the CA file"))?);
+            .with_root_certificates(roots);
         let Some((certificate, key)) = certificate_and_key else {
             return Ok(Self(Arc::new(builder.with_no_client_auth())));
         };

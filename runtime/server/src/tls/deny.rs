@@ -2,7 +2,7 @@
 //!
 //! Each line is `node/NAME`, `user/NAME` or `serial=HEX`, and `#` starts a comment. A single certificate is listed by
 //! its serial number, not by its fingerprint: the holder of an ECDSA certificate can change the fingerprint without
-//! invalidating the signature.
+//! invalidating the signature. The serial number of a CA also revokes the certificates below it.
 
 use std::collections::BTreeSet;
 
@@ -53,11 +53,15 @@ impl DenyList {
     /// Returns whether the list names the certificate or its holder.
     pub fn contains(&self, certificate: &CertificateInfo) -> bool {
         let mut names = self.names.iter();
-        self.serials.contains(certificate.serial.trim_start_matches('0'))
+        self.contains_serial(&certificate.serial)
             || certificate
                 .identity
                 .as_ref()
                 .is_some_and(|holder| names.any(|(role, name)| *role == holder.role && *name == holder.name))
+    }
+
+    pub(super) fn contains_serial(&self, serial: &str) -> bool {
+        self.serials.contains(serial.trim_start_matches('0'))
     }
 }
 

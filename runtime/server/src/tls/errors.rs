@@ -62,7 +62,14 @@ fn describe(error: &Error) -> String {
 }
 
 /// Completes the sentence "the certificate ...".
-pub(super) fn describe_certificate(problem: &CertificateError) -> String {
+pub(super) fn describe_chain_error(error: Error) -> String {
+    match error {
+        Error::InvalidCertificate(problem) => describe_certificate(&problem),
+        other => format!("is invalid: {other}"),
+    }
+}
+
+fn describe_certificate(problem: &CertificateError) -> String {
     use CertificateError as Problem;
     let text = match problem {
         Problem::UnknownIssuer | Problem::BadSignature => "is not signed by a trusted CA",

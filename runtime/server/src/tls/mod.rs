@@ -10,10 +10,12 @@
 //! | `issue` | creates a CA and issues certificates |
 //! | `pem` | reads certificates and keys from PEM text |
 //! | `deny` | the list of revoked certificates and names |
+//! | `authorities` | the trusted CAs, and the verification of chains |
 //! | `node` | a node's configurations, for its listeners and for dialing peers |
 //! | `client` | the configuration of a client |
 //! | `errors` | explains handshake failures |
 
+mod authorities;
 mod certificate;
 mod client;
 mod deny;
@@ -22,6 +24,7 @@ mod issue;
 mod node;
 mod pem;
 
+pub(crate) use authorities::Authorities;
 pub(crate) use certificate::RemoteCertificate;
 pub use certificate::{CertificateInfo, Identity, Role};
 pub use client::ClientTls;
@@ -29,7 +32,7 @@ pub use deny::DenyList;
 pub use errors::TlsError;
 pub(crate) use errors::explain;
 pub use issue::{Authority, Issued};
-pub(crate) use node::{NodeFiles, NodeTls, Port};
+pub(crate) use node::{NodeFiles, NodeTls, OwnCertificate, Port};
 
 use std::sync::Arc;
 

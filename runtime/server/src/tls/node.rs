@@ -1,7 +1,8 @@
 //! A node's TLS configurations: one for each listener, and one for dialing peers.
 //!
 //! Sessions are never resumed, so every connection is verified against the current CA bundle, and there is no early
-//! data. The handshake verifies the chain of trust. The caller checks the holder and calls [`NodeTls::verify`].
+//! data. The handshake verifies only that a chain leads to the bundle. The caller checks the holder and calls
+//! [`NodeTls::verify`], which also applies the deny list and the dates of the bundle.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,12 +21,13 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerCo
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::certificate::{CertificateInfo, Identity, RemoteCertificate};
+use super::authorities::Authorities;
+use super::certificate::{CertificateInfo, Identity, Issuance, RemoteCertificate};
 use super::deny::DenyList;
-use super::errors::{TlsError, describe_certificate, explain_connect};
+use super::errors::{TlsError, describe_chain_error, explain_connect};
 use super::{Socket, pem, provider};
 
-/// How long the result of verifying a chain is reused. Only the expiry of an intermediate CA can change it.
+/// How long the result of verifying a chain is kept at most.
 const VERIFIED_FOR: Duration = Duration::from_secs(30);
 
 /// A kind of listener.
@@ -60,50 +62,66 @@ pub(crate) struct NodeFiles<T> {
     pub(crate) deny: T,
 }
 
-type ChainResults = HashMap<blake3::Hash, Result<(), String>>;
+/// The result for each chain, with the time from which it may be another, in seconds since the Unix epoch.
+type ChainResults = HashMap<blake3::Hash, (Result<(), String>, i64)>;
+
+/// This node's certificate chain and key.
+#[derive(Debug)]
+pub(crate) struct OwnCertificate {
+    pub(crate) info: CertificateInfo,
+    /// The earliest expiry in the chain, in seconds since the Unix epoch.
+    pub(crate) expires_at: i64,
+    chain: Vec<CertificateDer<'static>>,
+    key: Arc<SingleCertAndKey>,
+}
 
 /// The configurations that result from one version of the files.
 #[derive(Debug)]
 pub(crate) struct NodeTls {
-    /// This node's certificate.
-    pub(crate) own: CertificateInfo,
-    /// The earliest expiry in the CA bundle, in seconds since the Unix epoch.
-    pub(crate) ca_expires_at: i64,
+    pub(crate) own: Arc<OwnCertificate>,
+    pub(crate) authorities: Arc<Authorities>,
+    pub(crate) deny: Arc<DenyList>,
     servers: [Arc<ServerConfig>; Port::ALL.len()],
     dialer: Arc<ClientConfig>,
-    verifier: Arc<dyn ClientCertVerifier>,
-    deny: DenyList,
     /// Recent results by chain. Many connections share one certificate, and each is checked every second.
     verified: Mutex<(Instant, ChainResults)>,
 }
 
-impl NodeTls {
-    /// Builds the configurations, and checks that peers will accept the certificate as that of `identity`. `names` are
-    /// used in errors.
-    pub(crate) fn new(
-        files: NodeFiles<&[u8]>,
-        names: &NodeFiles<String>,
+impl OwnCertificate {
+    /// Parses the chain and the key of the node `identity`. Each comes with the name that errors use for it.
+    pub(crate) fn parse(
+        (certificate, certificate_name): (&[u8], &str),
+        (key, key_name): (&[u8], &str),
         identity: &Identity,
     ) -> Result<Self, TlsError> {
-        let chain = pem::certificates(files.certificate).map_err(|error| error.of(&names.certificate))?;
-        let own = CertificateInfo::from_der(&chain[0]).map_err(|error| error.of(&names.certificate))?;
-        let key = pem::certified_key(chain.clone(), files.key).map_err(|error| error.of(&names.key))?;
-        let roots = Arc::new(pem::roots(files.ca).map_err(|error| error.of(&names.ca))?);
-        let ca_expires_at = earliest_expiry(files.ca).map_err(|error| error.of(&names.ca))?;
-        let deny = DenyList::parse(files.deny).map_err(|error| error.of(&names.deny))?;
+        let chain = pem::certificates(certificate).map_err(|error| error.of(certificate_name))?;
+        let info = CertificateInfo::from_der(&chain[0]).map_err(|error| error.of(certificate_name))?;
+        let key = pem::certified_key(chain.clone(), key).map_err(|error| error.of(key_name))?;
+        check_holder(&info, identity).map_err(|problem| TlsError(problem).of(certificate_name))?;
+        let expires_at = issuances(&chain).map(|issuance| issuance.expires_at).fold(info.expires_at, i64::min);
+        Ok(Self { info, expires_at, chain, key: Arc::new(SingleCertAndKey::from(key)) })
+    }
+
+    /// Checks that peers with these CAs accept the certificate on both ends of a connection. The error completes the
+    /// sentence "the certificate ...".
+    pub(crate) fn check(&self, authorities: &Authorities) -> Result<(), String> {
+        let now = UnixTime::now();
+        // All nodes share one deny list, so a list that names this node must still load.
+        authorities.verify(&self.chain, &DenyList::default(), now)?;
+        PeerVerifier::new(authorities).verify(&self.chain[0], &self.chain[1..], now).map_err(describe_chain_error)
+    }
+}
+
+impl NodeTls {
+    pub(crate) fn new(own: Arc<OwnCertificate>, authorities: Arc<Authorities>, deny: Arc<DenyList>) -> Self {
+        let peer_verifier = PeerVerifier::new(&authorities);
         let verifier = |is_optional: bool| {
-            let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
+            let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&peer_verifier.roots), provider());
             if is_optional { builder.allow_unauthenticated() } else { builder }
                 .build()
                 .expect("there is a trust anchor")
         };
-        let algorithms = provider().signature_verification_algorithms;
-        let peer_verifier = PeerVerifier { roots: Arc::clone(&roots), algorithms };
-        check_holder(&own, identity)
-            .and_then(|()| verify_chain(&*verifier(false), &chain))
-            .and_then(|()| peer_verifier.verify(&chain[0], &chain[1..], UnixTime::now()).map_err(describe))
-            .map_err(|problem| TlsError(format!("{} {problem}", names.certificate)))?;
-        let key = Arc::new(SingleCertAndKey::from(key));
+        let key = Arc::clone(&own.key);
         let servers = Port::ALL.map(|port| server_config(port, verifier(port != Port::Peer), Arc::clone(&key)));
         let mut dialer = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
@@ -113,7 +131,7 @@ impl NodeTls {
             .with_client_cert_resolver(key);
         dialer.resumption = Resumption::disabled();
         let verified = Mutex::new((Instant::now(), HashMap::new()));
-        Ok(Self { own, ca_expires_at, servers, dialer: Arc::new(dialer), verifier: verifier(false), deny, verified })
+        Self { own, authorities, deny, servers, dialer: Arc::new(dialer), verified }
     }
 
     pub(crate) fn acceptor(&self, port: Port) -> TlsAcceptor {
@@ -127,20 +145,27 @@ impl NodeTls {
         Ok(Socket::Right(Box::new(stream.map_err(explain_connect)?.into())))
     }
 
-    /// Checks a certificate against the clock, the CA bundle and the deny list. The error completes the sentence "the
-    /// certificate ...".
-    pub(crate) fn verify(&self, certificate: &RemoteCertificate) -> Result<(), String> {
+    /// Checks a certificate and its CAs against the time, the CA bundle and the deny list. The error
+    /// completes the sentence "the certificate ...".
+    pub(crate) fn verify(&self, certificate: &RemoteCertificate, now: UnixTime) -> Result<(), String> {
         if self.deny.contains(&certificate.info) {
             return Err("is on the deny list (tls.deny_file)".to_owned());
         }
-        if i64::try_from(UnixTime::now().as_secs()).is_ok_and(|now| now > certificate.info.expires_at) {
-            return Err("has expired".to_owned());
-        }
+        let seconds = now.as_secs() as i64;
         let (since, results) = &mut *self.verified.lock().unwrap_or_else(PoisonError::into_inner);
         if since.elapsed() > VERIFIED_FOR {
             (*since, *results) = (Instant::now(), HashMap::new());
         }
-        results.entry(certificate.digest).or_insert_with(|| verify_chain(&*self.verifier, &certificate.chain)).clone()
+        if let Some((result, _)) = results.get(&certificate.digest).filter(|(_, changes_at)| seconds < *changes_at) {
+            return result.clone();
+        }
+        let result = self.authorities.verify(&certificate.chain, &self.deny, now);
+        let presented: Vec<_> = issuances(&certificate.chain).collect();
+        let times =
+            presented.iter().chain(self.authorities.issuances()).flat_map(|of| [of.starts_at, of.expires_at + 1]);
+        let changes_at = times.filter(|time| *time > seconds).min().unwrap_or(i64::MAX);
+        results.insert(certificate.digest, (result.clone(), changes_at));
+        result
     }
 }
 
@@ -152,20 +177,9 @@ fn check_holder(own: &CertificateInfo, identity: &Identity) -> Result<(), String
     }
 }
 
-fn verify_chain(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> Result<(), String> {
-    verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).map(drop).map_err(describe)
-}
-
-fn describe(error: Error) -> String {
-    match error {
-        Error::InvalidCertificate(problem) => describe_certificate(&problem),
-        other => format!("is invalid: {other}"),
-    }
-}
-
-fn earliest_expiry(bundle: &[u8]) -> Result<i64, TlsError> {
-    let mut certificates = pem::certificates(bundle)?.into_iter();
-    certificates.try_fold(i64::MAX, |earliest, der| Ok(earliest.min(CertificateInfo::from_der(&der)?.expires_at)))
+/// Skips the certificates that cannot be parsed, which are on no accepted path.
+fn issuances(chain: &[CertificateDer<'_>]) -> impl Iterator<Item = Issuance> {
+    chain.iter().filter_map(|der| Issuance::from_der(der).ok())
 }
 
 fn server_config(port: Port, verifier: Arc<dyn ClientCertVerifier>, key: Arc<SingleCertAndKey>) -> Arc<ServerConfig> {
@@ -192,6 +206,10 @@ struct PeerVerifier {
 }
 
 impl PeerVerifier {
+    fn new(authorities: &Authorities) -> Self {
+        Self { roots: Arc::new(authorities.roots(|_| true)), algorithms: provider().signature_verification_algorithms }
+    }
+
     fn verify(
         &self,
         leaf: &CertificateDer<'_>,

@@ -1,6 +1,5 @@
 //! Reads certificates and private keys from the contents of PEM files.
 
-use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -40,15 +39,6 @@ fn missing(what: &str, text: &[u8]) -> TlsError {
         _ => "",
     };
     TlsError(format!("has no {what} in PEM format{hint}"))
-}
-
-/// Returns the trust anchors in a bundle of CA certificates.
-pub(super) fn roots(text: &[u8]) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(text)? {
-        roots.add(certificate).map_err(|error| TlsError(format!("has an invalid certificate: {error}")))?;
-    }
-    Ok(roots)
 }
 
 /// Pairs a certificate chain with its key. The error concerns the key.

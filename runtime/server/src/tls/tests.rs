@@ -1,6 +1,10 @@
-//! Tests of the checks that a node applies to its own TLS files.
+//! Tests of the checks that a node applies to its own TLS files, and to the chains of others.
 
 use std::time::Duration;
+
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use time::OffsetDateTime;
 
 use super::*;
 
@@ -18,9 +22,11 @@ fn issue(identity: &Identity) -> (String, Issued) {
 }
 
 fn load(certificate: &[u8], key: &[u8], ca: &[u8]) -> Result<NodeTls, String> {
-    let [certificate_name, key_name, ca_name, deny] = ["cert", "key", "ca", "deny"].map(str::to_owned);
-    let names = NodeFiles { certificate: certificate_name, key: key_name, ca: ca_name, deny };
-    NodeTls::new(NodeFiles { certificate, key, ca, deny: &[] }, &names, &identity()).map_err(|error| error.to_string())
+    let own =
+        OwnCertificate::parse((certificate, "cert"), (key, "key"), &identity()).map_err(|error| error.to_string())?;
+    let authorities = Authorities::parse(ca).map_err(|error| format!("ca {error}"))?;
+    own.check(&authorities).map_err(|problem| format!("cert {problem}"))?;
+    Ok(NodeTls::new(Arc::new(own), Arc::new(authorities), Arc::default()))
 }
 
 pub(crate) fn node_tls() -> NodeTls {
@@ -75,4 +81,115 @@ fn authority_selects_its_certificate_from_a_bundle() {
     assert!(load(node.certificate.as_bytes(), node.key.as_bytes(), new.certificate.as_bytes()).is_ok());
     assert!(Authority::load(old.certificate.as_bytes(), new.key.as_bytes()).is_err());
     assert!(Authority::load(node.certificate.as_bytes(), node.key.as_bytes()).is_err(), "a node is not a CA");
+}
+
+/// A CA certificate, and the means to sign with it.
+struct TestCa {
+    pem: String,
+    key: String,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl TestCa {
+    /// Creates a CA that is valid for these days, counted from now.
+    fn new(serial: u64, parent: Option<&Self>, [from, to]: [i64; 2]) -> Self {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.distinguished_name.push(DnType::CommonName, format!("CA {serial}"));
+        (params.is_ca, params.serial_number) = (IsCa::Ca(BasicConstraints::Unconstrained), Some(serial.into()));
+        [params.not_before, params.not_after] =
+            [from, to].map(|days| OffsetDateTime::now_utc() + time::Duration::days(days));
+        let signed = parent.map_or_else(|| params.self_signed(&key), |parent| params.signed_by(&key, &parent.issuer));
+        Self { pem: signed.unwrap().pem(), key: key.serialize_pem(), issuer: Issuer::new(params, key) }
+    }
+
+    fn issue(&self) -> Issued {
+        Authority::load(self.pem.as_bytes(), self.key.as_bytes()).unwrap().issue(&identity(), &[], 100 * DAY).unwrap()
+    }
+
+    /// Returns a new certificate from this CA as it is presented with `intermediates`.
+    fn presented_with(&self, intermediates: &[&Self]) -> RemoteCertificate {
+        let text = self.issue().certificate + &bundle(intermediates);
+        let (info, chain) =
+            (CertificateInfo::from_pem(text.as_bytes()).unwrap(), pem::certificates(text.as_bytes()).unwrap());
+        RemoteCertificate { info, chain, digest: blake3::hash(text.as_bytes()) }
+    }
+}
+
+const VALID: [i64; 2] = [-1, 100];
+
+fn bundle(authorities: &[&TestCa]) -> String {
+    authorities.iter().map(|ca| ca.pem.as_str()).collect()
+}
+
+fn trusting(authorities: &[&TestCa], deny: &str) -> NodeTls {
+    let authorities = Authorities::parse(bundle(authorities).as_bytes()).unwrap();
+    NodeTls::new(node_tls().own, Arc::new(authorities), Arc::new(DenyList::parse(deny.as_bytes()).unwrap()))
+}
+
+#[test]
+fn denied_ca_revokes_the_certificates_below_it_wherever_it_is_in_the_chain() {
+    let root = TestCa::new(1, None, VALID);
+    let (upper, other) = (TestCa::new(2, Some(&root), VALID), TestCa::new(4, Some(&root), VALID));
+    let lower = TestCa::new(3, Some(&upper), VALID);
+    for (trusted, presented, deny, is_accepted) in [
+        (&[&root][..], &[&lower, &upper][..], "serial=04", true),
+        (&[&root], &[&other, &upper, &lower], "serial=04", true),
+        (&[&root], &[&lower, &upper], "serial=03", false),
+        (&[&root], &[&lower, &upper], "serial=02", false),
+        (&[&root], &[&other, &upper, &lower], "serial=02", false),
+        (&[&root], &[&lower, &upper], "serial=01", false),
+        // The other side need not present a CA that is in the bundle.
+        (&[&root, &lower], &[], "serial=04", true),
+        (&[&root, &lower], &[], "serial=03", false),
+        (&[&root, &upper], &[&lower, &upper], "serial=02", false),
+    ] {
+        match trusting(trusted, deny).verify(&lower.presented_with(presented), UnixTime::now()) {
+            Ok(()) => assert!(is_accepted, "{deny}"),
+            Err(problem) => assert!(!is_accepted && problem.contains("on the deny list"), "{deny}: {problem}"),
+        }
+    }
+}
+
+#[test]
+fn unparsable_extra_certificate_is_ignored() {
+    let root = TestCa::new(1, None, VALID);
+    let mut certificate = root.presented_with(&[]);
+    certificate.chain.push(CertificateDer::from(vec![0x30, 0]));
+    assert_eq!(trusting(&[&root], "").verify(&certificate, UnixTime::now()), Ok(()));
+}
+
+#[test]
+fn chain_is_accepted_only_while_all_its_cas_are_valid() {
+    let (root, brief_root) = (TestCa::new(1, None, VALID), TestCa::new(2, None, [2, 4]));
+    let brief = TestCa::new(3, Some(&root), [2, 4]);
+    let tls = trusting(&[&root, &brief_root], "");
+    for certificate in [brief_root.presented_with(&[]), brief.presented_with(&[&brief])] {
+        // Each result is cached, and must not outlive the date that decided it.
+        let at = |days| UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + days * DAY);
+        let [early, within, late] = [1, 3, 5].map(|days| tls.verify(&certificate, at(days)));
+        assert!(early.unwrap_err().contains("not yet valid") && late.unwrap_err().contains("has expired"));
+        assert_eq!(within, Ok(()));
+    }
+}
+
+#[test]
+fn neither_node_nor_client_relies_on_an_expired_ca() {
+    let (expired, valid) = (TestCa::new(1, None, [-2, -1]), TestCa::new(2, None, VALID));
+    let both = bundle(&[&expired, &valid]);
+    let load_from = |ca: &TestCa| {
+        let node = ca.issue();
+        load(node.certificate.as_bytes(), node.key.as_bytes(), both.as_bytes()).map(drop)
+    };
+    assert!(load_from(&expired).unwrap_err().contains("a CA in tls.ca_file that has expired"));
+    assert_eq!(load_from(&valid), Ok(()));
+    assert!(ClientTls::new(expired.pem.as_bytes(), None).is_err() && ClientTls::new(both.as_bytes(), None).is_ok());
+}
+
+#[test]
+fn own_certificate_expires_with_its_intermediate() {
+    let root = TestCa::new(1, None, VALID);
+    let intermediate = TestCa::new(2, Some(&root), [-1, 2]);
+    let Issued { certificate, key } = intermediate.issue();
+    let tls = load((certificate + &intermediate.pem).as_bytes(), key.as_bytes(), root.pem.as_bytes()).unwrap();
+    assert_eq!(tls.own.expires_at, CertificateInfo::from_pem(intermediate.pem.as_bytes()).unwrap().expires_at);
 }

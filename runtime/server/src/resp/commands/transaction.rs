@@ -177,8 +177,8 @@ fn send_atomic(
     if steps.len() > steps_max {
         return Err(format!("EXECABORT Transaction discarded: at most {steps_max} commands (limits.max_batch)"));
     }
-    // The rights may have changed since the commands were queued.
-    if steps.iter().any(Step::needs_read_right) {
+    // The user or its rights may have changed since `WATCH`, and since the commands were queued.
+    if watched.is_some() || steps.iter().any(Step::needs_read_right) {
         exchange.auth.authorize(Right::Read(&key_bytes))?;
     }
     if steps.iter().any(|step| step.operation != Operation::Read) {

@@ -26,6 +26,7 @@ pub(crate) use scope::require_serving;
 use super::exchange::{Exchange, SessionCall};
 use super::listing_command::{ListingCommand, PageOptions};
 use super::reply::Writer;
+use crate::security::User;
 use bytes::Bytes;
 use flush::Flush;
 use full::{FullPass, Tally};
@@ -99,14 +100,14 @@ impl Listing {
                 State::Running(job) => return job.step(exchange, user, answers),
                 State::Waiting(command) => {
                     let command = command.take().expect("a listing that fails to start has ended");
-                    self.state = State::Running(start(exchange, command)?);
+                    self.state = State::Running(start(exchange, user, command)?);
                 }
             }
         }
     }
 }
 
-fn start(exchange: &Exchange, command: ListingCommand) -> Result<Box<dyn Job>, String> {
+fn start(exchange: &Exchange, user: &User, command: ListingCommand) -> Result<Box<dyn Job>, String> {
     let cluster = &exchange.endpoint.cluster;
     let pass = |tally: Tally| -> Result<Box<dyn Job>, String> {
         Ok(match Source::of(exchange)? {
@@ -121,8 +122,8 @@ fn start(exchange: &Exchange, command: ListingCommand) -> Result<Box<dyn Job>, S
             Source::Local(scope) => local_page(cursor, options, scope),
             Source::Quorum(partitions) => {
                 let bookmarks = exchange.shared.bookmarks.borrow();
-                let form = CursorForm::Number { is_restarted: bookmarks.is_unknown(cursor) };
-                Box::new(Page::new(partitions, bookmarks.position(cursor), options, form))
+                let form = CursorForm::Number { is_restarted: bookmarks.is_unknown(user, cursor) };
+                Box::new(Page::new(partitions, bookmarks.position(user, cursor), options, form))
             }
         },
         ListingCommand::QuorumScan { cursor, options, partition } => {

@@ -1,7 +1,8 @@
 //! One reply of `SCAN` or `Q.SCAN`, from a quorum.
 //!
 //! The first round reads one partition. While partitions have few keys, later rounds read more of them at once. Their
-//! pages are used in order, and those beyond the end of the reply are dropped.
+//! pages are used in order, and those beyond the end of the reply are dropped. Keys that the user may not read
+//! affect neither the reply nor its cursor.
 
 use super::round::{Answer, Entries, Job, PAGES_MAX, Reply, Step, round_size};
 use super::scope::Partitions;
@@ -10,14 +11,14 @@ use crate::resp::exchange::{CallRequest, Exchange};
 use crate::resp::glob;
 use crate::resp::listing_command::PageOptions;
 use crate::security::{Right, User};
+use crate::service::scan_budget::{EXAMINED_KEYS_MAX, ScanBudget};
 use quorate_core::io::scan::{ScanEntry, ScanPage, ScanQuery};
 use std::{iter, mem};
 
 /// A reply ends with the entry that takes it beyond this size.
 const REPLY_BYTES_MAX: usize = 1 << 20;
-/// A reply ends after the round that exceeds one of these, however few keys matched.
+/// A reply ends after about this many pages, however few keys matched.
 const READS_MAX: usize = 2_048;
-const EXAMINED_KEYS_MAX: usize = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CursorForm {
@@ -39,7 +40,9 @@ pub(super) struct Page {
     restarted_partition: Option<u32>,
     entries: Entries,
     reads: usize,
-    examined_keys: usize,
+    budget: ScanBudget,
+    /// Whether hidden keys have filled a page. Pages that are read ahead would then mostly be dropped.
+    has_skipped: bool,
 }
 
 impl Page {
@@ -52,7 +55,8 @@ impl Page {
             form,
             entries: Entries::default(),
             reads: 0,
-            examined_keys: 0,
+            budget: ScanBudget::new(READS_MAX),
+            has_skipped: false,
         }
     }
 
@@ -62,6 +66,7 @@ impl Page {
 
     fn is_full(&self, at: &Position) -> bool {
         self.entries.encoded.len() >= REPLY_BYTES_MAX
+            || self.budget.is_spent()
             || self.entries.count >= self.options.count && !self.is_restarted(at)
     }
 
@@ -70,17 +75,23 @@ impl Page {
         let after = |key: &bytes::Bytes| Position { partition_index: start.partition_index, after: Some(key.clone()) };
         self.reads += 1;
         for (at, entry) in page.entries.iter().enumerate() {
-            self.examined_keys += 1;
+            if !self.budget.examine(user, &entry.key) {
+                continue;
+            }
             let key = entry.key.bytes();
-            if glob::matches(&self.options.pattern, key) && user.has(Right::Read(key)) {
+            if glob::matches(&self.options.pattern, key) {
                 self.write(entry);
-                if self.is_full(start) && (at + 1 < page.entries.len() || page.next.is_some()) {
-                    return Some(after(key));
-                }
+            }
+            // The cursor tells that a partition has no further key only if no key is hidden.
+            let is_last = at + 1 == page.entries.len() && page.next.is_none() && user.has(Right::Read(b""));
+            if self.is_full(start) && !is_last {
+                return Some(after(key));
             }
         }
-        match page.next {
-            Some(next) => Some(next.after().map_or_else(|| start.clone(), |key| after(key.bytes()))),
+        let last = page.next.as_ref().map(|next| next.after().expect("a page within a partition ends at a key"));
+        self.has_skipped |= last.is_some_and(|key| !user.has(Right::Read(key.bytes())));
+        match self.budget.finish_page(user, last) {
+            Some(key) => Some(after(key.bytes())),
             None => self.partitions.next(start),
         }
     }
@@ -104,9 +115,10 @@ impl Page {
         let missing = count.saturating_sub(self.entries.count);
         // The pages needed at the density seen so far, but at most four times as many as have been read.
         let estimate = (missing * self.reads).div_ceil(self.entries.count.max(1)).min(4 * self.reads);
-        let pages = if start.after.is_some() { 1 } else { round_size(exchange, estimate.min(PAGES_MAX)) };
+        let pages =
+            if start.after.is_some() || self.has_skipped { 1 } else { round_size(exchange, estimate.min(PAGES_MAX)) };
         // Read further ahead as more keys fail to match.
-        let unmatched = self.examined_keys - self.entries.count;
+        let unmatched = self.budget.examined_keys() - self.entries.count;
         let limit = if self.is_restarted(start) { EXAMINED_KEYS_MAX } else { missing + 4 * unmatched };
         let query = |position: Position| {
             ScanQuery::new(self.partitions.cursor_at(&position))
@@ -116,11 +128,6 @@ impl Page {
         };
         let positions = iter::successors(Some(start.clone()), |position| self.partitions.next(position));
         positions.take(pages).map(|at| CallRequest::Node(query(at).into_request(*consistency, *timeout))).collect()
-    }
-
-    /// Returns whether the cursor would reveal a key that the user may not read.
-    fn would_reveal_key(&self, user: &User, position: &Position) -> bool {
-        self.form == CursorForm::Text && position.after.as_ref().is_some_and(|key| !user.has(Right::Read(key)))
     }
 }
 
@@ -135,17 +142,16 @@ impl Job for Page {
                 break;
             }
         }
-        let has_read_enough = self.reads >= READS_MAX || self.examined_keys >= EXAMINED_KEYS_MAX;
         let cursor = match (&self.position, self.form) {
             (None, _) => "0".to_owned(),
-            (Some(at), _) if !self.is_full(at) && (!has_read_enough || self.would_reveal_key(user, at)) => {
+            (Some(at), _) if !self.is_full(at) => {
                 return Ok(Step::Calls {
                     requests: self.next_round(exchange, at),
                     held_bytes: self.entries.encoded.len(),
                 });
             }
             (Some(at), CursorForm::Text) => self.partitions.cursor_at(at).to_string(),
-            (Some(at), CursorForm::Number { .. }) => exchange.shared.bookmarks.borrow_mut().save(at).to_string(),
+            (Some(at), CursorForm::Number { .. }) => exchange.shared.bookmarks.borrow_mut().save(user, at).to_string(),
         };
         Ok(Step::Done(Reply::Page { cursor, entries: mem::take(&mut self.entries) }))
     }
