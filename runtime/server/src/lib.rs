@@ -19,6 +19,8 @@
 //! | `view`         | members, placement and reachability, as reported to clients       |
 //! | `observe`      | metrics, health, load and recent history                          |
 //! | `join_request` | the addresses and failure domains that a joining node announces   |
+//! | `cluster_identity` | tells apart clusters that have the same configuration         |
+//! | `sibling_limits` | the siblings that one key may have                              |
 //! | `recorder`     | records a node's inputs for replay                                |
 //! | `stream`       | a byte stream over TCP, TLS or a Unix socket                      |
 //! | `descriptors`  | the budget of file descriptors                                    |
@@ -27,6 +29,7 @@
 
 pub mod admin;
 pub mod client;
+mod cluster_identity;
 mod compat;
 pub mod config;
 mod descriptors;
@@ -42,6 +45,14 @@ pub mod resp;
 pub mod secret;
 pub mod security;
 mod service;
+mod sibling_limits;
 pub mod stream;
 pub mod tls;
 pub mod view;
+
+/// Items for the `quorate` binary. They are not part of the stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cluster_identity::ClusterIdentity;
+    pub use crate::sibling_limits::SiblingLimits;
+}

@@ -41,6 +41,7 @@ pub(super) fn report(status: &Status) -> Value {
     json!({
         "schema": "quorate.status/1",
         "cluster": cluster.name(),
+        "identity": cluster.identity().to_string(),
         "epoch": cluster.epoch(),
         "verdict": verdict.label(),
         "summary": summary,

@@ -15,7 +15,7 @@ use quorate_core::Node;
 use quorate_core::io::effect::Effects;
 use quorate_core::io::input::Input;
 use quorate_core::io::message::Message;
-use quorate_core::types::id::NodeId;
+use quorate_core::types::id::{Incarnation, NodeId};
 use quorate_core::types::time::{Duration, Instant, WallTime};
 use quorate_storage::disk::FileDisk;
 use quorate_storage::{Engine, Failure};
@@ -34,6 +34,7 @@ use super::service_calls::ServiceCalls;
 use super::stalls::StallMonitor;
 use super::upgrade::Upgrade;
 use super::{Driver, LoopProgress, NodeFigures, OwnAddress};
+use crate::cluster_identity::ClusterIdentity;
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerHost, Peers};
 use crate::recorder::Recorder;
@@ -123,6 +124,7 @@ impl Host {
             replace_after: Duration::ZERO,
             lease_mismatches: Vec::new(),
             upgrade: Upgrade::default(),
+            known_admissions: Default::default(),
             own_address: None,
             notice_logger: NoticeLogger::default(),
             stalls: StallMonitor::default(),
@@ -146,6 +148,12 @@ impl Host {
         let driver = &mut *self.driver.borrow_mut();
         driver.own_address = Some(own_address);
         driver.publish_own_address();
+    }
+
+    /// Restores the cluster identity of a node that was a member before this start, from the incarnations that it has
+    /// recorded of its peers and from the identity that it saved. Must be called before the first handshake.
+    pub(crate) fn restore_cluster_identity(&self, peers: Vec<(NodeId, Incarnation)>, saved: &ClusterIdentity) {
+        self.driver.borrow_mut().restore_cluster_identity(peers, saved);
     }
 
     /// Starts recording all inputs of the node. Must be called before the first input.

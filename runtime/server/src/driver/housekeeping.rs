@@ -120,6 +120,7 @@ impl Driver {
         });
         self.retry_upgrade();
         self.publish_own_address();
+        self.publish_cluster_identity();
         self.watch_peers();
         self.watch_lease_settings();
         self.readmit_members_with_lost_disk();

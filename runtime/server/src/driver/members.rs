@@ -90,7 +90,10 @@ impl Driver {
                     (None, None) => {}
                 }
             }
-            IdentityNotice::Ready => self.peers.set_join_request(String::new()),
+            IdentityNotice::Ready => {
+                self.peers.set_join_request(String::new());
+                self.publish_cluster_identity();
+            }
             IdentityNotice::Blank(_) | IdentityNotice::PeerRefused { .. } => {}
         }
     }

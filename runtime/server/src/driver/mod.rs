@@ -24,6 +24,7 @@ mod amendments;
 mod callers;
 mod clients;
 mod clock;
+mod cluster_identity;
 mod epoch_changes;
 mod host;
 mod housekeeping;
@@ -66,6 +67,7 @@ use crate::view::Cluster;
 use admission::AdmissionControl;
 use clients::Clients;
 use clock::Clock;
+use cluster_identity::KnownAdmissions;
 use epoch_changes::ChangeReporter;
 use leadership::LeaderTracker;
 use notices::NoticeLogger;
@@ -149,6 +151,7 @@ struct Driver {
     /// The members that were last logged as having different lease settings.
     lease_mismatches: Vec<NodeId>,
     upgrade: Upgrade,
+    known_admissions: KnownAdmissions,
     /// `None` for a node that does not announce address changes, such as one that keeps no data across restarts.
     own_address: Option<OwnAddress>,
     notice_logger: NoticeLogger,

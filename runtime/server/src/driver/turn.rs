@@ -77,7 +77,11 @@ impl Driver {
                     self.peers.send(to, &message);
                 }
                 Effect::Reply { call, response } => self.deliver_response(call, response),
-                Effect::Store { token, op } => {
+                Effect::Store { token, mut op } => {
+                    if token.owner == Owner::Identity {
+                        self.known_admissions.on_store(&op);
+                    }
+                    self.clients.shared.restored_puts.raise_limits(&mut op);
                     if let Some(outcome) = self.engine.submit(token, op) {
                         self.immediate_completions.push_back((token, outcome));
                     }

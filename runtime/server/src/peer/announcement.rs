@@ -1,6 +1,8 @@
-//! The versions, the changed address and the port for cluster clients that a node announces in its hello.
+//! The versions, the changed address, the port for cluster clients and the cluster identity that a node announces in its hello.
 
 use quorate_core::cluster::ClusterVersion;
+
+use crate::cluster_identity::ClusterIdentity;
 
 /// A node's description of itself at the time of a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +14,7 @@ pub(super) struct Announcement {
     pub(super) moved_to: Option<String>,
     /// The port of its listener for cluster clients, if it has one.
     pub(super) cluster_port: Option<u16>,
+    pub(super) cluster_identity: ClusterIdentity,
 }
 
 impl Announcement {
@@ -21,6 +24,7 @@ impl Announcement {
         disk_version: ClusterVersion::INITIAL,
         moved_to: None,
         cluster_port: None,
+        cluster_identity: ClusterIdentity::UNKNOWN,
     };
     /// The announcement of this release on an empty data directory.
     pub(super) const EMPTY_NODE: Self = Self {
@@ -28,5 +32,6 @@ impl Announcement {
         disk_version: ClusterVersion::INITIAL,
         moved_to: None,
         cluster_port: None,
+        cluster_identity: ClusterIdentity::UNKNOWN,
     };
 }

@@ -24,6 +24,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::announcement::Announcement;
 use super::trust::{PeerCredentials, Proof};
+use crate::cluster_identity::ClusterIdentity;
 use crate::security::{Remote, Security};
 use crate::stream::Stream;
 use crate::tls::{HANDSHAKE_RECORD, Socket};
@@ -56,6 +57,8 @@ struct Offer {
     moved_to: Option<String>,
     #[prost(uint32, optional, tag = "8")]
     cluster_port: Option<u32>,
+    #[prost(string, tag = "9")]
+    cluster_identity: String,
 }
 
 /// A message after the hellos. On the wire, it follows its length as two little-endian bytes.
@@ -138,6 +141,8 @@ impl Greeting {
             disk_version: version(offer.disk_version),
             moved_to: offer.moved_to.clone(),
             cluster_port: offer.cluster_port.and_then(|port| port.try_into().ok()),
+            // An identity in a later format proves nothing to this release.
+            cluster_identity: ClusterIdentity::parse(&offer.cluster_identity).unwrap_or_default(),
         })
     }
 }
@@ -191,6 +196,7 @@ impl Handshake {
             disk_version: self.announcement.disk_version.0,
             moved_to: self.announcement.moved_to.clone(),
             cluster_port: self.announcement.cluster_port.map(u32::from),
+            cluster_identity: self.announcement.cluster_identity.to_string(),
         };
         self.sent_hello = hello.encode_with_extension(names, offer.encode_to_vec());
         self.write(&self.sent_hello).await

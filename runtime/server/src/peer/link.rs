@@ -8,6 +8,7 @@
 //! and dropped, like one for a disconnected peer.
 
 mod authentication;
+mod cluster_identity;
 mod relocation;
 mod versions;
 
@@ -36,6 +37,7 @@ use super::liveness::{ConnectionLiveness, PeerLinkStats, PeerState, SILENT_AFTER
 use super::queue_budget::QueueBudget;
 use super::trust::PeerCredentials;
 use super::{Outbox, PeerCounters};
+use crate::cluster_identity::ClusterIdentity;
 use crate::security::Security;
 use crate::stream::Stream;
 
@@ -62,6 +64,7 @@ pub trait PeerHost: 'static {
 pub struct Peers {
     me: NodeId,
     bootstrap: BootstrapConfig,
+    cluster_identity: ClusterIdentity,
     names: Names,
     security: AssertUnwindSafe<Arc<Security>>,
     /// The name of each member, which its certificate must bear.
@@ -159,6 +162,7 @@ impl Peers {
         Self {
             me,
             bootstrap,
+            cluster_identity: ClusterIdentity::UNKNOWN,
             names: Names::default(),
             security: AssertUnwindSafe(Security::with_password(None)),
             member_names: BTreeMap::new(),

@@ -12,7 +12,7 @@
 //! | `link`         | per-peer state: socket, outbox, and which connection is current        |
 //! | `socket`       | name resolution, connecting, and socket options                        |
 //! | `handshake`    | the hellos, and the proof of the cluster secret                        |
-//! | `announcement` | the versions and the changed address in a hello                        |
+//! | `announcement` | the versions, the changed address and the cluster identity in a hello  |
 //! | `trust`        | whether a peer's certificate and proof allow it to connect             |
 //! | `dial`         | outgoing connections: backoff with jitter, and renewal                 |
 //! | `accept`       | incoming connections: listener, and the limit on unknown peers         |

@@ -17,6 +17,7 @@ mod address_record;
 mod admission_record;
 mod daemon;
 mod data_dir;
+mod identity_record;
 mod join;
 mod lease_settings;
 mod logging;
@@ -288,7 +289,7 @@ async fn serve_local<T>(
         }
         Ok::<_, ServeError>((settings, recovered))
     };
-    let (settings, Recovered { node, engine, replayed, was_member, bootstrap }) = tokio::select! {
+    let (settings, Recovered { node, engine, replayed, was_member, peers, bootstrap }) = tokio::select! {
         biased;
         reason = &mut stop => return Ok(Stopped::Asked(reason)),
         started = start => started?,
@@ -296,8 +297,15 @@ async fn serve_local<T>(
     let settings = Settings { founding: bootstrap, ..settings };
     let timeouts = &settings.sections.timeouts;
     let cluster = Rc::new(Cluster::new(settings.view(), metrics));
+    let is_durable = matches!(engine, Engine::Disk(_));
     let host = create_host(&settings, (node, engine, was_member), &cluster, wakeup, &security);
     host.set_cluster_port(cluster_port);
+    if was_member {
+        host.restore_cluster_identity(peers, &identity_record::read(settings.data_dir()));
+    }
+    if is_durable {
+        spawn_local(identity_record::save_changes(settings.data_dir().to_owned(), cluster.watch()));
+    }
     let keyspaces = cluster.view().keyspaces();
     let peer_task = spawn_local(run_peer_connections(
         Rc::clone(&host),

@@ -12,7 +12,7 @@ use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
 use quorate_core::storage::store::Opened;
 use quorate_core::storage::wal::Lost;
 use quorate_core::types::config::BootstrapConfig;
-use quorate_core::types::id::{LogPosition, NodeId};
+use quorate_core::types::id::{Incarnation, LogPosition, NodeId};
 use quorate_storage::alarms::{AlarmKind, Alarms};
 use quorate_storage::disk::{DirectoryGuard, FileDisk};
 use quorate_storage::migration::Migration;
@@ -29,6 +29,8 @@ pub(super) struct Recovered {
     pub(super) replayed: u64,
     /// Whether the node had become a member before this start.
     pub(super) was_member: bool,
+    /// The incarnation that the node last accepted of each peer.
+    pub(super) peers: Vec<(NodeId, Incarnation)>,
     /// The cluster's bootstrap configuration. If the node's configuration lists no keyspaces, these come from the data
     /// directory.
     pub(super) bootstrap: BootstrapConfig,
@@ -58,6 +60,7 @@ pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms
                 engine,
                 replayed: 0,
                 was_member: false,
+                peers: Vec::new(),
                 bootstrap: settings.founding.clone(),
             })
         }
@@ -78,7 +81,14 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
             check_no_disk_data(settings.data_dir())?;
             let node = if bootstrap { bootstrap_node() } else { empty_node() };
             let engine = Engine::Memory(MemoryStore::default());
-            return Ok(Recovered { node, engine, replayed: 0, was_member: false, bootstrap: configured.clone() });
+            return Ok(Recovered {
+                node,
+                engine,
+                replayed: 0,
+                was_member: false,
+                peers: Vec::new(),
+                bootstrap: configured.clone(),
+            });
         }
         EngineSettings::Lsm(options) => options,
     };
@@ -141,7 +151,8 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
         .filter(|stored_config| may_keep_stored_keyspaces(settings, stored_config))
         .unwrap_or_else(|| configured.clone());
     let was_member = facts.identity.is_some_and(|identity| identity.stage == IdentityStage::Member);
-    Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, was_member, bootstrap: effective })
+    let peers = facts.peers.iter().map(|(peer, known)| (*peer, known.incarnation)).collect();
+    Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, was_member, peers, bootstrap: effective })
 }
 
 /// Migrates a data directory of format 1. A directory that the node would reject is left unchanged.

@@ -34,6 +34,8 @@ pub(super) struct PageOptions {
     pub(super) pattern: Bytes,
     pub(super) count: usize,
     pub(super) has_values: bool,
+    /// Whether the call fails, instead of omitting keys, if the user may not read all keys.
+    pub(super) must_be_complete: bool,
     pub(super) consistency: Consistency,
     pub(super) timeout: Option<Duration>,
 }

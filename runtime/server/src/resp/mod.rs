@@ -18,6 +18,7 @@
 //! | bytes       | `decode`, `reply`, `output`: request parsing and reply encoding                          |
 //! | one request | `pipeline`, `render`, `options`: the state of a request, and its reply                   |
 //! | whole node  | `shared`, with `registry`, `stats`, `slowlog` and `bookmarks`: state of all connections  |
+//! | restores    | `restored_puts`: the puts that may exceed the sibling limits                             |
 //! | connection  | `exchange`, using `client`, `endpoint` and `login`: in-flight requests, reply ordering   |
 //! | helpers     | `step`, `projection`: replies of string commands; `contexts`: causal contexts; `glob`    |
 //! | commands    | `commands/`: one file of handlers per kind of command; `transaction`: `MULTI` state      |
@@ -57,6 +58,7 @@ mod projection;
 mod registry;
 mod render;
 mod reply;
+mod restored_puts;
 mod session;
 mod shared;
 mod slowlog;

@@ -3,8 +3,9 @@
 use super::client::ConnectionLevels;
 use super::decode::Request;
 use super::step::NOT_AN_INTEGER;
+use crate::cluster_identity::ClusterIdentity;
 use crate::service::token::Tokens;
-use crate::service::{ServiceError, level};
+use crate::service::{ServiceError, checks, level};
 use quorate_core::types::chain_update::parse_integer;
 use quorate_core::types::id::OperationId;
 use quorate_core::types::keyspace::Consistency;
@@ -22,6 +23,9 @@ pub(super) struct Options {
     pub(super) id: Option<OperationId>,
     pub(super) timeout: Option<Duration>,
     pub(super) meta: bool,
+    /// The cluster that the request is meant for.
+    pub(super) cluster: Option<ClusterIdentity>,
+    pub(super) is_restore: bool,
 }
 
 /// Maximum `TIMEOUT` of a request, in milliseconds.
@@ -48,6 +52,11 @@ pub(super) fn parse(request: &Request<'_>, from: usize, is_read: bool, tokens: &
                 options.meta = true;
                 consumed = 1;
             }
+            b"restore" if request.arg(0).eq_ignore_ascii_case(b"q.put") => {
+                options.is_restore = true;
+                consumed = 1;
+            }
+            b"cluster" => options.cluster = Some(checks::cluster_identity(arg_at(1)?)?),
             b"level" => set_level_once(&mut level, level::parse(arg_at(1)?)?)?,
             b"r" if is_read => set_level_once(&mut level, parse_replica_count(arg_at(1)?)?)?,
             b"w" if !is_read => set_level_once(&mut level, parse_replica_count(arg_at(1)?)?)?,
@@ -86,8 +95,11 @@ pub(super) fn parse(request: &Request<'_>, from: usize, is_read: bool, tokens: &
                 });
             }
             _ => {
-                let known =
-                    if is_read { "CTX LEVEL R TIMEOUT META" } else { "CTX LEVEL W TTL PXAT ID VERSION TIMEOUT META" };
+                let known = if is_read {
+                    "CTX LEVEL R TIMEOUT META CLUSTER"
+                } else {
+                    "CTX LEVEL W TTL PXAT ID VERSION TIMEOUT META CLUSTER RESTORE"
+                };
                 return Err(format!("ERR unknown option '{shown}'; supported: {known}"));
             }
         }
@@ -195,6 +207,7 @@ mod tests {
             id: OperationId::checked(bytes::Bytes::from_static(b"me"), 7),
             timeout: Some(Duration::from_millis(250)),
             meta: true,
+            ..Options::default()
         };
         assert_eq!(parsed(&line), Ok(expected));
         assert_eq!(parsed("q.get k level QUORUM").unwrap().consistency, Consistency::Quorum);
@@ -223,7 +236,7 @@ mod tests {
             ("q.get k timeout 0", "ERR TIMEOUT must be between 1 and 60000 milliseconds"),
             ("q.get k timeout 60001", "ERR TIMEOUT must be between 1 and 60000 milliseconds"),
             ("q.get k timeout +5", "ERR TIMEOUT must be between 1 and 60000 milliseconds"),
-            ("q.get k soon", "ERR unknown option 'soon'; supported: CTX LEVEL R TIMEOUT META"),
+            ("q.get k soon", "ERR unknown option 'soon'; supported: CTX LEVEL R TIMEOUT META CLUSTER"),
             ("q.put k v id me", "ERR id needs 2 more argument(s)"),
             ("q.put k v id me x", "ERR ID expects a client id and a sequence number: ID client sequence"),
             ("q.put k v id \"\" 1", "ERR the client id in ID must have 1 to 64 bytes"),

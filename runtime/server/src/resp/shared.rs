@@ -2,6 +2,7 @@
 
 use super::bookmarks::Bookmarks;
 use super::registry::Registry;
+use super::restored_puts::RestoredPuts;
 use super::slowlog::Slowlog;
 use super::stats::Stats;
 use crate::observe::process::ProcessUsage;
@@ -15,6 +16,7 @@ pub(crate) struct SharedState {
     pub(crate) stats: Stats,
     pub(crate) slowlog: Slowlog,
     pub(crate) registry: Registry,
+    pub(crate) restored_puts: RestoredPuts,
     pub(super) bookmarks: RefCell<Bookmarks>,
 }
 

@@ -6,7 +6,9 @@ use quorate_core::types::id::Key;
 use quorate_core::types::version::Version;
 
 use super::error::{ErrorKind, ServiceError};
+use crate::cluster_identity::ClusterIdentity;
 use crate::security::{Right, Security, User};
+use crate::view::Cluster;
 
 /// Fails unless `user` has `right`. A refusal is counted and logged.
 pub(crate) fn authorize(security: &Security, user: &User, right: Right<'_>) -> Result<(), ServiceError> {
@@ -29,6 +31,20 @@ pub(crate) fn key(bytes: Bytes) -> Result<Key, ServiceError> {
 pub(crate) fn version(text: &[u8]) -> Result<Version, ServiceError> {
     let version = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
     version.ok_or_else(|| ServiceError::invalid("invalid VERSION; pass a version returned by Q.VERSION"))
+}
+
+pub(crate) fn cluster_identity(text: &[u8]) -> Result<ClusterIdentity, ServiceError> {
+    let identity = str::from_utf8(text).ok().and_then(ClusterIdentity::parse).filter(|identity| !identity.is_empty());
+    identity.ok_or_else(|| ServiceError::invalid("invalid CLUSTER; pass the identity returned by Q.CLUSTER"))
+}
+
+/// Fails unless this node is known to belong to the cluster that a request is meant for.
+pub(crate) fn same_cluster(cluster: &Cluster, wanted: &ClusterIdentity) -> Result<(), ServiceError> {
+    if cluster.view().identity().is_same_cluster(wanted) {
+        return Ok(());
+    }
+    let message = format!("this node is not a member of the cluster {wanted}; nothing was done; use another node");
+    Err(ServiceError::new(ErrorKind::Unavailable, "WRONGCLUSTER", message))
 }
 
 pub(crate) fn batch_size(keys: usize, batch_max: usize) -> Result<(), ServiceError> {

@@ -25,6 +25,7 @@ use quorate_core::types::id::{Key, NodeId};
 use quorate_core::types::keyspace::Versions;
 use tokio::sync::{Notify, watch};
 
+use crate::cluster_identity::ClusterIdentity;
 use crate::observe::health::{Health, MemberHealth, PartitionHealth};
 use crate::observe::metrics::Metrics;
 use crate::peer::{PeerLinkStats, PeerState};
@@ -138,6 +139,11 @@ impl Cluster {
         }
         self.published_view.send_replace(Arc::new(self.view().clone()));
         self.update_health();
+    }
+
+    pub(crate) fn set_identity(&self, identity: ClusterIdentity) {
+        self.view.borrow_mut().identity = identity;
+        self.published_view.send_replace(Arc::new(self.view().clone()));
     }
 
     /// Returns whether a member is reachable and serving its replicas.

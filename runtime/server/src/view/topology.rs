@@ -10,6 +10,7 @@ use quorate_core::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
 use quorate_core::types::keyspace::{Keyspace, Levels, Rules, Versions};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
+use crate::cluster_identity::ClusterIdentity;
 use crate::observe::health::PartitionHealth;
 use crate::peer::Invitation;
 
@@ -108,6 +109,7 @@ pub struct ClusterView {
     pub(super) name: String,
     pub(super) state: ClusterState,
     pub(super) members: Vec<MemberView>,
+    pub(super) identity: ClusterIdentity,
     hex_ids: Vec<String>,
     /// The number of each of the state's keyspaces. See [`Self::keyspace`].
     keyspace_numbers: Vec<usize>,
@@ -129,12 +131,17 @@ impl ClusterView {
             name,
             state,
             members: Vec::new(),
+            identity: ClusterIdentity::UNKNOWN,
             hex_ids: Vec::new(),
             keyspace_numbers,
             has_handed_over: false,
         };
         view.set_members(me, members);
         view
+    }
+
+    pub(crate) fn identity(&self) -> &ClusterIdentity {
+        &self.identity
     }
 
     pub(super) fn set_members(&mut self, me: NodeId, mut members: Vec<MemberView>) {

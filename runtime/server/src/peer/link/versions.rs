@@ -91,6 +91,7 @@ impl Peers {
             disk_version: self.versions.disk,
             moved_to: self.own_moved_to().cloned(),
             cluster_port: self.cluster_port,
+            cluster_identity: self.cluster_identity.clone(),
             ..Announcement::EMPTY_NODE
         }
     }

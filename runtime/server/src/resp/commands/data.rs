@@ -7,6 +7,7 @@ use crate::resp::exchange::{CallContext, CallRequest, Exchange};
 use crate::resp::options::{self, Options};
 use crate::resp::pipeline::{JoinKind, ReplyShape};
 use crate::resp::projection::Projection;
+use crate::security::Right;
 use crate::service::checks::{self, key};
 use crate::service::outcome::RequestContext;
 use bytes::Bytes;
@@ -77,7 +78,7 @@ fn q_read(
     request: &Request<'_>,
     shape: ReplyShape,
 ) -> Result<(), String> {
-    let mut options = options::parse(request, 2, true, &exchange.endpoint.tokens)?;
+    let mut options = parse_options(exchange, request, 2, true)?;
     let shape = if options.meta { ReplyShape::ReadMeta } else { shape };
     let newest_only = shape == ReplyShape::Read(Projection::Value) && !exchange.endpoint.buries_siblings;
     let command = Command::Get { context: options.context.take(), newest_only };
@@ -121,10 +122,13 @@ pub(super) fn q_waitsync(
 
 /// Handles `Q.PUT`.
 pub(super) fn q_put(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    let mut options = options::parse(request, 3, false, &exchange.endpoint.tokens)?;
+    let mut options = parse_options(exchange, request, 3, false)?;
     let shape = if options.meta { ReplyShape::WriteMeta } else { ReplyShape::Context };
     let (key_bytes, value) = request.own_two(1);
     let (key, now) = (key(key_bytes)?, turn.now.wall);
+    if options.is_restore {
+        allow_restore(exchange, &key, &value)?;
+    }
     let ttl = options.ttl.unwrap_or(Ttl::Clear);
     let command = match (options.context.take(), options.retried_version) {
         (None, None) => put(exchange, &key, value, ttl, now),
@@ -136,10 +140,40 @@ pub(super) fn q_put(exchange: &mut Exchange, turn: &mut CallContext<'_>, request
 
 /// Handles `Q.DEL`.
 pub(super) fn q_del(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    let mut options = options::parse(request, 2, false, &exchange.endpoint.tokens)?;
+    let mut options = parse_options(exchange, request, 2, false)?;
     let shape = if options.meta { ReplyShape::WriteMeta } else { ReplyShape::Context };
     let command = Command::Delete { context: options.context.take(), presented: options.retried_version };
     SingleKeyCommand { op: Op::Del, shape, key: key(request.own(1))?, command }.send(exchange, turn, request, options);
+    Ok(())
+}
+
+/// Parses the options of a `Q.` command, and refuses one that is meant for another cluster.
+fn parse_options(exchange: &Exchange, request: &Request<'_>, from: usize, is_read: bool) -> Result<Options, String> {
+    let options = options::parse(request, from, is_read, &exchange.endpoint.tokens)?;
+    if let Some(wanted) = &options.cluster {
+        checks::same_cluster(&exchange.endpoint.cluster, wanted)?;
+    }
+    Ok(options)
+}
+
+/// Lets a put exceed the usual sibling limits.
+fn allow_restore(exchange: &Exchange, key: &Key, value: &[u8]) -> Result<(), String> {
+    if !exchange.auth.user().is_some_and(|user| user.has(Right::Write(b""))) {
+        return Err("NOPERM RESTORE needs the right to write all keys; nothing was written".to_owned());
+    }
+    if !exchange.endpoint.cluster.has_siblings(key) {
+        return Err("ERR RESTORE applies only to keyspaces with mode siblings; nothing was written".to_owned());
+    }
+    let view = exchange.endpoint.cluster.view();
+    let (state, me) = (view.state(), view.members()[view.me()].id);
+    // Any other node would forward the put, and its receiver would apply the usual limits.
+    let replica = state.locate(key).and_then(|at| state.replicas(at.group, at.partition).replica_on(me));
+    if !replica.is_some_and(|replica| replica.counted) {
+        return Err(
+            "TRYAGAIN RESTORE needs an in-sync replica of this key; nothing was written; use another node".into()
+        );
+    }
+    exchange.shared.restored_puts.add(key.bytes(), value);
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::listing_command::{ListingCommand, LocalScope, PageOptions};
 use crate::resp::options::{self, number};
-use crate::service::level;
+use crate::service::{checks, level};
 use bytes::Bytes;
 use quorate_core::io::scan::{ScanError, ScanQuery};
 use quorate_core::types::chain_update::parse_integer;
@@ -13,8 +13,8 @@ use quorate_core::types::keyspace::Consistency;
 
 const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 const SCAN_SYNTAX: &str = "ERR syntax error: SCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [OWN | LOCAL]";
-const Q_SCAN_SYNTAX: &str =
-    "ERR syntax error: Q.SCAN cursor [MATCH pattern] [COUNT n] [LEVEL level] [TIMEOUT ms] [PARTITION p] [VALUES]";
+const Q_SCAN_SYNTAX: &str = "ERR syntax error: Q.SCAN cursor [MATCH pattern] [COUNT n] [LEVEL level] [TIMEOUT ms] \
+    [PARTITION p] [VALUES] [COMPLETE] [CLUSTER identity]";
 
 /// Handles `SCAN`.
 pub(super) fn scan(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
@@ -31,7 +31,7 @@ pub(super) fn scan(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &R
 
 /// Handles `Q.SCAN`.
 pub(super) fn q_scan(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    match parse_q_scan(request) {
+    match parse_q_scan(exchange, request) {
         Ok(command) => exchange.requested_listing = Some(command),
         Err(error) => exchange.error(error),
     }
@@ -75,7 +75,7 @@ fn parse_scan(request: &Request<'_>) -> Result<Option<ListingCommand>, String> {
     Ok(wants_strings.then_some(ListingCommand::Scan { cursor, options, local }))
 }
 
-fn parse_q_scan(request: &Request<'_>) -> Result<ListingCommand, String> {
+fn parse_q_scan(exchange: &Exchange, request: &Request<'_>) -> Result<ListingCommand, String> {
     let invalid_cursor = || format!("ERR {}", ScanError::InvalidCursor);
     let cursor = str::from_utf8(request.arg(1)).ok().and_then(|text| text.parse().ok()).ok_or_else(invalid_cursor)?;
     let (mut options, mut partition) = (default_options(ScanQuery::LIMIT_DEFAULT as usize), None);
@@ -84,6 +84,8 @@ fn parse_q_scan(request: &Request<'_>) -> Result<ListingCommand, String> {
         let mut value = || words.next().ok_or(Q_SCAN_SYNTAX);
         match &option.to_ascii_lowercase()[..] {
             b"values" => options.has_values = true,
+            b"complete" => options.must_be_complete = true,
+            b"cluster" => checks::same_cluster(&exchange.endpoint.cluster, &checks::cluster_identity(value()?)?)?,
             b"match" => options.pattern = Bytes::copy_from_slice(value()?),
             b"count" => options.count = parse_count(value()?, Q_SCAN_SYNTAX)?,
             b"level" => options.consistency = level::parse(value()?)?,
@@ -100,7 +102,14 @@ fn parse_q_scan(request: &Request<'_>) -> Result<ListingCommand, String> {
 
 fn default_options(count: usize) -> PageOptions {
     let pattern = Bytes::from_static(b"*");
-    PageOptions { pattern, count, has_values: false, consistency: Consistency::Keyspace, timeout: None }
+    PageOptions {
+        pattern,
+        count,
+        has_values: false,
+        must_be_complete: false,
+        consistency: Consistency::Keyspace,
+        timeout: None,
+    }
 }
 
 fn parse_count(word: &[u8], syntax_error: &'static str) -> Result<usize, &'static str> {

@@ -270,7 +270,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Read(data::q_get),
         ONE_KEY,
         "quorate",
-        "Reads a key: [CTX c] [LEVEL l | R n] [TIMEOUT ms] [META].",
+        "Reads a key: [CTX c] [LEVEL l | R n] [TIMEOUT ms] [META] [CLUSTER id].",
     ),
     row(
         "q.put",
@@ -278,7 +278,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Write(data::q_put),
         ONE_KEY,
         "quorate",
-        "Writes a key: [CTX c] [LEVEL l | W n] [TTL ms | PXAT ms] [ID client seq] [VERSION v] [TIMEOUT ms] [META].",
+        "Writes a key: [CTX c] [LEVEL l | W n] [TTL ms | PXAT ms] [ID client seq] [VERSION v] [TIMEOUT ms] [META] \
+         [CLUSTER id] [RESTORE].",
     ),
     row(
         "q.del",
@@ -286,7 +287,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Write(data::q_del),
         ONE_KEY,
         "quorate",
-        "Deletes a key: [CTX c] [LEVEL l | W n] [ID client seq] [VERSION v] [TIMEOUT ms] [META].",
+        "Deletes a key: [CTX c] [LEVEL l | W n] [ID client seq] [VERSION v] [TIMEOUT ms] [META] [CLUSTER id].",
     ),
     row(
         "q.cas",
@@ -540,7 +541,7 @@ pub(super) static COMMANDS: &[Command] = &[
         NO_KEY,
         "quorate",
         "Lists keys with a cursor that is valid on any node: cursor [MATCH pattern] [COUNT n] [LEVEL l] [TIMEOUT ms] \
-         [PARTITION p] [VALUES].",
+         [PARTITION p] [VALUES] [COMPLETE] [CLUSTER id].",
     ),
     row("dbsize", 1, Immediate(listing::dbsize), NO_KEY, "server", "Counts the keys by listing them."),
     row("flushdb", -1, Admin(listing::flush), NO_KEY, "server", "Deletes all keys, one by one: [ASYNC | SYNC]."),

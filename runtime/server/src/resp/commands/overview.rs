@@ -28,7 +28,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
         ("disk_version", cluster.metrics.disk_version().0.into()),
     ];
     exchange.reply(|writer| {
-        writer.map(19);
+        writer.map(20);
         write_text_fields(
             writer,
             &[
@@ -68,6 +68,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
         writer.bulk(b"keyspaces");
         writer.array(view.state().keyspaces().len());
         view.state().keyspaces().iter().for_each(|keyspace| write_keyspace(writer, keyspace));
+        write_text_fields(writer, &[("identity", &view.identity().to_string())]);
     });
 }
 

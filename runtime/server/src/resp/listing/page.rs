@@ -111,7 +111,7 @@ impl Page {
     }
 
     fn next_round(&self, exchange: &Exchange, start: &Position) -> Vec<CallRequest> {
-        let PageOptions { pattern, count, has_values, consistency, timeout } = &self.options;
+        let PageOptions { pattern, count, has_values, consistency, timeout, .. } = &self.options;
         let missing = count.saturating_sub(self.entries.count);
         // The pages needed at the density seen so far, but at most four times as many as have been read.
         let estimate = (missing * self.reads).div_ceil(self.entries.count.max(1)).min(4 * self.reads);
@@ -133,6 +133,10 @@ impl Page {
 
 impl Job for Page {
     fn step(&mut self, exchange: &Exchange, user: &User, answers: Vec<Answer>) -> Result<Step, String> {
+        // Checked in every round, because the users may be reloaded between two.
+        if self.options.must_be_complete && !user.has(Right::Read(b"")) {
+            return Err(format!("NOPERM user {} may not read all keys, so the page would be incomplete", user.name));
+        }
         for answer in answers {
             let start = self.position.take().expect("no page is read beyond the last partition");
             let page = answer.into_page(exchange, &self.partitions.cursor_at(&start))?;
