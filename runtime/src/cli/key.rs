@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::error_reply::{printable, reply_failure};
 use super::kv::NodeArgs;
+use super::same_cluster::identity_in;
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{CommandResult, Exit};
 use quorate_server::client::{Reply, map_entries, reply_text};
@@ -90,7 +91,8 @@ impl Key {
 
 impl Explain {
     fn run(&self, console: &Console) -> CommandResult {
-        let reply = self.nodes.call(&[b"Q.EXPLAIN", self.key.as_bytes()])?;
+        let members = self.nodes.within(identity_in(self.nodes.call(&[b"Q.CLUSTER"])?));
+        let reply = members.call(&[b"Q.EXPLAIN", self.key.as_bytes()])?;
         let fields = match reply {
             Reply::Error(message) => return Err(reply_failure(&message)),
             reply => map_entries(reply),
@@ -100,9 +102,9 @@ impl Explain {
         let number = |name: &str| if let Some(Reply::Integer(number)) = lookup(name) { *number } else { 0 };
         let nodes = |name| if let Some(Reply::Array(nodes)) = lookup(name) { nodes.clone() } else { Vec::new() };
         let mut replicas: Vec<ReplicaReport> =
-            nodes("homes").into_iter().map(|replica| self.query_replica(replica)).collect();
+            nodes("homes").into_iter().map(|replica| self.query_replica(&members, replica)).collect();
         for holder in nodes("homes").into_iter().chain(nodes("stand-ins")) {
-            self.collect_hints(holder, &mut replicas);
+            self.collect_hints(&members, holder, &mut replicas);
         }
         let placement = [number("slot"), number("partition"), number("epoch")];
         let text = match console.format {
@@ -120,14 +122,14 @@ impl Explain {
         Ok(Exit::Ok)
     }
 
-    fn query_replica(&self, entry: Reply) -> ReplicaReport {
+    fn query_replica(&self, members: &NodeArgs, entry: Reply) -> ReplicaReport {
         let fields = map_entries(entry);
         let text = |name: &str| {
             fields.iter().find(|(field, _)| field == name).and_then(|(_, value)| reply_text(value)).unwrap_or_default()
         };
         let (address, is_up) = (text("address"), text("state") == "up");
         let role = Some(text("role")).filter(|role| !role.is_empty());
-        let ask = || self.nodes.at(&address).call(&[b"Q.HELD", self.key.as_bytes()]);
+        let ask = || members.at(&address).call(&[b"Q.HELD", self.key.as_bytes()]);
         let copy = (is_up && role.is_none())
             .then(|| ask().map_err(|failure| failure.error.to_string()).and_then(LocalCopy::read));
         ReplicaReport {
@@ -143,13 +145,13 @@ impl Explain {
 
     /// Asks a member for which replicas it holds a hint for the key, and records the result. A member that does not
     /// answer is skipped.
-    fn collect_hints(&self, holder: Reply, replicas: &mut [ReplicaReport]) {
+    fn collect_hints(&self, members: &NodeArgs, holder: Reply, replicas: &mut [ReplicaReport]) {
         let fields = map_entries(holder);
         let text = |name: &str| fields.iter().find(|(field, _)| field == name).and_then(|(_, value)| reply_text(value));
         let (Some(name), Some(address), Some("up")) = (text("name"), text("address"), text("state").as_deref()) else {
             return;
         };
-        let Ok(Reply::Array(missed)) = self.nodes.at(&address).call(&[b"Q.MISSED", self.key.as_bytes()]) else {
+        let Ok(Reply::Array(missed)) = members.at(&address).call(&[b"Q.MISSED", self.key.as_bytes()]) else {
             return;
         };
         let missed: Vec<String> = missed.iter().filter_map(reply_text).collect();

@@ -11,10 +11,12 @@ use serde_json::json;
 
 use super::access::{Access, AccessArgs};
 use super::error_reply::{advice, connection_failure, is_tls_refusal, printable, reply_failure};
+use super::same_cluster::call_within;
 use crate::cli::console::{Console, Format, ResultFile, ignore_broken_pipe};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::units;
 use quorate_server::client::{Answer, Connection, KeyRequest, KeyResponse, Reply, Verb, send_request, text_or_base64};
+use quorate_server::internal::ClusterIdentity;
 use quorate_server::tls::Socket;
 
 /// The flags that select the node to connect to.
@@ -28,6 +30,9 @@ pub(crate) struct NodeArgs {
     timeout: Duration,
     #[command(flatten)]
     access: AccessArgs,
+    /// The cluster that [`Self::call`] must reach, if it is known.
+    #[arg(skip)]
+    cluster: ClusterIdentity,
 }
 
 /// The node to connect to, and the consistency level.
@@ -300,12 +305,17 @@ impl NodeArgs {
         Self { addr: vec![address.to_owned()], ..self.clone() }
     }
 
+    /// Returns the same options, restricted to the nodes of one cluster.
+    pub(crate) fn within(&self, cluster: ClusterIdentity) -> Self {
+        Self { cluster, ..self.clone() }
+    }
+
     /// Sends any command and returns the raw reply.
     pub(crate) fn call(&self, arguments: &[&[u8]]) -> Result<Reply, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
         runtime.block_on(async {
             let mut connection = self.connect(&self.access.load()?).await?;
-            connection.call(arguments, self.timeout).await.map_err(connection_failure)
+            call_within(&self.cluster, &mut connection, arguments, self.timeout).await
         })
     }
 

@@ -47,6 +47,8 @@ mod recording;
 pub(crate) mod replay;
 mod run_file;
 #[cfg(feature = "store")]
+pub(crate) mod same_cluster;
+#[cfg(feature = "store")]
 pub(crate) mod serve;
 pub(crate) mod sim;
 mod snapshot;

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -22,8 +22,10 @@ use super::survey::read_metadata;
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::node_config::{self, Credentials, invalid_config};
+use crate::cli::same_cluster::{OTHER_CLUSTER, call_within};
 use crate::cli::units;
 use quorate_server::client::Reply;
+use quorate_server::internal::ClusterIdentity;
 
 /// The flags that select the admin endpoints to query.
 #[derive(Args, Clone, Debug)]
@@ -57,6 +59,8 @@ pub(super) struct AdminClient {
     pub(super) access: Access,
     pub(super) token: Option<String>,
     pub(super) timeout: Duration,
+    /// The cluster of the first report that names one. The nodes of any other count as unreachable.
+    pub(super) cluster: Arc<OnceLock<ClusterIdentity>>,
 }
 
 /// Interval between status queries while a command waits for the cluster.
@@ -106,7 +110,8 @@ impl ControlArgs {
         let (access, timeout) = (&self.admins.client()?.access, self.admins.timeout);
         let mut connection = access.open(str_field(member, "client"), timeout).await.map_err(connection_failure)?;
         access.log_in(&mut connection, timeout).await?;
-        let Reply::Error(message) = connection.call(command, timeout).await.map_err(connection_failure)? else {
+        let cluster = self.admins.client()?.cluster.get().cloned().unwrap_or_default();
+        let Reply::Error(message) = call_within(&cluster, &mut connection, command, timeout).await? else {
             return Ok(None);
         };
         match reply_failure(&message) {
@@ -146,7 +151,13 @@ impl AdminArgs {
             Some(config) if self.admin.is_empty() => vec![config.admin_address()],
             Some(_) | None => self.admin.clone(),
         };
-        let client = AdminClient { admin, access: self.access.or(found).load()?, token, timeout: self.timeout };
+        let client = AdminClient {
+            admin,
+            access: self.access.or(found).load()?,
+            token,
+            timeout: self.timeout,
+            cluster: Arc::default(),
+        };
         Ok(self.loaded.get_or_init(|| Box::new(client)))
     }
 
@@ -206,9 +217,18 @@ impl AdminClient {
         let queried = self.admin.iter().map(|address| self.fetch_report(address));
         let responses = join_all(queried).await;
         let mut failures = Vec::new();
-        let mut reports = BTreeMap::new();
+        let (mut reports, is_first_query) = (BTreeMap::new(), self.cluster.get().is_none());
         for (address, response) in self.admin.iter().zip(responses) {
             match response {
+                Ok(report) if self.is_from_other_cluster(&report) => {
+                    if is_first_query {
+                        return Err(Failure::usage(format!(
+                            "{address} belongs to another cluster than an earlier address in --admin; nothing was \
+                             done; name the nodes of one cluster"
+                        )));
+                    }
+                    failures.push((address, QueryError::Unreachable(OTHER_CLUSTER.to_owned())));
+                }
                 Ok(report) => drop(reports.insert(report.text("seen_by").to_owned(), report)),
                 Err(cause) => failures.push((address, cause)),
             }
@@ -233,11 +253,16 @@ impl AdminClient {
             // A node that does not respond is shown as such in the table.
             for report in join_all(others.iter().map(|address| self.fetch_report(address))).await.into_iter().flatten()
             {
-                if !has_report(&reports, report.text("seen_by")) {
+                if !self.is_from_other_cluster(&report) && !has_report(&reports, report.text("seen_by")) {
                     reports.insert(report.text("seen_by").to_owned(), report);
                 }
             }
         }
+    }
+
+    fn is_from_other_cluster(&self, report: &Report) -> bool {
+        let identity = report.identity();
+        !identity.is_empty() && self.cluster.get_or_init(|| identity.clone()).is_other_cluster(&identity)
     }
 
     async fn fetch_report(&self, address: &str) -> Result<Report, QueryError> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_console::format::{format_duration, format_elapsed, grouped, size};
 use quorate_core::operator::{Advice, Survey, advice};
+use quorate_server::internal::ClusterIdentity;
 use quorate_storage::alarms::AlarmKind;
 use serde_json::Value;
 
@@ -39,6 +40,11 @@ impl Report {
 
     pub(super) fn text(&self, key: &str) -> &str {
         self.value[key].as_str().unwrap_or_default()
+    }
+
+    /// Returns the identity of the reporting node's cluster. It is empty if the report has none.
+    pub(super) fn identity(&self) -> ClusterIdentity {
+        ClusterIdentity::parse(self.text("identity")).unwrap_or_default()
     }
 
     pub(super) fn members(&self) -> &[Value] {

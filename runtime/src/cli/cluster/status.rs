@@ -39,6 +39,12 @@ impl Status {
 
 /// Renders the status screen for the given admin addresses. Returns `None` if no node responds.
 pub(crate) async fn status_screen(access: &Access, admin: Vec<String>, console: &Console) -> Option<String> {
-    let admins = AdminClient { admin, access: access.clone(), token: None, timeout: Duration::from_secs(1) };
+    let admins = AdminClient {
+        admin,
+        access: access.clone(),
+        token: None,
+        timeout: Duration::from_secs(1),
+        cluster: Default::default(),
+    };
     Some(text(&admins.survey(None).await.ok()?, console))
 }

@@ -50,10 +50,11 @@ impl Keys {
     /// Calls `emit` once for each key.
     fn list(&self, mut emit: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
         let overview = Overview::fetch(&self.nodes)?;
-        if quorum::list(&self.nodes, &overview, &self.pattern, &mut emit)? {
+        let nodes = self.nodes.within(overview.identity.clone());
+        if quorum::list(&nodes, &overview, &self.pattern, &mut emit)? {
             return Ok(());
         }
-        per_member::list(&self.nodes, &overview, &self.pattern, &mut emit)
+        per_member::list(&nodes, &overview, &self.pattern, &mut emit)
     }
 }
 

@@ -5,10 +5,13 @@ use anyhow::anyhow;
 use crate::cli::error_reply::reply_failure;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::kv::NodeArgs;
+use crate::cli::same_cluster::identity_in;
 use quorate_server::client::{Reply, reply_text};
+use quorate_server::internal::ClusterIdentity;
 
 /// The parts of `Q.CLUSTER` that a listing needs.
 pub(super) struct Overview {
+    pub(super) identity: ClusterIdentity,
     pub(super) members: Vec<Member>,
     pub(super) epoch: Reply,
     pub(super) write_quorum_min: usize,
@@ -36,7 +39,8 @@ impl Overview {
             _ => 1,
         };
         let scan_level = field(&overview, "scan_level").and_then(reply_text).filter(|level| level != "keyspace");
-        Ok(Self { members: members.iter().map(member).collect(), epoch: epoch.clone(), write_quorum_min, scan_level })
+        let (members, epoch) = (members.iter().map(member).collect(), epoch.clone());
+        Ok(Self { identity: identity_in(overview), members, epoch, write_quorum_min, scan_level })
     }
 }
 
