@@ -92,7 +92,7 @@ impl Backup {
     }
 
     fn create(&self, console: &Console, out: &Path) -> CommandResult {
-        let (started, cluster, jobs) = (Instant::now(), self.cluster.discover()?, Jobs::new()?);
+        let (started, cluster, jobs) = (Instant::now(), self.cluster.discover(console)?, Jobs::new()?);
         let mut sessions = cluster.sessions(self.cluster.jobs.into(), &jobs)?;
         let Created { manifest, resumed_files } = create(console, &jobs, &mut sessions, out, self.level)?;
         let text = format!("saved {}", describe(&manifest));
@@ -109,11 +109,11 @@ impl Backup {
 impl Restore {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let (started, source) = (Instant::now(), Source::open(&self.directory)?);
-        let (cluster, jobs) = (self.cluster.discover()?, Jobs::new()?);
+        let (cluster, jobs) = (self.cluster.discover(console)?, Jobs::new()?);
         let mut sessions = cluster.sessions(self.cluster.jobs.into(), &jobs)?;
         let Restored { keys, expired_keys, expired_values, incompatible_keys, resumed_files } =
             Restoration::new(console, &source, &mut sessions[0])?.run(&mut sessions, self.skip_incompatible)?;
-        let (all, name) = (grouped(source.manifest.keys()), printable(&cluster.layout.identity.name));
+        let (all, name) = (grouped(source.manifest.keys()), printable(&cluster.layout.summary.name));
         let mut text = format!("restored {} of {all} keys into {name}", grouped(keys));
         for (label, count) in [
             ("expired keys", expired_keys),
@@ -133,9 +133,17 @@ impl Restore {
 }
 
 impl ClusterArgs {
-    fn discover(&self) -> Result<Cluster, Failure> {
+    fn discover(&self, console: &Console) -> Result<Cluster, Failure> {
         let (addresses, access) = (self.addr.clone(), self.access.load()?);
-        Cluster::discover(Settings { addresses, access, timeout: self.timeout, retry_for: self.retry_for })
+        let cluster =
+            Cluster::discover(Settings { addresses, access, timeout: self.timeout, retry_for: self.retry_for })?;
+        if cluster.has_old_release {
+            console.note(
+                "the cluster has nodes of release 0.2.0, which cannot prove that a reply is complete; do not change \
+                 auth.users_file until this command has ended, and expect no failover between such nodes",
+            );
+        }
+        Ok(cluster)
     }
 }
 

@@ -36,14 +36,15 @@ pub(super) fn create(
     }
     let (directory, unfinished) = Directory::open(path)?;
     let mut manifest = match unfinished {
-        Some(unfinished) => resume(console, cluster, path, unfinished)?,
+        Some(unfinished) => resume(console, jobs, cluster, &directory, unfinished)?,
         None => Manifest {
             format: FORMAT_VERSION,
             id: Hex(getrandom::u64().or_exit(Exit::Io)?),
             started_ms: sessions[0].now_ms()?,
             level,
-            cluster: cluster.layout.identity.clone(),
+            cluster: cluster.layout.summary.clone(),
             incarnations: cluster.incarnations.clone(),
+            pages_checked: true,
             keyspaces: Vec::new(),
             files: Vec::new(),
         },
@@ -68,9 +69,16 @@ pub(super) fn create(
     Ok(Created { manifest, resumed_files })
 }
 
-fn resume(console: &Console, cluster: &Cluster, path: &Path, unfinished: Manifest) -> Result<Manifest, Failure> {
+fn resume(
+    console: &Console,
+    jobs: &Jobs,
+    cluster: &Cluster,
+    directory: &Directory,
+    unfinished: Manifest,
+) -> Result<Manifest, Failure> {
+    let path = &directory.path;
     let shares_member = cluster.incarnations.iter().any(|member| unfinished.incarnations.contains(member));
-    if unfinished.cluster != cluster.layout.identity || !shares_member {
+    if unfinished.cluster != cluster.layout.summary || !shares_member {
         return Err(Failure::usage(format!(
             "{}: it holds an unfinished backup of another cluster, named {}; nothing was written; check --addr, or \
              choose another --out",
@@ -78,8 +86,20 @@ fn resume(console: &Console, cluster: &Cluster, path: &Path, unfinished: Manifes
             printable(&unfinished.cluster.name)
         )));
     }
-    console.note(format_args!("resuming the backup in {}; its finished files are kept as they are", path.display()));
-    Ok(unfinished)
+    if unfinished.pages_checked {
+        console
+            .note(format_args!("resuming the backup in {}; its finished files are kept as they are", path.display()));
+        return Ok(unfinished);
+    }
+    console.note(format_args!(
+        "resuming the backup in {}; its files are saved again, because release 0.2.0 wrote them and may have omitted keys",
+        path.display()
+    ));
+    let has_file = |partition: &u16| path.join(file_name(*partition)).symlink_metadata().is_ok();
+    let written: Vec<u16> = (0..unfinished.cluster.partitions).filter(has_file).collect();
+    written.iter().try_for_each(|partition| reread(jobs, path, unfinished.id, *partition).map(drop))?;
+    directory.remove(written.into_iter().map(file_name))?;
+    Ok(Manifest { pages_checked: true, ..unfinished })
 }
 
 fn save(

@@ -58,6 +58,14 @@ impl Directory {
         fs::remove_file(&unfinished).map_err(|error| io_failure(&unfinished, error))
     }
 
+    /// Durably removes files.
+    pub(super) fn remove(&self, names: impl Iterator<Item = String>) -> Result<(), Failure> {
+        for path in names.map(|name| self.path.join(name)) {
+            fs::remove_file(&path).map_err(|error| io_failure(&path, error))?;
+        }
+        self.sync()
+    }
+
     /// Creates the temporary file for `name`, in place of one that an interrupted attempt left.
     pub(super) fn create(&self, name: &str) -> io::Result<File> {
         let path = self.path.join(temporary_name(name));

@@ -3,6 +3,8 @@
 //! An entry is the key, the number of values as `u32`, and for each value its expiry time as `u64` (0 for never) and its
 //! bytes. Keys and values are preceded by their length as `u32`. All numbers are little-endian.
 
+use quorate_server::internal::SiblingLimits;
+
 /// A key and all its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
@@ -24,6 +26,18 @@ impl Entry {
         let before = self.values.len();
         self.values.retain(|value| value.expires_ms.is_none_or(|expires_ms| expires_ms > now_ms));
         (before - self.values.len()) as u64
+    }
+
+    /// Describes how the siblings exceed `limits`, if they do.
+    pub(super) fn excess_over(&self, SiblingLimits { values_max, bytes_max }: SiblingLimits) -> Option<String> {
+        let (count, bytes) = (self.values.len(), SiblingLimits::size_of(self.values.iter().map(|it| it.bytes.len())));
+        if count > usize::from(values_max) {
+            Some(format!("it has {count} siblings, but the limit is {values_max}"))
+        } else if count > 1 && bytes > bytes_max as usize {
+            Some(format!("its siblings take {bytes} bytes, but the limit is {bytes_max}; fewer replicas allow more"))
+        } else {
+            None
+        }
     }
 
     pub(super) fn encode_into(&self, out: &mut Vec<u8>) {

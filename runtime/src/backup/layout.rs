@@ -3,12 +3,15 @@
 use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::keyspace::Mode;
 use quorate_server::client::{Reply, reply_text};
+use quorate_server::internal::ClusterIdentity;
 
-use super::manifest::{ClusterIdentity, KeyspaceSummary};
+use super::manifest::{ClusterSummary, KeyspaceSummary};
 
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
-    pub(super) identity: ClusterIdentity,
+    pub(super) summary: ClusterSummary,
+    /// `None` from release 0.2.0, which also lacks the options `CLUSTER`, `COMPLETE` and `RESTORE`.
+    pub(super) identity: Option<ClusterIdentity>,
     /// The name of the node that answered.
     pub(super) node: String,
     /// That node's incarnation. Empty if it has none yet.
@@ -16,7 +19,7 @@ pub(super) struct Layout {
     pub(super) members: Vec<Member>,
     pub(super) keyspaces: Vec<Keyspace>,
     pub(super) value_bytes_max: usize,
-    /// Whether the user may read every key. Otherwise scans silently omit the others.
+    /// Whether the user may read every key.
     pub(super) reads_all_keys: bool,
     pub(super) writes_all_keys: bool,
     /// Whether the node's disk is ready for cluster version 2. If the cluster is not there yet, it soon will be.
@@ -56,11 +59,15 @@ impl Layout {
             })
         };
         Some(Self {
-            identity: ClusterIdentity {
+            summary: ClusterSummary {
                 name: text(reply, "cluster")?,
                 id: text(reply, "id")?,
                 fingerprint: text(reply, "fingerprint")?,
                 partitions: number(reply, "partition_count").filter(|partitions| *partitions > 0)?,
+            },
+            identity: match text(reply, "identity") {
+                Some(identity) => Some(ClusterIdentity::parse(&identity)?),
+                None => None,
             },
             node: text(reply, "seen_by")?,
             incarnation: text(reply, "incarnation")?,
@@ -71,6 +78,12 @@ impl Layout {
             writes_all_keys: number::<u8>(reply, "writes_all_keys")? == 1,
             is_upgraded: number::<u32>(reply, "disk_version")? > ClusterVersion::INITIAL.0,
         })
+    }
+
+    /// Returns the incarnations that the node knows to belong to its cluster, including its own.
+    pub(super) fn incarnations(&self) -> impl Iterator<Item = String> {
+        let listed = self.identity.iter().flat_map(ClusterIdentity::incarnations).map(|it| it.to_string());
+        listed.chain([self.incarnation.clone()]).filter(|incarnation| !incarnation.is_empty())
     }
 
     /// Returns the keyspace with the longest prefix that matches `key`.

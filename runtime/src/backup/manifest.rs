@@ -31,10 +31,13 @@ pub(super) struct Manifest {
     pub(super) started_ms: u64,
     /// The weakest level at which any attempt read.
     pub(super) level: Level,
-    pub(super) cluster: ClusterIdentity,
-    /// The incarnations of the members that answered at the start. They are random, so they tell apart clusters that
-    /// were bootstrapped from the same configuration.
+    pub(super) cluster: ClusterSummary,
+    /// Incarnations that have belonged to the cluster. They are random, so they tell apart clusters that were
+    /// bootstrapped from the same configuration.
     pub(super) incarnations: Vec<String>,
+    /// Whether each page was checked to be complete and from that cluster. Release 0.2.0 checks only each connection.
+    #[serde(default)]
+    pub(super) pages_checked: bool,
     pub(super) keyspaces: Vec<KeyspaceSummary>,
     /// One file for each partition, in order.
     pub(super) files: Vec<FileSummary>,
@@ -42,7 +45,7 @@ pub(super) struct Manifest {
 
 /// The properties of a cluster that never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ClusterIdentity {
+pub(super) struct ClusterSummary {
     pub(super) name: String,
     pub(super) id: String,
     /// The hash of the bootstrap configuration.

@@ -8,8 +8,8 @@
 //! |---|---|
 //! | `entry`, `file`, `manifest`, `directory` | the format, and the order of writes that makes it crash-safe |
 //! | `jobs` | worker threads, progress and interruption |
-//! | `layout`, `session`, `scan`, `writes` | requests to the cluster, with retries and failover |
-//! | `create`, `verify`, `restore`, `target` | the operations |
+//! | `layout`, `link`, `session`, `scan`, `writes` | checked requests to the cluster, with retries and failover |
+//! | `create`, `verify`, `restore`, `target`, `progress` | the operations |
 //! | `command` | flags and output |
 
 mod command;
@@ -19,7 +19,9 @@ mod entry;
 mod file;
 mod jobs;
 mod layout;
+mod link;
 mod manifest;
+mod progress;
 mod restore;
 mod scan;
 mod session;

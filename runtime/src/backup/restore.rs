@@ -1,8 +1,7 @@
 //! Restores a backup, or resumes a restore.
 //!
-//! The progress is a key in the target, named after the backup, whose value is the number of leading files that are
-//! complete. It is written before the first entry and deleted after the last. So a restore needs no writable directory,
-//! resumes from any machine, and cannot apply its progress to another cluster or to one that has been emptied.
+//! A resumption does not trust the files that are marked as written: the earlier attempt may have skipped keys, and the
+//! target may have lost some since. It compares those files with the target, and writes what differs.
 //!
 //! An indeterminate write can take effect after its key has been written again, and would then be an extra sibling.
 //! After any such write, and after a resumption, all keys in `siblings` keyspaces are therefore compared with the backup
@@ -12,10 +11,10 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use super::entry::{Entry, Value};
+use super::entry::Entry;
 use super::jobs::Jobs;
-use super::layout::Layout;
-use super::session::Session;
+use super::progress::Progress;
+use super::session::{Cluster, Session};
 use super::target::{Incompatible, check_empty, incompatibility, note_changed_modes};
 use super::verify::Source;
 use super::writes::{self, Existing};
@@ -39,8 +38,8 @@ pub(super) struct Restoration<'a> {
     console: &'a Console,
     jobs: &'a Jobs,
     source: &'a Source<'a>,
-    layout: &'a Layout,
-    progress_key: Vec<u8>,
+    cluster: &'a Cluster,
+    progress: Progress,
     /// A reading of the target's clock in Unix milliseconds, and when it arrived. This machine's clock may be wrong.
     clock: (u64, Instant),
 }
@@ -63,10 +62,9 @@ impl<'a> Restoration<'a> {
             let cause = failure(Exit::Permission, "this user may not read and write all keys; nothing was written");
             return Err(advise(cause, "Log in as a user with read = [\"\"] and write = [\"\"] in auth.users_file"));
         }
-        let prefix = layout.keyspaces.iter().map(|keyspace| &keyspace.prefix[..]).min().unwrap_or_default();
-        let progress_key = [prefix, format!("quorate-restore:{}", source.manifest.id).as_bytes()].concat();
+        let progress = Progress::new(layout, source.manifest.id);
         let clock = (session.now_ms()?, Instant::now());
-        Ok(Self { console, jobs: session.jobs, source, layout, progress_key, clock })
+        Ok(Self { console, jobs: session.jobs, source, cluster: session.cluster, progress, clock })
     }
 
     pub(super) fn run(&self, sessions: &mut [Session<'_>], skips_incompatible: bool) -> Result<Restored, Failure> {
@@ -81,22 +79,19 @@ impl<'a> Restoration<'a> {
         let incompatible = Incompatible::default();
         self.source.verify(self.console, self.jobs, sessions.len(), |mut entry| {
             entry.remove_expired(self.now_ms());
-            match incompatibility(self.layout, &entry) {
+            match incompatibility(self.cluster, &entry) {
                 Some(description) if skips_incompatible => self.console.print_diagnostic("skipped", description),
                 Some(description) => incompatible.add(description),
                 None => {}
             }
         })?;
         incompatible.refuse_any()?;
-        let stored = sessions[0].retry(|session| writes::read(session, &[&self.progress_key]))?;
-        let parse = |value: &Vec<u8>| str::from_utf8(value).ok()?.parse::<u16>().ok();
-        let resumed = stored.iter().flat_map(|stored| &stored.values).filter_map(parse).max();
-        let resumed = resumed.filter(|leading| *leading <= self.files());
+        let resumed = self.progress.load(&mut sessions[0])?.filter(|leading| *leading <= self.files());
         match resumed {
             Some(leading) => self.console.note(format_args!("resuming after {leading} of {} files", self.files())),
             None => check_empty(self.console, self.jobs, sessions)?,
         }
-        note_changed_modes(self.console, &self.source.manifest, self.layout);
+        note_changed_modes(self.console, &self.source.manifest, &self.cluster.layout);
         Ok(resumed)
     }
 
@@ -104,22 +99,22 @@ impl<'a> Restoration<'a> {
         let (first, existing) = resumed.map_or((0, Existing::Nothing), |first| (first, Existing::Unknown));
         // The earlier attempt may have left writes in flight. They were sent before this one began.
         sessions[0].indeterminate_at = resumed.map(|_| self.clock.1);
-        self.save_progress(&mut sessions[0], Some(first))?;
+        self.progress.begin(&mut sessions[0], first)?;
         let completed = Mutex::new(Completed { leading: first, later: BTreeSet::new() });
         let counts = self.jobs.run((self.console, "files restored"), sessions, 0..self.files(), |session, file| {
             if file < first {
-                return self.read(file, |_| Ok(()));
+                return self.read(file, |entries| writes::repair(session, &entries));
             }
             let counts = self.read(file, |entries| writes::write(session, &entries, existing))?;
             let leading = completed.lock().expect("no thread panics with this lock").add(file);
             // Two of these writes may overtake each other. A lower number only makes a resumption repeat more.
-            if leading.is_some() {
-                self.save_progress(session, leading)?;
+            if let Some(leading) = leading {
+                self.progress.save(session, leading)?;
             }
             Ok(counts)
         })?;
         self.settle(sessions)?;
-        self.save_progress(&mut sessions[0], None)?;
+        self.progress.finish(&mut sessions[0])?;
         Ok(counts.iter().fold(Restored { resumed_files: first, ..Restored::default() }, |sum, file| Restored {
             keys: sum.keys + file.keys,
             expired_keys: sum.expired_keys + file.expired_keys,
@@ -135,7 +130,7 @@ impl<'a> Restoration<'a> {
             let timed_out = last + sessions[0].cluster.settings.timeout;
             self.jobs.run((self.console, "files compared"), sessions, 0..self.files(), |session, file| {
                 self.read(file, |mut entries| {
-                    entries.retain(|entry| self.layout.has_siblings(&entry.key));
+                    entries.retain(|entry| self.cluster.layout.has_siblings(&entry.key));
                     if !entries.is_empty() {
                         std::thread::sleep(timed_out.saturating_duration_since(Instant::now()));
                     }
@@ -154,7 +149,7 @@ impl<'a> Restoration<'a> {
             entries.retain_mut(|entry| {
                 counts.expired_values += entry.remove_expired(now_ms);
                 let (is_expired, is_incompatible) =
-                    (entry.values.is_empty(), incompatibility(self.layout, entry).is_some());
+                    (entry.values.is_empty(), incompatibility(self.cluster, entry).is_some());
                 counts.expired_keys += u64::from(is_expired);
                 counts.incompatible_keys += u64::from(is_incompatible);
                 !is_expired && !is_incompatible
@@ -163,13 +158,6 @@ impl<'a> Restoration<'a> {
             visit(entries)
         })?;
         Ok(counts)
-    }
-
-    /// Stores the number of leading files that are complete, or deletes it.
-    fn save_progress(&self, session: &mut Session<'_>, leading: Option<u16>) -> Result<(), Failure> {
-        let value = leading.map(|leading| Value { bytes: leading.to_string().into_bytes(), expires_ms: None });
-        let entry = Entry { key: self.progress_key.clone(), values: value.into_iter().collect() };
-        writes::write(session, &[entry], Existing::Unknown)
     }
 
     fn files(&self) -> u16 {

@@ -24,7 +24,7 @@ pub(super) fn scan_partition(
         let mut request: Vec<&[u8]> = vec![b"Q.SCAN", &cursor, b"PARTITION", partition.as_bytes(), b"VALUES"];
         request.extend([b"COUNT", PAGE_KEYS, b"TIMEOUT", timeout.as_bytes()]);
         request.extend(level.iter().flat_map(|level| [b"LEVEL", level.name().as_bytes()]));
-        let reply = session.retry(|session| session.call(&request))?;
+        let reply = session.retry(|session| session.call(request.clone()))?;
         let (next, entries) = parse_page(reply).ok_or_else(|| unexpected("Q.SCAN"))?;
         session.jobs.count_keys(entries.len());
         visit(entries)?;

@@ -1,23 +1,26 @@
 //! Blocking connections to a cluster, with retries, backoff and failover between its members.
 //!
 //! Sessions are spread over the members' advertised addresses. After a failure, a session alternates between the
-//! addresses on the command line and the next member. Every new connection is checked to lead to the same cluster.
+//! addresses on the command line and the next member. A `Link` keeps every request within the cluster.
 
-use std::io;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorate_core::io::scan::ScanError;
 use quorate_server::client::{Connection, Reply, reply_text};
+use quorate_server::internal::ClusterIdentity;
 use quorate_server::tls::Socket;
 use tokio::runtime::Runtime;
 
 use super::jobs::Jobs;
 use super::layout::Layout;
+use super::link::{Link, Request, unusable};
 use super::{advise, failure};
 use crate::cli::access::Access;
 use crate::cli::error_reply::{connection_failure, printable, reply_failure};
 use crate::cli::exit::{Exit, Failure, OrExit};
+use crate::cli::same_cluster::OTHER_CLUSTER;
 use crate::cli::units::format_duration;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -41,8 +44,10 @@ pub(super) struct Cluster {
     pub(super) settings: Settings,
     /// The layout at the start, with the smallest value limit of the members that answered.
     pub(super) layout: Layout,
-    /// The incarnations of the members that answered.
+    /// The incarnations that are known to have belonged to the cluster. Only nodes that know one of them are used.
     pub(super) incarnations: Vec<String>,
+    /// Whether one of the members that answered runs release 0.2.0.
+    pub(super) has_old_release: bool,
     /// Whether advertised addresses lead to the members from here. Through a tunnel, they may lead elsewhere.
     uses_advertised: bool,
 }
@@ -55,7 +60,7 @@ pub(super) struct Session<'a> {
     pub(super) layout: Layout,
     /// The last time at which a write to a key with siblings was left with an unknown outcome.
     pub(super) indeterminate_at: Option<Instant>,
-    connection: Option<Connection<Socket>>,
+    link: Option<Link>,
     /// Selects the address. It grows with each failure.
     turn: usize,
     runtime: Runtime,
@@ -91,18 +96,18 @@ impl Settings {
         Err(advise(cause, "Start the node, or name a running one with --addr HOST:PORT"))
     }
 
-    /// Returns the layouts of the nodes at `addresses` that answer and belong to the cluster of `first`.
+    /// Returns the layouts of the nodes at `addresses` that answer and have the bootstrap configuration of `first`.
     async fn survey(&self, first: &Layout, addresses: impl Iterator<Item = &String>) -> Vec<Layout> {
         let answers = join_all(addresses.map(|address| self.connect(address))).await;
         // Members that are down are handled when a request needs them.
-        answers.into_iter().flatten().map(|(_, layout)| layout).filter(|it| it.identity == first.identity).collect()
+        answers.into_iter().flatten().map(|(_, layout)| layout).filter(|it| it.summary == first.summary).collect()
     }
 }
 
 impl Cluster {
     /// Contacts the first reachable address, and then all members.
     pub(super) fn discover(settings: Settings) -> Result<Self, Failure> {
-        let (mut layout, answers, uses_advertised) = runtime()?.block_on(async {
+        let (first, mut answers, uses_advertised) = runtime()?.block_on(async {
             let (address, first) = settings.first_reachable().await?;
             let own = first.members.iter().filter(|member| member.name == first.node).map(|member| &member.address);
             let uses_advertised = own.clone().any(|own| own == address)
@@ -113,19 +118,25 @@ impl Cluster {
             };
             Ok((first, answers, uses_advertised))
         })?;
-        let all = || answers.iter().chain([&layout]);
-        let mut incarnations: Vec<_> = all().map(|it| it.incarnation.clone()).filter(|it| !it.is_empty()).collect();
-        incarnations.sort();
-        incarnations.dedup();
-        layout.value_bytes_max = all().fold(usize::MAX, |least, it| least.min(it.value_bytes_max));
-        Ok(Self { settings, layout, incarnations, uses_advertised })
+        // A node that has never been a member cannot say which cluster is meant, except by naming the members.
+        let is_member = |layout: &&Layout| !layout.identity.as_ref().is_some_and(ClusterIdentity::is_empty);
+        let mut layout = [&first].into_iter().chain(&answers).find(is_member).unwrap_or(&first).clone();
+        let (mut trusted, mut has_old_release) =
+            (BTreeSet::from_iter(layout.incarnations()), layout.identity.is_none());
+        while let Some(at) = answers.iter().position(|it| it.incarnations().any(|known| trusted.contains(&known))) {
+            let member = answers.swap_remove(at);
+            trusted.extend(member.incarnations());
+            has_old_release |= member.identity.is_none();
+            layout.value_bytes_max = layout.value_bytes_max.min(member.value_bytes_max);
+        }
+        Ok(Self { settings, layout, incarnations: trusted.into_iter().collect(), has_old_release, uses_advertised })
     }
 
     /// Creates sessions, which connect when they are first used.
     pub(super) fn sessions<'a>(&'a self, count: usize, jobs: &'a Jobs) -> Result<Vec<Session<'a>>, Failure> {
         let session = |number: usize| {
             let (layout, turn, runtime) = (self.layout.clone(), 2 * number, runtime()?);
-            Ok(Session { cluster: self, jobs, layout, indeterminate_at: None, connection: None, turn, runtime })
+            Ok(Session { cluster: self, jobs, layout, indeterminate_at: None, link: None, turn, runtime })
         };
         (0..count).map(session).collect()
     }
@@ -161,16 +172,15 @@ impl Session<'_> {
                 return Err(failure(cause.exit, format!("gave up after {waited} (--retry-for): {}", cause.error)));
             }
             self.jobs.set_obstacle(Some(cause.error.to_string()));
-            (self.connection, self.turn) = (None, self.turn + 1);
+            (self.link, self.turn) = (None, self.turn + 1);
             std::thread::sleep(backoff);
             backoff = BACKOFF_MAX.min(2 * backoff);
         }
     }
 
     /// Sends one request, once. An error reply is a failure.
-    pub(super) fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply, Failure> {
-        let replies = self.pipeline(&[arguments], |connection, arguments| connection.push(arguments))?;
-        match replies.into_iter().next().expect("each request has a reply") {
+    pub(super) fn call(&mut self, request: Request<'_>) -> Result<Reply, Failure> {
+        match self.pipeline(&[request])?.into_iter().next().expect("each request has a reply") {
             Reply::Error(message)
                 if self.layout.is_upgraded && message.ends_with(&ScanError::NeedsUpgrade.to_string()) =>
             {
@@ -180,45 +190,51 @@ impl Session<'_> {
         }
     }
 
-    /// Sends one request per item without waiting in between, once, and returns the replies.
-    pub(super) fn pipeline<T>(
-        &mut self,
-        items: &[T],
-        push: impl Fn(&mut Connection<Socket>, &T),
-    ) -> Result<Vec<Reply>, Failure> {
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => self.connect()?,
-        };
-        items.iter().for_each(|item| push(&mut connection, item));
-        let timeout = self.cluster.settings.timeout + REPLY_MARGIN;
-        let exchange = async {
-            tokio::time::timeout(timeout, connection.flush()).await??;
-            let mut replies = Vec::with_capacity(items.len());
-            for _ in items {
-                replies.push(tokio::time::timeout(timeout, connection.read()).await??);
-            }
-            io::Result::Ok(replies)
-        };
-        let replies = self.runtime.block_on(exchange).map_err(connection_failure)?;
-        self.connection = Some(connection);
+    /// Sends the requests without waiting in between, once, and returns the replies.
+    ///
+    /// A node refuses a keyspace's local level if its region has no replicas of that keyspace. Such a request is sent
+    /// again at `each_quorum`, because there may be no region that has replicas of all keyspaces.
+    pub(super) fn pipeline(&mut self, requests: &[Request<'_>]) -> Result<Vec<Reply>, Failure> {
+        let mut replies = self.with_link(async |link| link.send(requests).await)?;
+        let is_remote = |reply: &Reply| matches!(reply, Reply::Error(message) if message.starts_with("LEVEL ") && message.contains("each_quorum"));
+        let (refused, again): (Vec<&mut Reply>, Vec<Request<'_>>) = replies
+            .iter_mut()
+            .zip(requests)
+            .filter(|(reply, _)| is_remote(reply))
+            .map(|(reply, request)| (reply, [&request[..], &[b"LEVEL", b"each_quorum"]].concat()))
+            .unzip();
+        if !again.is_empty() {
+            let later = self.with_link(async |link| link.send(&again).await)?;
+            refused.into_iter().zip(later).for_each(|(refused, later)| *refused = later);
+        }
         Ok(replies)
     }
 
     /// Reconnects, which updates [`Self::layout`].
     pub(super) fn refresh(&mut self) -> Result<(), Failure> {
-        self.connection = Some(self.retry(Self::connect)?);
+        self.link = Some(self.retry(Self::connect)?);
         Ok(())
     }
 
     /// Returns a node's wall-clock time in Unix milliseconds.
     pub(super) fn now_ms(&mut self) -> Result<u64, Failure> {
-        let Reply::Array(parts) = self.retry(|session| session.call(&[b"TIME"]))? else {
+        let Reply::Array(parts) = self.retry(|session| accepted(session.with_link(Link::time)?))? else {
             return Err(unexpected("TIME"));
         };
         let part = |at: usize| reply_text(parts.get(at)?)?.parse::<u64>().ok();
         let millis = || part(0)?.checked_mul(1_000)?.checked_add(part(1)? / 1_000);
         millis().ok_or_else(|| unexpected("TIME"))
+    }
+
+    /// Runs `exchange` on the current link or a new one, and keeps the link unless that fails.
+    fn with_link<T>(&mut self, exchange: impl AsyncFnOnce(&mut Link) -> Result<T, Failure>) -> Result<T, Failure> {
+        let mut link = match self.link.take() {
+            Some(link) => link,
+            None => self.connect()?,
+        };
+        let result = self.runtime.block_on(exchange(&mut link))?;
+        self.link = Some(link);
+        Ok(result)
     }
 
     fn address(&self) -> &str {
@@ -230,7 +246,7 @@ impl Session<'_> {
         }
     }
 
-    fn connect(&mut self) -> Result<Connection<Socket>, Failure> {
+    fn connect(&mut self) -> Result<Link, Failure> {
         let (connection, layout) = match self.runtime.block_on(self.cluster.settings.connect(self.address())) {
             Ok(connected) => connected,
             Err(cause) if cause.exit == Exit::Permission => return Err(with_address(self.address(), cause)),
@@ -238,15 +254,17 @@ impl Session<'_> {
             Err(cause) => return Err(Failure { exit: Exit::Unreachable, ..cause }),
         };
         let expected = &self.cluster.layout;
-        if layout.identity != expected.identity {
-            return Err(failure(Exit::Unreachable, "this node belongs to another cluster"));
+        if layout.summary != expected.summary {
+            return Err(unusable(OTHER_CLUSTER));
         }
         // Each node has its own users file.
         if expected.reads_all_keys && !layout.reads_all_keys {
-            return Err(failure(Exit::Unreachable, "this node does not let the user read all keys"));
+            return Err(unusable("this node does not let the user read all keys"));
         }
+        let link =
+            Link::new(connection, &layout, &self.cluster.incarnations, self.cluster.settings.timeout + REPLY_MARGIN)?;
         self.layout = layout;
-        Ok(connection)
+        Ok(link)
     }
 }
 

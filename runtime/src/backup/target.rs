@@ -2,16 +2,16 @@
 
 use std::sync::Mutex;
 
-use quorate_core::types::config::Config;
 use quorate_core::types::id::Key;
 use quorate_core::types::keyspace::Mode;
+use quorate_server::internal::SiblingLimits;
 
 use super::entry::Entry;
 use super::jobs::Jobs;
 use super::layout::Layout;
 use super::manifest::Manifest;
 use super::scan::scan_partition;
-use super::session::Session;
+use super::session::{Cluster, Session};
 use crate::cli::console::Console;
 use crate::cli::error_reply::printable;
 use crate::cli::exit::Failure;
@@ -19,8 +19,6 @@ use crate::cli::units::grouped;
 
 /// The number of incompatible keys that an error lists.
 const LISTED_MAX: usize = 10;
-/// What a replica adds to the size of each sibling when it applies its limit.
-const SIBLING_OVERHEAD_BYTES: usize = 64;
 
 /// The keys that the target cannot hold: their number, and descriptions of the first few.
 #[derive(Default)]
@@ -51,7 +49,8 @@ impl Incompatible {
 }
 
 /// Describes why the target cannot hold an entry, if that is so.
-pub(super) fn incompatibility(layout: &Layout, entry: &Entry) -> Option<String> {
+pub(super) fn incompatibility(cluster: &Cluster, entry: &Entry) -> Option<String> {
+    let layout = &cluster.layout;
     let describe = |reason: String| Some(format!("key \"{}\": {reason}", entry.key.escape_ascii()));
     if entry.values.is_empty() {
         return None;
@@ -60,22 +59,18 @@ pub(super) fn incompatibility(layout: &Layout, entry: &Entry) -> Option<String> 
         return describe(error.to_string());
     }
     let Some(keyspace) = layout.keyspace(&entry.key) else { return describe("no keyspace matches it".to_owned()) };
-    let (count, rules, limits) = (entry.values.len(), keyspace.mode.rules(), Config::default());
-    let sizes = || entry.values.iter().map(|value| value.bytes.len());
-    let total = sizes().sum::<usize>() + count * SIBLING_OVERHEAD_BYTES;
-    let total_max = limits.record_bytes_max as usize / (2 * usize::from(keyspace.replicas));
+    let (count, rules, limits) =
+        (entry.values.len(), keyspace.mode.rules(), SiblingLimits::ordinary(keyspace.replicas));
     if count > 1 && keyspace.mode != Mode::Siblings {
         describe(format!("it has {count} siblings, but its keyspace has mode {}", rules.name))
     } else if keyspace.mode == Mode::Register && entry.values.iter().any(|value| value.expires_ms.is_some()) {
         describe(format!("it has a TTL, but its keyspace has mode {}", rules.name))
-    } else if let Some(size) = sizes().find(|size| *size > layout.value_bytes_max) {
+    } else if let Some(size) =
+        entry.values.iter().map(|value| value.bytes.len()).find(|size| *size > layout.value_bytes_max)
+    {
         describe(format!("a value has {size} bytes, but storage.max_value is {}", layout.value_bytes_max))
-    } else if count > usize::from(limits.siblings_max) {
-        describe(format!("it has {count} siblings, but a client can write at most {}", limits.siblings_max))
-    } else if count > 1 && total > total_max {
-        describe(format!("its siblings take {total} bytes, but {} replicas allow {total_max}", keyspace.replicas))
     } else {
-        None
+        entry.excess_over(if cluster.has_old_release { limits } else { limits.for_restore() }).and_then(describe)
     }
 }
 
@@ -95,7 +90,7 @@ pub(super) fn note_changed_modes(console: &Console, manifest: &Manifest, layout:
 
 /// Fails if the target has any key.
 pub(super) fn check_empty(console: &Console, jobs: &Jobs, sessions: &mut [Session<'_>]) -> Result<(), Failure> {
-    let partitions = 0..sessions[0].cluster.layout.identity.partitions;
+    let partitions = 0..sessions[0].cluster.layout.summary.partitions;
     let refuse_any = |entries: Vec<Entry>| match entries.first() {
         None => Ok(()),
         Some(entry) => Err(Failure::usage(format!(

@@ -7,11 +7,13 @@
 
 use std::time::Instant;
 
-use quorate_server::client::{Connection, Reply, reply_text};
-use quorate_server::tls::Socket;
+use quorate_core::types::keyspace::Mode;
+use quorate_server::client::{Reply, reply_text};
+use quorate_server::internal::SiblingLimits;
 
-use super::entry::Entry;
+use super::entry::{Entry, Value};
 use super::layout::{Layout, field};
+use super::link::Request;
 use super::session::{Cluster, Session, accepted, is_transient, unexpected};
 use crate::cli::exit::Failure;
 
@@ -24,6 +26,13 @@ pub(super) enum Existing {
     Nothing,
     /// Any part of an earlier attempt.
     Unknown,
+}
+
+/// The replicas that a read waits for. Keys with siblings are always read from all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Replicas {
+    Usual,
+    All,
 }
 
 /// A key's values in the cluster, newest first, and their causal context.
@@ -56,7 +65,7 @@ pub(super) fn write(session: &mut Session<'_>, entries: &[Entry], existing: Exis
 pub(super) fn repair(session: &mut Session<'_>, entries: &[Entry]) -> Result<(), Failure> {
     for batch in entries.chunks(BATCH_KEYS) {
         let keys: Vec<&[u8]> = batch.iter().map(|entry| &entry.key[..]).collect();
-        let stored = session.retry(|session| read(session, &keys))?;
+        let stored = session.retry(|session| read(session, &keys, Replicas::Usual))?;
         let differs = |(entry, stored): &(&Entry, Stored)| entry.values.iter().map(|it| &it.bytes).ne(&stored.values);
         let wrong: Vec<Entry> = batch.iter().zip(stored).filter(differs).map(|(entry, _)| entry.clone()).collect();
         write(session, &wrong, Existing::Unknown)?;
@@ -64,16 +73,19 @@ pub(super) fn repair(session: &mut Session<'_>, entries: &[Entry]) -> Result<(),
     Ok(())
 }
 
-/// Reads keys once. Keys with siblings are read from all replicas.
-pub(super) fn read(session: &mut Session<'_>, keys: &[&[u8]]) -> Result<Vec<Stored>, Failure> {
+/// Reads keys once.
+pub(super) fn read(session: &mut Session<'_>, keys: &[&[u8]], replicas: Replicas) -> Result<Vec<Stored>, Failure> {
     let (layout, timeout) = (&session.cluster.layout, session.cluster.timeout_ms());
-    let replies = session.pipeline(keys, |connection, key| {
-        let mut request: Vec<&[u8]> = vec![b"Q.GET", key, b"META", b"TIMEOUT", timeout.as_bytes()];
-        if layout.has_siblings(key) {
+    let requests = keys.iter().map(|key| {
+        let mut request: Request<'_> = vec![b"Q.GET", key, b"META", b"TIMEOUT", timeout.as_bytes()];
+        // The other modes are linearizable, and take no level.
+        let is_lww = layout.keyspace(key).is_some_and(|keyspace| keyspace.mode == Mode::Lww);
+        if layout.has_siblings(key) || is_lww && replicas == Replicas::All {
             request.extend([&b"LEVEL"[..], b"all"]);
         }
-        connection.push(&request);
-    })?;
+        request
+    });
+    let replies = session.pipeline(&requests.collect::<Vec<_>>())?;
     replies.into_iter().map(|reply| parse_stored(&accepted(reply)?).ok_or_else(|| unexpected("Q.GET"))).collect()
 }
 
@@ -82,7 +94,7 @@ fn attempt(session: &mut Session<'_>, pending: &mut Vec<&Entry>, existing: Exist
     let cluster: &Cluster = session.cluster;
     let needs_context = |entry: &Entry| existing == Existing::Unknown && cluster.layout.has_siblings(&entry.key);
     let keys: Vec<&[u8]> = pending.iter().filter(|entry| needs_context(entry)).map(|entry| &entry.key[..]).collect();
-    let mut stored = read(session, &keys)?.into_iter();
+    let mut stored = read(session, &keys, Replicas::Usual)?.into_iter();
     let mut puts: Vec<Put<'_>> = pending
         .iter()
         .map(|&entry| {
@@ -93,7 +105,10 @@ fn attempt(session: &mut Session<'_>, pending: &mut Vec<&Entry>, existing: Exist
     let (timeout, mut failed, mut last_error) = (cluster.timeout_ms(), Vec::new(), None);
     // Each round writes one value of each key, oldest first, so that siblings keep their order.
     while !puts.is_empty() {
-        let replies = session.pipeline(&puts, |connection, put| put.push(connection, &cluster.layout, &timeout))?;
+        let expiries: Vec<_> = puts.iter().map(|put| Some(put.value()?.expires_ms?.to_string())).collect();
+        let requests =
+            puts.iter().zip(&expiries).map(|(put, expiry)| put.request(&cluster.layout, expiry.as_deref(), &timeout));
+        let replies = session.pipeline(&requests.collect::<Vec<_>>())?;
         for (Put { entry, written, .. }, reply) in std::mem::take(&mut puts).into_iter().zip(replies) {
             match accepted(reply) {
                 Ok(_) if written + 1 < entry.values.len() => {
@@ -124,21 +139,28 @@ struct Put<'a> {
 }
 
 impl Put<'_> {
-    fn push(&self, connection: &mut Connection<Socket>, layout: &Layout, timeout_ms: &str) {
-        let Entry { key, values } = self.entry;
-        let value = values.iter().rev().nth(self.written);
-        let expires_ms = value.and_then(|value| value.expires_ms).map(|expires_ms| expires_ms.to_string());
-        let mut request: Vec<&[u8]> = match value {
+    fn value(&self) -> Option<&Value> {
+        self.entry.values.iter().rev().nth(self.written)
+    }
+
+    fn request<'a>(&'a self, layout: &Layout, expires_ms: Option<&'a str>, timeout_ms: &'a str) -> Request<'a> {
+        let (key, keyspace) = (&self.entry.key, layout.keyspace(&self.entry.key));
+        let mut request: Request<'a> = match self.value() {
             Some(value) => vec![b"Q.PUT", key, &value.bytes, b"TIMEOUT", timeout_ms.as_bytes()],
             None => vec![b"Q.DEL", key, b"TIMEOUT", timeout_ms.as_bytes()],
         };
         request.extend(expires_ms.iter().flat_map(|expires_ms| [b"PXAT", expires_ms.as_bytes()]));
         request.extend(self.context.iter().flat_map(|context| [b"CTX", context.as_bytes()]));
         // A write to a fallback replica would be invisible to the read before a retry.
-        if layout.keyspace(key).is_some_and(|keyspace| keyspace.is_sloppy) {
+        if keyspace.is_some_and(|keyspace| keyspace.is_sloppy) {
             request.extend([&b"LEVEL"[..], b"all"]);
         }
-        connection.push(&request);
+        // Only a replica accepts this option. Every value has it, so that another node refuses the first one already.
+        if keyspace.is_some_and(|keyspace| self.entry.excess_over(SiblingLimits::ordinary(keyspace.replicas)).is_some())
+        {
+            request.push(b"RESTORE");
+        }
+        request
     }
 }
 

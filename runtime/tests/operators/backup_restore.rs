@@ -17,7 +17,7 @@ use crate::harness::{ProcessCluster, TIMEOUT, free_address, quorate, wait_until}
 const FAR_FUTURE: &[u8] = b"7000000000123";
 
 /// Sends a request on a new connection.
-fn call(address: &str, arguments: &[&[u8]]) -> Reply {
+pub(crate) fn call(address: &str, arguments: &[&[u8]]) -> Reply {
     let (mut stream, mut request, mut input) = (TcpStream::connect(address).unwrap(), Vec::new(), Vec::new());
     encode(&mut request, arguments);
     encode(&mut request, &[b"QUIT"]);
@@ -27,7 +27,7 @@ fn call(address: &str, arguments: &[&[u8]]) -> Reply {
 }
 
 /// Repeats a request until it succeeds.
-fn eventually(cluster: &ProcessCluster, arguments: &[&[u8]]) -> Reply {
+pub(crate) fn eventually(cluster: &ProcessCluster, arguments: &[&[u8]]) -> Reply {
     let last = Mutex::new(Reply::Null);
     wait_until(&format!("{} succeeds", arguments[0].escape_ascii()), || {
         let mut last = last.lock().unwrap();
@@ -37,12 +37,12 @@ fn eventually(cluster: &ProcessCluster, arguments: &[&[u8]]) -> Reply {
     last.into_inner().unwrap()
 }
 
-fn put(cluster: &ProcessCluster, key: &[u8], value: &[u8], options: &[&[u8]]) {
+pub(crate) fn put(cluster: &ProcessCluster, key: &[u8], value: &[u8], options: &[&[u8]]) {
     eventually(cluster, &[&[b"Q.PUT", key, value, b"TIMEOUT", b"30000"], options].concat());
 }
 
 /// Returns each key with its values and expiry times.
-fn contents(cluster: &ProcessCluster) -> BTreeMap<Vec<u8>, Vec<Reply>> {
+pub(crate) fn contents(cluster: &ProcessCluster) -> BTreeMap<Vec<u8>, Vec<Reply>> {
     let (mut entries, mut cursor) = (BTreeMap::new(), b"0".to_vec());
     loop {
         let page = eventually(cluster, &[b"Q.SCAN", &cursor, b"VALUES", b"COUNT", b"1000"]);
@@ -68,7 +68,7 @@ fn is_same_value(pairs: (&Reply, &Reply)) -> bool {
 }
 
 #[track_caller]
-fn assert_same_contents(left: &ProcessCluster, right: &ProcessCluster) {
+pub(crate) fn assert_same_contents(left: &ProcessCluster, right: &ProcessCluster) {
     let (left, right) = (contents(left), contents(right));
     let differing = left.keys().chain(right.keys()).filter(|key| match (left.get(*key), right.get(*key)) {
         (Some(left), Some(right)) => left.len() != right.len() || !left.iter().zip(right).all(is_same_value),
@@ -79,15 +79,15 @@ fn assert_same_contents(left: &ProcessCluster, right: &ProcessCluster) {
 }
 
 /// Starts a cluster with 16 partitions unless `edit` sets another number, and waits until it can scan.
-fn start(names: &[&str], edit: impl Fn(String) -> String) -> ProcessCluster {
+pub(crate) fn start(names: &[&str], edit: impl Fn(String) -> String) -> ProcessCluster {
     let cluster = ProcessCluster::start_with(names, |file| edit(file).replace("partitions = 256", "partitions = 16"));
-    eventually(&cluster, &[b"Q.SCAN", b"0"]);
+    eventually(&cluster, &[b"Q.SCAN", b"0", b"LEVEL", b"all"]);
     cluster
 }
 
 /// Runs a command on the directory `backup` against the first node, and checks its exit code and output.
 #[track_caller]
-fn expect(cluster: &ProcessCluster, line: &str, backup: &Path, expected_code: i32, texts: &[&str]) {
+pub(crate) fn expect(cluster: &ProcessCluster, line: &str, backup: &Path, expected_code: i32, texts: &[&str]) {
     let arguments = line.split(' ').chain([backup.to_str().unwrap(), "--addr", &cluster.clients[0]]);
     let (code, output) = quorate(cluster.folder.path(), &arguments.collect::<Vec<_>>());
     assert!(code == expected_code && texts.iter().all(|text| output.contains(text)), "{line}: {code} {output}");

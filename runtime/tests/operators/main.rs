@@ -2,8 +2,10 @@
 #![cfg(all(feature = "store", unix))]
 
 mod addresses;
+mod backup_completeness;
 mod backup_restore;
 mod bench;
+mod cluster_identity;
 mod config;
 mod data_loss;
 #[cfg(target_os = "linux")]

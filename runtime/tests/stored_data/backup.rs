@@ -116,7 +116,11 @@ fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 
 /// Changes the manifest, and gives it a valid checksum.
 fn rewrite_manifest(directory: &Path, change: impl FnOnce(&mut Value)) {
-    edit(&directory.join("manifest.json"), |bytes| {
+    rewrite(&directory.join("manifest.json"), change);
+}
+
+fn rewrite(manifest: &Path, change: impl FnOnce(&mut Value)) {
+    edit(manifest, |bytes| {
         let mut manifest: Value = serde_json::from_slice(bytes).unwrap();
         manifest.as_object_mut().unwrap().remove("checksum");
         change(&mut manifest);
@@ -246,6 +250,17 @@ fn backup_resumes_after_a_crash_or_a_full_disk_at_any_step() {
             expect(verify(&out), 0, "verified 8 keys");
         }
     }
+}
+
+#[test]
+fn unfinished_backup_whose_pages_were_not_checked_is_saved_again() {
+    let store = Store::start();
+    let out = store.path("out");
+    // Its files lack the keys, as if the user had been unable to read them.
+    assert_eq!(store.interrupted_backup(&out, "kill 60").0, -1);
+    rewrite(&out.join("unfinished.json"), |it| drop(it.as_object_mut().unwrap().remove("pages_checked").unwrap()));
+    expect(run(&mut store.command(&["restore"], Path::new(FIXTURE))), 0, "OK");
+    expect(run(&mut store.command(&["backup", "--out"], &out)), 0, "saved 8 keys");
 }
 
 #[test]
