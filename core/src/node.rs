@@ -32,6 +32,7 @@ use crate::protocol::version_gate::VersionGate;
 use crate::router::Protocols;
 use crate::state::clock_skew::ClockSkew;
 use crate::state::context::{Context, NodeState};
+use crate::state::history::Recoveries;
 use crate::state::lease_guard::LeaseGuard;
 use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::MerkleHashes;
@@ -78,6 +79,8 @@ struct InitializedNode {
     lease_guard: LeaseGuard,
     #[serde(default, deserialize_with = "codec::if_present")]
     rebuilds: Rebuilds,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    recoveries: Recoveries,
 }
 
 impl Node {
@@ -205,10 +208,11 @@ impl Node {
             shared.timers.set(ChainTimer::Look, Instant::ZERO);
         }
         let expiry = Expiry::recover(shared.cluster.all_partitions().filter(|_| !is_new));
+        let recoveries = Recoveries::recover(durable, &shared.config);
         let protocols = Protocols {
             identity: Identity::recover(durable, recovered),
             configuration: Configuration::default(),
-            config_log: Raft::recover(durable, shared.cluster.last_applied()),
+            config_log: Raft::recover(durable, shared.cluster.last_applied(), &recoveries),
             membership: Membership::default(),
             coordinator: Coordinator::new(counters_from),
             replica: Replica::default(),
@@ -235,6 +239,7 @@ impl Node {
                 protocols,
                 lease_guard: LeaseGuard::new(),
                 rebuilds: Rebuilds::default(),
+                recoveries,
             })),
         }
     }
@@ -576,12 +581,12 @@ fn handle_fenced(is_reported: &mut bool, input: Input, effects: &mut Effects) {
 
 impl InitializedNode {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        let Self { shared, protocols, lease_guard, rebuilds } = self;
+        let Self { shared, protocols, lease_guard, rebuilds, recoveries } = self;
         shared.timestamps.init_hold(now, &shared.config);
         shared.clock_skew.mark_started(now);
         shared.local_partitions.load(&shared.cluster, shared.me);
         let concerns_identity = Identity::is_affected_by(&input);
-        let cx = &mut Context { now, shared, lease_guard, rebuilds, effects };
+        let cx = &mut Context { now, shared, lease_guard, rebuilds, recoveries, effects };
         protocols.on_input(cx, input);
         // Handle messages to this node itself within the same input.
         while let Some(message) = cx.shared.to_self.pop_front() {

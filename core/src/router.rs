@@ -5,7 +5,9 @@
 
 use crate::cluster::{Change, ClusterState, ClusterVersion, Extension};
 use crate::io::input::Input;
-use crate::io::message::{Body, ForwardMessage, HintMessage, Message, Sender, Tunnel};
+use crate::io::message::{
+    Body, ConfigLogMessage, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, Sender, Tunnel,
+};
 use crate::io::scan::ScanQuery;
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::Timer;
@@ -118,6 +120,12 @@ impl Protocols {
                 self.coordinator.on_client_gone(cx, call);
                 self.scan_coordinator.on_client_gone(call);
             }
+            // The snapshot of a later history may take a while to store. Only failure detection goes on meanwhile.
+            Input::Message { message, .. }
+                if self.config_log.is_changing_history(cx.shared) && !matches!(message.body, Body::Membership(_)) => {}
+            Input::Message { from, message } if is_from_other_history(cx, &message) => {
+                self.on_other_history(cx, from, message)
+            }
             Input::Message { from, message } => {
                 cx.shared.reachability.on_message(from, cx.now.monotonic);
                 if self.identity.admits(cx, from, &message) {
@@ -197,6 +205,36 @@ impl Protocols {
         }
     }
 
+    /// Exchanges forced recoveries with a peer of another history; see `raft/recovery.rs`. Drops all else.
+    fn on_other_history(&mut self, cx: &mut Context<'_>, from: NodeId, message: Message) {
+        let (status, cluster) = (self.identity.status(), &cx.shared.cluster);
+        let is_known =
+            cluster.is_member(from) || cluster.member_row(from).is_some() || self.join_contacts.contains(from);
+        if !is_known || matches!(status, IdentityStatus::Starting | IdentityStatus::Blank(_)) {
+            return;
+        }
+        let is_later = message.epoch > cluster.epoch();
+        cx.observe_peer_hlc(from, message.clock);
+        match message.body {
+            Body::ConfigLog(answer @ (ConfigLogMessage::Entries { .. } | ConfigLogMessage::State { .. })) => {
+                let learned = self.configuration.latest_learned(cx.shared);
+                let may_handle = is_later && self.version_gate.admits(&answer);
+                if may_handle && self.config_log.on_later_history(cx, answer, learned) {
+                    self.identity.fence_durably(cx);
+                }
+                self.apply_committed(cx);
+            }
+            // A joining node gets its answer once it is admitted.
+            _ if is_later && status == IdentityStatus::Joining => {}
+            _ if is_later => self.config_log.on_peer_ahead(cx, from, message.epoch),
+            // Every node sends one of these regularly. Answering each request too would multiply the traffic.
+            Body::Identity(_)
+            | Body::Membership(MembershipMessage::Ping { .. })
+            | Body::ConfigLog(ConfigLogMessage::Fetch { .. }) => self.config_log.on_fetch(cx, from, message.epoch),
+            _ => {}
+        }
+    }
+
     fn check_prefix(&mut self, cx: &mut Context<'_>) {
         let is_busy = self.coordinator.has_reserved_keys(cx.shared) || self.chain.has_reserved_keys(cx.shared);
         if let Some(confirmation) = self.prefix_check.on_timeout(cx, is_busy) {
@@ -213,10 +251,11 @@ impl Protocols {
         }
         match (self.identity.status(), &change) {
             (IdentityStatus::Member, _) => {
-                if matches!(change, Change::Alone(_)) {
-                    Identity::require_reintroduction(cx);
-                }
                 self.config_log.propose(cx, change);
+                // A forced recovery installs a snapshot.
+                if self.config_log.is_changing_history(cx.shared) {
+                    self.apply_committed(cx);
+                }
             }
             (IdentityStatus::Returning, Change::Alone(voter)) => self.identity.force_return(cx, *voter),
             // Only a member proposes. The caller sees that nothing changed and retries.
@@ -334,6 +373,7 @@ impl Protocols {
                 }
             }
             Owner::Configuration => {
+                let epoch_before = cx.shared.cluster.epoch();
                 let Reconfigured { partitions, members } = self.configuration.on_stored(cx, token, outcome);
                 let added = cx.shared.local_partitions.update(&cx.shared.cluster, cx.shared.me, &partitions);
                 self.backfill.on_partitions_added(added);
@@ -351,6 +391,10 @@ impl Protocols {
                 self.prefix_check.on_reconfigured(cx);
                 self.gc.on_reconfigured(cx, &partitions);
                 self.config_log.on_applied(cx);
+                if !cx.shared.is_own_history(epoch_before) {
+                    self.identity.on_history_changed(cx);
+                    self.config_log.on_history_changed(cx, self.identity.status() == IdentityStatus::Member);
+                }
                 self.apply_committed(cx);
             }
             Owner::ConfigLog => {
@@ -456,4 +500,14 @@ impl Protocols {
             }
         }
     }
+}
+
+/// Returns whether a message comes from another history of the configuration log. A node on an empty disk, and any
+/// other that lacks only entries of this history, may still ask to join.
+fn is_from_other_history(cx: &Context<'_>, message: &Message) -> bool {
+    let is_valid_join_request = || {
+        matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. }))
+            && cx.recoveries.includes(cx.shared.cluster.epoch(), message.epoch, &cx.shared.config)
+    };
+    !cx.shared.is_own_history(message.epoch) && !is_valid_join_request()
 }

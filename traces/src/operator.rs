@@ -65,6 +65,8 @@ pub enum OperatorAction {
     ReuseName(#[serde(with = "names::node")] NodeId, #[serde(with = "names::node")] NodeId),
     /// Gives the first node the address of the second, for the whole run.
     ReuseAddress(#[serde(with = "names::node")] NodeId, #[serde(with = "names::node")] NodeId),
+    /// Stops a machine that the operator then presumes lost. It returns with its disk once the others have a majority.
+    Abandon(#[serde(with = "names::node")] NodeId),
 }
 
 impl OperatorAction {
@@ -78,7 +80,8 @@ impl OperatorAction {
             | Self::Weight(node, _)
             | Self::Move(node)
             | Self::Install(node, _)
-            | Self::Destroy(node) => vec![node],
+            | Self::Destroy(node)
+            | Self::Abandon(node) => vec![node],
             Self::ReuseName(node, other) | Self::ReuseAddress(node, other) => vec![node, other],
             Self::Upgrade
             | Self::Pause

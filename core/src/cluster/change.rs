@@ -49,7 +49,7 @@ pub enum Change {
         is_lost: bool,
     },
     /// Makes this node the only voter, until it adds others, after a majority of the voters has been lost permanently.
-    /// This bypasses consensus: the node issues it on an operator's command.
+    /// This bypasses consensus: the node issues it on an operator's command, at an epoch far above all earlier ones.
     Alone(Voter),
 }
 

@@ -234,7 +234,7 @@ pub enum ClusterRow {
     /// The Raft voter set.
     Voters(Voters),
     /// An incarnation that was admitted and later replaced. A copy of its disk may still request admission, and is
-    /// always rejected.
+    /// always rejected. A node that a forced recovery has left behind also records its own incarnation here.
     Replaced(NodeId, Incarnation),
 }
 

@@ -49,12 +49,14 @@ pub enum Advice {
     Resume,
     /// Raise the cluster version to this one, which every member supports.
     Upgrade(ClusterVersion),
+    /// A forced recovery separates this member from the reporting one. If that lasts, empty the disks of one side.
+    SeparateCluster(String),
 }
 
 /// Returns the steps that the cluster needs. The list is empty if it is healthy or will become so by itself.
 pub fn advice(survey: &Survey) -> Vec<Advice> {
     let staying = || survey.members.iter().filter(|member| !member.is_lost);
-    let mut steps: Vec<Advice> = staying().filter_map(for_member).collect();
+    let mut steps: Vec<Advice> = staying().filter_map(|member| for_member(survey, member)).collect();
     match Obstacle::no_majority(survey) {
         Some(obstacle) => steps.push(Advice::Recover(obstacle)),
         None => {
@@ -78,10 +80,11 @@ pub fn advice(survey: &Survey) -> Vec<Advice> {
     steps
 }
 
-fn for_member(member: &MemberReport) -> Option<Advice> {
+fn for_member(survey: &Survey, member: &MemberReport) -> Option<Advice> {
     let name = member.name.clone();
     match member.link {
         _ if member.needs_replacement() => Some(Advice::Replace(name)),
+        _ if member.is_in_other_history(survey.epoch) => Some(Advice::SeparateCluster(name)),
         _ if member.is_down() => Some(Advice::Restart(name)),
         Link::Down => Some(Advice::CheckNetwork(name)),
         Link::Up | Link::Rejoining => None,
@@ -128,7 +131,11 @@ impl Advice {
             }
             Self::Resume => amend([Amendment::Resume].into()),
             Self::Upgrade(version) => Command::Upgrade(*version),
-            Self::Restart(_) | Self::CheckNetwork(_) | Self::Stop { .. } | Self::Recover(_) => return None,
+            Self::Restart(_)
+            | Self::CheckNetwork(_)
+            | Self::Stop { .. }
+            | Self::Recover(_)
+            | Self::SeparateCluster(_) => return None,
         })
     }
 }
@@ -147,6 +154,11 @@ impl fmt::Display for Advice {
             Self::CheckNetwork(name) => {
                 write!(f, "{name} is running, but the other members cannot reach it: check the network between them")
             }
+            Self::SeparateCluster(name) => write!(
+                f,
+                "{name} has another configuration log since a forced recovery, and acts as a separate cluster. If this \
+                 lasts, choose the side whose writes to give up, and restart its members on empty data directories"
+            ),
             Self::Add(newcomer) => write!(
                 f,
                 "{0} at {1} is waiting to be admitted: quorate cluster add {0}",

@@ -3,6 +3,7 @@
 use super::refusal::Refusal;
 use crate::cluster::{ClusterState, ClusterVersion};
 use crate::protocol::identity::IdentityStatus;
+use crate::state::history::EPOCHS_PER_HISTORY;
 use crate::types::id::{Epoch, NodeId, PartitionId};
 use crate::types::time::Duration;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -143,6 +144,10 @@ impl Survey {
             // A former member may have the same name, and a clone also has the same id.
             let own = authors.iter().filter(|(author, _)| author.id == member.id && author.name == member.name);
             member.node = own.max_by_key(|(_, rank)| rank).and_then(|(author, _)| author.node.clone());
+            // The connection may be up, but no message gets through.
+            if member.is_in_other_history(merged.epoch) {
+                member.link = Link::Down;
+            }
         }
         Some(merged)
     }
@@ -323,6 +328,14 @@ impl MemberReport {
     /// Returns whether neither the reporting node nor the tool reaches it.
     pub(super) fn is_down(&self) -> bool {
         self.link == Link::Down && self.node.is_none()
+    }
+
+    /// Returns whether it runs with data, and a forced recovery separates its log from the one that has `epoch`.
+    pub(super) fn is_in_other_history(&self, epoch: Epoch) -> bool {
+        let is_far = |own: Epoch| {
+            own.min(epoch) > ClusterState::BOOTSTRAP_EPOCH && own.0.abs_diff(epoch.0) > EPOCHS_PER_HISTORY / 2
+        };
+        self.has_data() && self.epoch().is_some_and(is_far)
     }
 
     pub(super) fn is_leader(&self) -> bool {

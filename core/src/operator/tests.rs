@@ -3,6 +3,7 @@
 use super::*;
 use crate::cluster::{Amendment, AmendmentError, Change, ClusterState, ClusterVersion};
 use crate::protocol::identity::IdentityStatus;
+use crate::state::history::EPOCHS_PER_HISTORY;
 use crate::types::config::{BootstrapConfig, Member};
 use crate::types::id::{ClusterId, EntryId, Epoch, Incarnation, NodeId};
 use crate::types::keyspace::{Keyspace, Mode};
@@ -189,6 +190,19 @@ fn recovery_needs_the_survivor_with_the_newest_metadata() {
     assert_eq!([newest.instructions(&survey), behind.instructions(&survey)], [[], []]);
     assert_eq!(newest.instructions(&survey), [Instruction::VoteAlone]);
     assert_eq!(behind.poll(&survey), Outcome::Refused(Refusal::NewerSurvivor("n1".into())));
+}
+
+#[test]
+fn member_of_another_history_is_reported_as_a_separate_cluster() {
+    let state = cluster(3);
+    let separate = Advice::SeparateCluster("n2".into());
+    for (ahead, is_separate) in [(1_000_000, false), (EPOCHS_PER_HISTORY, true)] {
+        let mut other = Survey { seen_by: "n2".into(), ..survey(&state, &[]) };
+        node(&mut other, 1).epoch = Epoch(state.epoch().0 + ahead);
+        let merged = Survey::merge(&[other, survey(&state, &[])]).unwrap();
+        assert_eq!(advice(&merged).contains(&separate), is_separate);
+        assert_eq!(merged.members[1].is_up(), !is_separate);
+    }
 }
 
 #[test]

@@ -117,6 +117,16 @@ impl Configuration {
         epochs.next_back().unwrap_or(shared.cluster.epoch()).next()
     }
 
+    /// Returns the latest epoch among the partition configurations from peers, in effect or queued, or else zero.
+    pub(crate) fn latest_learned(&self, shared: &NodeState) -> Epoch {
+        let entries = self.persisting.iter().map(|pending| &pending.entry).chain(&self.queue);
+        let queued = entries.filter_map(|entry| match entry {
+            Entry::Learned { config, .. } => Some(config),
+            Entry::Committed { .. } | Entry::Snapshot { .. } => None,
+        });
+        queued.chain(shared.cluster.learned()).map(|config| config.epoch).max().unwrap_or_default()
+    }
+
     /// Queues a newer configuration of one partition, received from a peer.
     pub(crate) fn learn(&mut self, cx: &mut Context<'_>, from: NodeId, config: PartitionConfig) {
         if !cx.shared.cluster.is_valid_config(&config) {
@@ -171,6 +181,7 @@ impl Configuration {
         while self.persisting.is_none()
             && let Some(entry) = self.queue.pop_front()
         {
+            let mut recoveries = Vec::new();
             let rows = match &entry {
                 Entry::Committed { id, known, change } => {
                     let (rows, error) = cx.shared.cluster.rows_of(*id, *known, change);
@@ -179,8 +190,11 @@ impl Configuration {
                     }
                     rows
                 }
-                Entry::Snapshot { rows, .. } => {
+                Entry::Snapshot { up_to, rows } => {
                     sometimes!(cx, "configuration: the cluster state is installed from a snapshot");
+                    // Stored in the same write, so that a node can always tell others where its history forked.
+                    let known = cx.recoveries.leading_to(up_to.epoch, &cx.shared.config);
+                    recoveries.extend(known.map(|(epoch, entry)| Fact::Entry { epoch, entry: entry.clone() }));
                     rows.clone()
                 }
                 Entry::Learned { from, config } => {
@@ -193,7 +207,7 @@ impl Configuration {
                     alloc::vec![ClusterRow::Learned(config.clone())]
                 }
             };
-            let token = cx.persist_all(Owner::Configuration, rows.iter().cloned().map(Fact::Cluster));
+            let token = cx.persist_all(Owner::Configuration, rows.iter().cloned().map(Fact::Cluster).chain(recoveries));
             self.persisting = Some(PendingWrite { token, entry, rows });
         }
     }

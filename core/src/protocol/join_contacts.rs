@@ -22,6 +22,10 @@ impl JoinContacts {
         }
     }
 
+    pub(crate) fn contains(&self, peer: NodeId) -> bool {
+        self.0.contains(&peer)
+    }
+
     /// Returns whether a contact has joined the cluster in a change that this node has not applied.
     pub(crate) fn is_later_member(&self, cluster: &ClusterState, peer: NodeId) -> bool {
         self.0.contains(&peer) && is_unknown(cluster, peer)

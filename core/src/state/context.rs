@@ -6,6 +6,7 @@ use crate::io::message::{Body, Message, Sender};
 use crate::io::storage_op::{Fact, Step, StoreOp, StoreOutcome};
 use crate::io::timers::Timers;
 use crate::state::clock_skew::ClockSkew;
+use crate::state::history::{History, Recoveries};
 use crate::state::lease_guard::LeaseGuard;
 use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::{MerkleHashes, PartitionRef};
@@ -73,6 +74,11 @@ pub(crate) struct NodeState {
 }
 
 impl NodeState {
+    /// Returns whether an epoch is in the same history of the configuration log as the applied changes.
+    pub(crate) fn is_own_history(&self, epoch: Epoch) -> bool {
+        History::of(epoch, &self.config) == History::of(self.cluster.epoch(), &self.config)
+    }
+
     /// Returns whether the cluster version allows partitions to be indexed.
     pub(crate) fn uses_indexes(&self) -> bool {
         self.cluster.version() > ClusterVersion::INITIAL
@@ -119,6 +125,7 @@ pub(crate) struct Context<'a> {
     pub(crate) shared: &'a mut NodeState,
     pub(crate) lease_guard: &'a mut LeaseGuard,
     pub(crate) rebuilds: &'a mut Rebuilds,
+    pub(crate) recoveries: &'a mut Recoveries,
     pub(crate) effects: &'a mut Effects,
 }
 

@@ -10,6 +10,7 @@ mod gc;
 mod handshakes;
 mod harness;
 mod hints;
+mod histories;
 mod index;
 mod leases;
 mod moves;

@@ -13,16 +13,16 @@ use quorate_core::{IdentityStatus, Input, Node};
 const SECOND: Duration = Duration::from_secs(1);
 const KEYS: [&str; 3] = ["plain", "reg/x", "cas/x"];
 
-fn node(cluster: &TestCluster, id: u32) -> &Node {
+pub(crate) fn node(cluster: &TestCluster, id: u32) -> &Node {
     &cluster.hosts[&id].node
 }
 
-fn state(cluster: &TestCluster) -> &ClusterState {
+pub(crate) fn state(cluster: &TestCluster) -> &ClusterState {
     node(cluster, 1).cluster().unwrap()
 }
 
 /// Returns a three-node cluster in which every node holds every key.
-fn cluster_with_data() -> TestCluster {
+pub(crate) fn cluster_with_data() -> TestCluster {
     let mut cluster = TestCluster::with_raft(3);
     cluster.run_for(SECOND);
     KEYS.into_iter().for_each(|key| _ = cluster.submit(1, put(key, "v")));
@@ -37,18 +37,18 @@ fn isolate(cluster: &mut TestCluster, id: u32) {
     }
 }
 
-fn wipe_the_others(cluster: &mut TestCluster) {
+pub(crate) fn wipe_the_others(cluster: &mut TestCluster) {
     for wiped in [2, 3] {
         cluster.crash(wiped);
         cluster.restart_wiped(wiped, 777 + u64::from(wiped));
     }
 }
 
-fn forced_recovery(cluster: &TestCluster) -> Change {
+pub(crate) fn forced_recovery(cluster: &TestCluster) -> Change {
     Change::Alone(state(cluster).as_voter(NodeId(1)).unwrap())
 }
 
-fn admit(cluster: &mut TestCluster, id: u32) {
+pub(crate) fn admit(cluster: &mut TestCluster, id: u32) {
     admit_through(cluster, 1, id);
 }
 
@@ -70,7 +70,7 @@ fn run_operator_round(cluster: &mut TestCluster) -> bool {
 }
 
 /// Asserts that recovery completes, and that n2 and n3 then serve n1's data without it.
-fn assert_recovers(mut cluster: TestCluster) {
+pub(crate) fn assert_recovers(mut cluster: TestCluster) {
     let is_recovered = (0..40).any(|_| {
         cluster.run_for(Duration::from_millis(250));
         run_operator_round(&mut cluster)
@@ -218,6 +218,19 @@ fn configuration_learned_from_the_lost_majority_is_dropped() {
         }
         assert_recovers(cluster);
     }
+}
+
+#[test]
+fn leader_commits_until_its_log_has_passed_a_learned_configuration() {
+    let mut cluster = cluster_with_data();
+    let leader = node(&cluster, 1).leader().1.unwrap().0;
+    let place = state(&cluster).locate(&key("reg/x")).unwrap();
+    let mut config = state(&cluster).partition_config(place.group, place.partition);
+    config.epoch.0 = state(&cluster).epoch().0 + 5;
+    cluster.send_partition_config(leader, leader % 3 + 1, config);
+    cluster.run_for(SECOND);
+    let state = node(&cluster, leader).cluster().unwrap();
+    assert_eq!(*state, state.without_learned());
 }
 
 #[test]

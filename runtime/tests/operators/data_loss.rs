@@ -70,6 +70,40 @@ fn recover_works_on_the_restarted_survivor_that_status_names_twice() {
 }
 
 #[test]
+fn members_that_return_after_recover_are_fenced_and_can_be_replaced() {
+    let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
+    fill(&machines, "a");
+    // The chains exclude n1, in changes that it never learns of.
+    machines.kill(0);
+    fill(&machines, "b");
+    [1, 2].into_iter().for_each(|at| machines.kill(at));
+    machines.serve_with(0, "n1", &[]);
+    wait_until("n1 continues alone", || {
+        cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "8s"]);
+        machines.request(0, "GET", "/readyz").0.contains("200")
+    });
+    for (at, name) in [(1, "n2"), (2, "n3")] {
+        machines.serve_with(at, name, &[]);
+        wait_until("the member is fenced", || machines.log(name).contains("cluster recover has given up"));
+        assert!(machines.send_command(at, "SET cas:lock v NX").starts_with("-CLUSTERDOWN"));
+    }
+    machines.wait_for_status("the status names the next step", |code, output| {
+        code != 0 && output.contains("quorate cluster replace n2")
+    });
+    for name in ["n2", "n3"] {
+        wait_until("the member is admitted again", || {
+            cluster(&machines, &["replace", name, "--within", "3s"]);
+            machines.request(if name == "n2" { 1 } else { 2 }, "GET", "/readyz").0.contains("200")
+        });
+    }
+    let (code, output) = cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "120s"]);
+    assert!(code == 0 && output.contains("RECOVERED"), "{output}");
+    let keys = fill(&machines, "c");
+    keys.iter()
+        .for_each(|key| wait_until("n3 has the key", || machines.send_command(2, &format!("GET {key}")) == "$1 v"));
+}
+
+#[test]
 fn remove_lost_refuses_a_running_member_and_accepts_it_once_stopped() {
     let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3", "n4"]);
     let (code, output) = cluster(&machines, &["remove", "n4", "--lost", "--within", "5s"]);

@@ -2,7 +2,8 @@
 //!
 //! Commands come at random times, so they overlap, meet members that are down, and are often refused. Some are given
 //! twice or interrupted. A run either loses disks or may keep fewer than three replicas, never both, unless it is a
-//! disaster that needs `cluster recover`. Three runs in eight aim at one online change instead.
+//! disaster that needs `cluster recover`. Three runs in eight aim at one online change instead, and one at a
+//! majority that returns after `cluster recover`.
 
 use super::pacing;
 use super::topology::{self, GeneratedShape};
@@ -65,6 +66,7 @@ pub(super) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
     match script.rng.below(8) {
         0 | 1 => script.resize_and_return(),
         2 => script.add_keyspace(true),
+        3 => script.cut_off_majority(),
         _ => script.mix_commands(),
     }
     let mut steps = script.steps;
@@ -323,9 +325,10 @@ impl Script<'_> {
         let mut nodes: Vec<NodeId> = (1..=count).map(NodeId).collect();
         self.rng.shuffle(&mut nodes);
         for &n in &nodes[1..=count.div_ceil(2) as usize] {
-            match self.rng.one_in(2) {
-                true => self.act(at, Action::Destroy(n)),
-                false => self.plan.faults.push(FaultRecord { at, fault: Fault::Wipe { n, down: self.election } }),
+            match self.rng.below(5) {
+                0 | 1 => self.act(at, Action::Destroy(n)),
+                2 => self.act(at, Action::Abandon(n)),
+                _ => self.plan.faults.push(FaultRecord { at, fault: Fault::Wipe { n, down: self.election } }),
             }
         }
         let later = self.soon_after(at);
@@ -333,6 +336,29 @@ impl Script<'_> {
             self.crash(later, nodes[0]);
         }
         self.command(later, Action::Replace(nodes[1]));
+    }
+
+    /// Cuts off a majority, which goes on committing changes and then stops. The others recover without it.
+    fn cut_off_majority(&mut self) {
+        let (at, count) = (self.time(), self.plan.shape.cluster.nodes);
+        let mut lost: Vec<NodeId> = (1..=count).map(NodeId).collect();
+        self.rng.shuffle(&mut lost);
+        let survivors = lost.split_off(count as usize / 2 + 1);
+        let stop_at = at + self.rng.between(self.election, 12 * self.election);
+        for _ in 0..self.rng.below(4) {
+            let action = Action::Weight(self.bootstrap_member(), self.rng.pick(&[30, 100, 250]));
+            let during = self.rng.between(at, stop_at);
+            self.act(during, action);
+        }
+        lost.iter().for_each(|&node| self.act(stop_at, Action::Abandon(node)));
+        if self.rng.one_in(3) {
+            let later = self.soon_after(stop_at);
+            self.crash(later, survivors[0]);
+        }
+        let phases = &mut self.plan.shape.phases;
+        phases.heal_at = phases.heal_at.max(stop_at + self.election);
+        let fault = Fault::Partition { a: lost, b: survivors, until: phases.heal_at };
+        self.plan.faults.push(FaultRecord { at, fault });
     }
 }
 

@@ -349,7 +349,10 @@ impl Oracles {
             }
         }
         self.clocks.on_config_applied(cluster.members_len());
-        violations.record(None, None, self.order.check_applied_state(node, cluster));
+        // Equal epochs mean equal metadata even after a forced recovery.
+        let relies_on_disks = self.rollbacks.has_lying_disk;
+        let is_same_state = self.order.check_applied_state(node, cluster);
+        violations.record(None, None, is_same_state.map_err(|found| PendingViolation { relies_on_disks, ..found }));
         if !self.copies.advance_epoch(cluster.epoch()) {
             return;
         }

@@ -11,12 +11,15 @@ pub(super) struct Rollbacks {
     nodes: BTreeSet<usize>,
     /// The keys that are exempt if there is such a node.
     keys: BTreeSet<usize>,
+    /// Whether a disk has lied. Otherwise the only loss is one that an operator has accepted.
+    pub(super) has_lying_disk: bool,
 }
 
 impl Rollbacks {
     /// Exempts a node and the keys that it may store. Chains depend on leases, which a node may have forgotten.
     pub(super) fn on_rolled_back(&mut self, keys: &Keys, node: usize) {
         self.nodes.insert(node);
+        self.has_lying_disk = true;
         for (key, info) in keys.iter().enumerate() {
             if info.replicas.contains(&(node as u32)) || info.keyspace.sloppy || info.is_chained() {
                 self.keys.insert(key);

@@ -386,6 +386,6 @@ pub enum FenceReason {
     },
     /// It was removed from the cluster, and other nodes hold its data.
     Removed,
-    /// It requested admission with an incarnation that has since been replaced: it is running on an old copy of a disk.
+    /// Its incarnation has ended: it was replaced, or it holds changes that a forced recovery has given up.
     Replaced,
 }

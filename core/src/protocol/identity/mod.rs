@@ -35,7 +35,7 @@
 
 mod peers;
 
-use crate::cluster::{ClusterState, Voter};
+use crate::cluster::{ClusterRow, ClusterState, Voter};
 use crate::io::effect::{ConfigurationNotice, FenceReason, IdentityNotice, Unavailable};
 use crate::io::input::Input;
 use crate::io::message::{Body, IdentityMessage, IdentityRefusal, Sender};
@@ -108,6 +108,8 @@ enum PendingWrite {
     Return,
     /// Like `Return`, but forced by an operator without a majority. This node then becomes the only voter.
     ForcedReturn(Voter),
+    /// The end of this incarnation, so that later boots are fenced too.
+    Fence,
 }
 
 impl Identity {
@@ -241,6 +243,8 @@ impl Identity {
             }
             // A peer is accepted only once it is recorded durably. It will repeat its introduction.
             PendingWrite::RecordPeer { .. } => {}
+            // If the write has failed, the next boot is fenced when it reaches a member.
+            PendingWrite::Fence => {}
         }
     }
 
@@ -282,7 +286,10 @@ impl Identity {
 
     /// Sends an introduction to every member that has not accepted this boot, and schedules a retry.
     fn introduce(&mut self, cx: &mut Context<'_>) {
-        let unconfirmed: Vec<_> = self.peers(cx).filter(|id| !self.accepted_by.contains(id)).collect();
+        // No member contacts a node once it is removed, so one that cannot serve learns of that only from an answer.
+        let awaits_removal = self.status == IdentityStatus::Returning && cx.shared.cluster.is_leaving(cx.shared.me);
+        let unconfirmed: Vec<_> =
+            self.peers(cx).filter(|id| awaits_removal || !self.accepted_by.contains(id)).collect();
         if unconfirmed.is_empty() {
             return sometimes!(cx, "identity: all members have already accepted this boot");
         }
@@ -479,9 +486,8 @@ impl Identity {
         }
     }
 
-    /// Returns the reason to fence this incarnation, if the applied configuration has one: the node was removed, or it
-    /// is joining with an incarnation that was already replaced. A new incarnation of a removed node may still ask to
-    /// join.
+    /// Returns the reason to fence this incarnation, if the applied configuration has one: the node was removed, or its
+    /// incarnation has ended. A new incarnation of a removed node may still ask to join.
     fn fence_reason(&self, cx: &Context<'_>) -> Option<FenceReason> {
         let (me, incarnation, cluster) = (cx.shared.me, cx.shared.sender.incarnation, &cx.shared.cluster);
         // No change records a bootstrap member's first incarnation, but a joining node is never that one.
@@ -493,7 +499,7 @@ impl Identity {
         if has_left(cluster, me) && (self.stage == IdentityStage::Member || is_same_incarnation()) {
             return Some(FenceReason::Removed);
         }
-        (self.is_joining() && cluster.was_replaced(me, incarnation)).then_some(FenceReason::Replaced)
+        cluster.was_replaced(me, incarnation).then_some(FenceReason::Replaced)
     }
 
     /// Handles an identity message. `epoch` is the sender's applied configuration epoch. Returns true for a join
@@ -581,6 +587,15 @@ impl Identity {
             return sometimes!(cx, "identity: bootstrap completion is already in progress");
         }
         self.persist_membership(cx);
+    }
+
+    /// Ends this incarnation for good, because it has acted on changes that a forced recovery gave up. Otherwise the
+    /// lost members could restart, confirm one another and serve as a second cluster.
+    pub(crate) fn fence_durably(&mut self, cx: &mut Context<'_>) {
+        let row = ClusterRow::Replaced(cx.shared.me, cx.shared.sender.incarnation);
+        let token = cx.persist(Owner::Identity, Fact::Cluster(row));
+        self.pending.insert(token, PendingWrite::Fence);
+        self.fence(cx, FenceReason::Replaced);
     }
 
     fn fence(&mut self, cx: &mut Context<'_>, reason: FenceReason) {

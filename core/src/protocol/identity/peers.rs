@@ -139,12 +139,12 @@ impl Identity {
         }
     }
 
-    /// Drops all accepted boots and asks those peers to introduce themselves again. Used when most members are declared
-    /// lost, which may not have been detected yet.
-    pub(crate) fn require_reintroduction(cx: &mut Context<'_>) {
-        for (peer, (_, boot)) in core::mem::take(&mut cx.shared.accepted_peers) {
-            cx.send(peer, Body::Identity(IdentityMessage::Stranger { boot }));
-        }
+    /// Repeats all introductions in a new history. Most members are presumed lost, which may not have been detected yet.
+    pub(crate) fn on_history_changed(&mut self, cx: &mut Context<'_>) {
+        cx.shared.accepted_peers.clear();
+        self.accepted_by.clear();
+        self.rounds = 0;
+        self.announce(cx);
     }
 
     /// Returns whether the sender's boot is accepted, and records its durable position. The position of a recorded boot
@@ -217,7 +217,8 @@ impl Identity {
             | PendingWrite::Start
             | PendingWrite::Complete
             | PendingWrite::Return
-            | PendingWrite::ForcedReturn(_) => None,
+            | PendingWrite::ForcedReturn(_)
+            | PendingWrite::Fence => None,
         })
     }
 
@@ -226,9 +227,11 @@ impl Identity {
     fn is_other_disk(&self, peer: NodeId, incarnation: Incarnation, lineage: u64) -> bool {
         let is_pending = |purpose: &PendingWrite| match purpose {
             PendingWrite::RecordPeer { peer: other, lineage: of, .. } => (*other, *of) == (peer, lineage),
-            PendingWrite::Start | PendingWrite::Complete | PendingWrite::Return | PendingWrite::ForcedReturn(_) => {
-                false
-            }
+            PendingWrite::Start
+            | PendingWrite::Complete
+            | PendingWrite::Return
+            | PendingWrite::ForcedReturn(_)
+            | PendingWrite::Fence => false,
         };
         let accepted = self.logs.get(&(peer, incarnation)).and_then(|log| log.accepted_lineage);
         accepted.is_some_and(|known| known != lineage) && !self.pending.values().any(is_pending)

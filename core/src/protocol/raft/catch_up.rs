@@ -32,7 +32,10 @@ impl Raft {
             .leader_contact_at
             .is_some_and(|contact_at| cx.instant() < contact_at + cx.shared.config.election_timeout);
         let has_leader = matches!(self.role, Role::Follower { leader: Some(_) });
-        let is_following = has_leader && has_recent_contact && self.is_voter(cx.shared, cx.shared.me);
+        let is_following = has_leader
+            && has_recent_contact
+            && self.is_voter(cx.shared, cx.shared.me)
+            && cx.shared.is_own_history(epoch);
         let is_fetching = match &self.fetching {
             Some(CatchUp::AwaitingReply { until }) => cx.instant() < *until,
             Some(CatchUp::Snapshot { .. }) => true,
@@ -51,6 +54,9 @@ impl Raft {
         let applied = cx.shared.cluster.epoch();
         if after >= applied {
             return;
+        }
+        if !cx.shared.is_own_history(after) {
+            return self.answer_earlier_history(cx, from, after);
         }
         if self.log.entry(after.next()).is_none() {
             return self.send_snapshot(cx, from);

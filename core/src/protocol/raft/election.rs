@@ -45,7 +45,7 @@ impl Raft {
         if matches!(self.role, Role::Leader(_)) || !is_serving && cx.shared.cluster.as_voter(cx.shared.me).is_none() {
             return;
         }
-        if !is_serving {
+        if !is_serving || self.is_changing_history(cx.shared) {
             self.reset_election_deadline(cx);
         } else if cx.instant() >= self.election_deadline && self.is_voter(cx.shared, cx.shared.me) {
             sometimes!(cx, matches!(self.role, Role::Candidate { .. }), "election: a round ends without a leader");
@@ -55,7 +55,7 @@ impl Raft {
     }
 
     /// Starts an election or a pre-vote.
-    fn campaign(&mut self, cx: &mut Context<'_>, is_pre_vote: bool, is_transfer: bool) {
+    pub(super) fn campaign(&mut self, cx: &mut Context<'_>, is_pre_vote: bool, is_transfer: bool) {
         let term = Term(self.term().0 + 1);
         let me = cx.shared.me;
         // Retry soon: some voters may have had contact with the old leader slightly later, and reject this round.

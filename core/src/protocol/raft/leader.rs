@@ -10,7 +10,6 @@ use super::{Raft, Role};
 use crate::cluster::{Change, Entry};
 use crate::io::effect::ConfigLogNotice;
 use crate::io::message::{Body, ConfigLogMessage};
-use crate::io::storage_op::Vote;
 use crate::io::timers::ConfigLogTimer;
 use crate::state::context::Context;
 use crate::types::coverage::{coverage_points, sometimes};
@@ -22,9 +21,6 @@ use serde::{Deserialize, Serialize};
 
 /// Number of heartbeats per election timeout.
 const HEARTBEATS_PER_TIMEOUT: u64 = 3;
-
-/// The term increment of a forced recovery: an allowance for elections that the voters presumed lost may have held.
-const FORCED_RECOVERY_TERM_JUMP: u64 = 1_000;
 
 /// The leader's volatile state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -68,31 +64,6 @@ impl Raft {
         cx.shared.timers.cancel(ConfigLogTimer::Election);
         cx.notice(ConfigLogNotice::Leads { term, last });
         self.log.push(Entry { term, known: last.epoch, change: Change::Nothing });
-        self.broadcast_heartbeat(cx);
-    }
-
-    /// Forces recovery after the operator has declared a majority of the voters permanently lost. This node becomes
-    /// leader without an election, and is the only voter until it adds others. Its uncommitted entries are kept, since
-    /// a majority may have had them. If the other voters are in fact alive, there are now two clusters; the large term
-    /// jump makes them follow this one if they ever reconnect.
-    pub(super) fn force_leadership(&mut self, cx: &mut Context<'_>, change: Change) {
-        let me = cx.shared.me;
-        if cx.shared.cluster.as_voter(me).map(Change::Alone).as_ref() != Some(&change) {
-            return;
-        }
-        let term = Term(self.term().0 + FORCED_RECOVERY_TERM_JUMP);
-        self.set_vote(Vote { term, given_to: Some(me) });
-        let last = self.log.last();
-        self.become_follower(None);
-        self.role = Role::Leader(LeaderState {
-            first_index: last.epoch.next(),
-            voters: BTreeMap::new(),
-            granted: LeaseGrants::new(cx.instant()),
-            last_balance_check: BalanceCheck::Due,
-        });
-        cx.shared.timers.cancel(ConfigLogTimer::Election);
-        cx.notice(ConfigLogNotice::Leads { term, last });
-        self.log.push(Entry { term, known: last.epoch, change });
         self.broadcast_heartbeat(cx);
     }
 
@@ -347,8 +318,8 @@ impl Raft {
         if !self.is_voter(cx.shared, me) {
             return self.step_down(cx);
         }
-        // A configuration ahead of the leader's log is from entries that a forced recovery gave up. It stays in effect
-        // until the log has passed its epoch.
+        // A configuration ahead of the leader's log is from entries that a member of release 0.2.0 gave up in a forced
+        // recovery, which starts no new history. It stays in effect until the log has passed its epoch.
         if cx.shared.cluster.learned().next().is_some() {
             return self.append(cx, cx.shared.cluster.epoch(), Change::Nothing);
         }

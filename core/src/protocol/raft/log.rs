@@ -5,11 +5,12 @@
 //! the durability of the old entry says nothing about its replacement.
 //!
 //! Applied entries are reflected in the cluster metadata, and are deleted from disk by the next flush. Some stay in
-//! memory for lagging nodes.
+//! memory for lagging nodes. The rows of forced recoveries are not part of this log, and stay on disk.
 
 use crate::cluster::Entry;
 use crate::io::storage_op::{DurableState, Fact, Step, StoreOp, Vote};
 use crate::state::context::Context;
+use crate::state::history::Recoveries;
 use crate::types::id::{EntryId, Epoch, Owner, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use alloc::boxed::Box;
@@ -53,9 +54,10 @@ struct Flush {
 
 impl RaftLog {
     /// Recovers the log from disk. `applied` is the last applied entry.
-    pub(super) fn recover(durable: &DurableState, applied: EntryId) -> Self {
+    pub(super) fn recover(durable: &DurableState, applied: EntryId, recoveries: &Recoveries) -> Self {
         let is_unapplied = |epoch: &&Epoch| **epoch > applied.epoch;
-        let rows = (durable.entries.keys().next(), durable.entries.keys().next_back());
+        let stored = || durable.entries.keys().filter(|epoch| !recoveries.contains(**epoch));
+        let rows = (stored().next(), stored().next_back());
         let rows = rows.0.zip(rows.1).map_or((applied.epoch.next(), applied.epoch.next()), |(a, b)| (*a, b.next()));
         let later = durable.entries.keys().filter(is_unapplied).zip(applied.epoch.0 + 1..);
         let entries: VecDeque<Entry> = later

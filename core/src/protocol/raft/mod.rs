@@ -12,6 +12,7 @@
 //! | follower | handling of the leader's messages |
 //! | leases | read leases for chain members |
 //! | catch_up | fetching committed entries and snapshots |
+//! | recovery | forced recovery, and the move to its history |
 //! | mod | shared state and message dispatch |
 //!
 //! A message that depends on a vote, a new term or acknowledged entries is sent only after they are durable. Until then
@@ -36,12 +37,14 @@ mod follower;
 mod leader;
 mod leases;
 mod log;
+mod recovery;
 
 use crate::cluster::{Change, Entry, Voter};
 use crate::io::message::{Body, ConfigLogMessage};
 use crate::io::storage_op::{DurableState, StoreOutcome, Vote};
 use crate::io::timers::ConfigLogTimer;
 use crate::state::context::{Context, NodeState, is_durable};
+use crate::state::history::Recoveries;
 use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
 use crate::types::id::{EntryId, Epoch, NodeId, StoreToken, Term};
 use crate::types::time::{Duration, Instant};
@@ -81,8 +84,8 @@ enum Role {
 }
 
 impl Raft {
-    pub(crate) fn recover(durable: &DurableState, applied: EntryId) -> Self {
-        let log = RaftLog::recover(durable, applied);
+    pub(crate) fn recover(durable: &DurableState, applied: EntryId, recoveries: &Recoveries) -> Self {
+        let log = RaftLog::recover(durable, applied, recoveries);
         // The same leader may still be in office, and will not resend acknowledged entries. Only it can have written
         // entries of this term, and logs that share an entry share all earlier ones (Raft paper, section 5.3).
         let last = log.last();
@@ -150,7 +153,7 @@ impl Raft {
         }
         let known = cx.shared.cluster.epoch();
         match self.known_leader() {
-            _ if matches!(change, Change::Alone(_)) => self.force_leadership(cx, change),
+            _ if matches!(change, Change::Alone(_)) => self.force_recovery(cx, change),
             _ if matches!(self.role, Role::Leader(_)) => self.append(cx, known, change),
             Some(leader) => Self::forward_proposal(cx, leader, (known, change), true),
             // A voter may know the leader.
@@ -349,4 +352,5 @@ pub(crate) const TABLES: &[&CoverageTable] = &[
     &leases::COVERAGE_POINTS,
     &leader::COVERAGE_POINTS,
     &catch_up::COVERAGE_POINTS,
+    &recovery::COVERAGE_POINTS,
 ];

@@ -318,7 +318,10 @@ fn fenced_reason(reason: FenceReason, view: &ClusterView) -> String {
                 .to_owned()
         }
         FenceReason::Replaced => {
-            format!("its data directory is an old copy from before the member was replaced. {remedy}")
+            format!(
+                "its data directory is from before the member was replaced, or has configuration changes that \
+                 quorate cluster recover has given up. {remedy}"
+            )
         }
         FenceReason::Refused { by, reason } => {
             let why = match reason {

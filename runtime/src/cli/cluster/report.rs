@@ -86,6 +86,8 @@ pub(super) fn merge(reports: Vec<Report>) -> Report {
         .filter(|member| member["node"].is_object())
         .map(|member| (str_field(member, "name"), &member["node"]))
         .collect();
+    let separate_name = |step| if let Advice::SeparateCluster(name) = step { Some(name) } else { None };
+    let separate: Vec<String> = advice(&merged.survey).into_iter().filter_map(separate_name).collect();
     let (mut has_problems, mut damaged, mut starting, mut fenced) = (false, Vec::new(), Vec::new(), Vec::new());
     for member in merged.value["members"].as_array_mut().into_iter().flatten() {
         let node = nodes.get(str_field(member, "name")).copied().cloned().unwrap_or(Value::Null);
@@ -123,6 +125,11 @@ pub(super) fn merge(reports: Vec<Report>) -> Report {
             &fenced,
             if fenced.len() == 1 { "is not serving" } else { "are not serving" },
         );
+    }
+    if !separate.is_empty() {
+        merged.value["verdict"] = "fail".into();
+        let names = separate.join(" and ");
+        merged.value["summary"] = format!("there are two clusters: a forced recovery has separated {names}").into();
     }
     merged
 }

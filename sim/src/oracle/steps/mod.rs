@@ -14,6 +14,7 @@
 //! | raft.rs | voting, log matching, truncation, commit and voter changes |
 //! | raft_timing.rs | heartbeats, election timeouts and read leases |
 //! | reconfiguration.rs | the steps of a move, and the epoch check of replicas |
+//! | recovery.rs | which nodes may follow a forced recovery, and that the others are ignored |
 //! | rebuild.rs | a new replica waits for enough sources |
 //! | swim.rs | probes, suspicions and refutations |
 //! | refusals.rs | a coordinator refuses a request only for a true reason |
@@ -26,6 +27,7 @@ mod read_repair;
 mod rebuild;
 mod reconfiguration;
 mod records;
+mod recovery;
 mod refusals;
 mod repair;
 mod swim;
@@ -56,6 +58,7 @@ pub(super) struct StepOracles {
     raft: raft::RaftOracle,
     leases: raft_timing::LeaseOracle,
     reconfiguration: reconfiguration::ReconfigurationOracle,
+    recovery: recovery::RecoveryOracle,
     processes: Vec<ProcessOracles>,
 }
 
@@ -99,9 +102,11 @@ impl Oracles {
     ) {
         let Some(cluster) = view.node.cluster() else { return };
         let Self { steps, durable, ops, answers, siblings, ttl, purges, clocks, wal_loss, available, .. } = self;
-        let StepOracles { records, fallbacks, repair, raft, leases, reconfiguration, processes } = steps;
+        let StepOracles { records, fallbacks, repair, raft, leases, reconfiguration, recovery, processes } = steps;
         let (input, effects) =
             if let NodeEvent::Handled { input, effects } = event { (input, effects) } else { (None, &[][..]) };
+        let foreign = input.filter(|input| recovery::is_foreign(input, cluster));
+        let input = input.filter(|_| foreign.is_none());
         let (id, violations) = (node_id_at(view.index), RefCell::new(violations));
         let check = &Check { id, view, cluster, keys, durable, input, effects, violations };
         let nodes = processes.len();
@@ -114,8 +119,11 @@ impl Oracles {
                 repair.on_started(check);
                 raft.read_disk(check);
                 leases.on_started(check);
+                recovery.on_step(check);
             }
             NodeEvent::Handled { .. } => {
+                recovery.on_step(check);
+                foreign.into_iter().for_each(|input| recovery::check_foreign_message(check, input));
                 records.on_step(check, clocks);
                 let open = (0..).zip(ops.iter()).filter(|(_, op)| op.what.is_some() && op.outcome.is_none());
                 available
@@ -178,6 +186,15 @@ impl<'a> Check<'a> {
                 !matches!(property, Property::Available | Property::DetectionBound | Property::NoFlapping)
                     || self.view.is_disk_damaged;
             violations.record(key, None, result.map_err(|found| PendingViolation { relies_on_disks, ..found }));
+        }
+    }
+
+    /// Like [`Self::require`], for a rule that no loss of data excuses.
+    fn require_always(&self, property: Property, holds: bool, problem: impl FnOnce() -> String) {
+        if !holds {
+            let result = fail_check(property, format!("{} {}", self.id, problem()));
+            let unexcused = |found| PendingViolation { relies_on_disks: false, ..found };
+            self.violations.borrow_mut().record(None, None, result.map_err(unexcused));
         }
     }
 

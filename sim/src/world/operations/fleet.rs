@@ -26,6 +26,10 @@ pub(super) struct Fleet {
     names: BTreeMap<NodeId, NodeId>,
     addresses: BTreeMap<NodeId, NodeId>,
     destroyed: BTreeSet<usize>,
+    /// The machines that the operator presumes lost, and that will return with their disks.
+    abandoned: BTreeSet<usize>,
+    /// The machines that have been told to force a recovery.
+    survivors: BTreeSet<usize>,
     /// The disk formats that are being raised, by machine and process generation.
     raising: BTreeMap<(usize, u32), ClusterVersion>,
     /// Whether the operator has given up the possibility of a rollback.
@@ -137,6 +141,7 @@ impl Fleet {
                 }
             }
             Instruction::VoteAlone | Instruction::AcceptDataLoss => {
+                self.survivors.extend((order.instruction == Instruction::VoteAlone).then_some(at));
                 cx.observe(Observation::DataLossAccepted { node: at })
             }
             _ => {}
@@ -198,16 +203,47 @@ impl Fleet {
 
     pub(super) fn destroy(&mut self, cx: &mut Context, hosts: &mut Hosts, node: usize) {
         start_empty(cx, hosts, node);
-        // A new generation cancels the restart.
-        hosts.all[node].generation += 1;
-        hosts.all[node].is_created = false;
+        cancel_restart(hosts, node);
+        self.abandoned.remove(&node);
         self.destroyed.insert(node);
+    }
+
+    pub(super) fn abandon(&mut self, cx: &mut Context, hosts: &mut Hosts, node: usize) {
+        if hosts.all[node].is_created {
+            // The cluster may give up this disk's data.
+            mark_disk_damaged(cx, hosts, node);
+            hosts.crash(cx, node, DiskFate::LoseUnsynced, RESTART_DOWNTIME);
+            cancel_restart(hosts, node);
+            self.abandoned.insert(node);
+        }
+    }
+
+    pub(super) fn has_abandoned_machines(&self) -> bool {
+        !self.abandoned.is_empty()
+    }
+
+    /// Starts up to `count` of the abandoned machines on their disks.
+    pub(super) fn bring_back(&mut self, cx: &mut Context, hosts: &mut Hosts, count: usize) {
+        for node in std::iter::from_fn(|| self.abandoned.pop_first()).take(count) {
+            cx.hit_coverage_point("operator: a machine that was presumed lost returns");
+            if hosts.all[node].running().is_none() {
+                hosts.start(cx, node);
+            }
+        }
     }
 
     /// Starts an empty machine in the place of the member `name`, if its own is gone.
     pub(super) fn provide_spare(&mut self, cx: &mut Context, hosts: &mut Hosts, cluster: &ClusterState, name: &str) {
         if let Some(node) = self.member_named(cluster, name).map(index).filter(|node| self.destroyed.remove(node)) {
             hosts.start(cx, node);
+        }
+    }
+
+    /// Empties the disk of the member `name` if it leads a second forced recovery. Any other node must find its way.
+    pub(super) fn give_up_recovery(&self, cx: &mut Context, hosts: &mut Hosts, cluster: &ClusterState, name: &str) {
+        let has_recovered = |node: &usize| self.survivors.contains(node) && self.survivors.len() > 1;
+        if let Some(node) = self.member_named(cluster, name).map(index).filter(has_recovered) {
+            start_empty(cx, hosts, node);
         }
     }
 
@@ -219,10 +255,16 @@ impl Fleet {
         }
     }
 
-    /// Returns whether a machine that is down will return.
+    /// Returns whether the operator expects a machine that is down to return.
     pub(super) fn is_restarting(&self, hosts: &Hosts) -> bool {
-        (0..hosts.len()).any(|node| hosts.all[node].running().is_none() && !self.destroyed.contains(&node))
+        let is_gone = |node: usize| self.destroyed.contains(&node) || self.abandoned.contains(&node);
+        (0..hosts.len()).any(|node| hosts.all[node].running().is_none() && !is_gone(node))
     }
+}
+
+fn cancel_restart(hosts: &mut Hosts, node: usize) {
+    hosts.all[node].generation += 1;
+    hosts.all[node].is_created = false;
 }
 
 fn start_empty(cx: &mut Context, hosts: &mut Hosts, node: usize) {

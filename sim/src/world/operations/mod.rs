@@ -20,7 +20,7 @@ use crate::oracle::{Observation, Property};
 use crate::rng::{Purpose, Stream};
 use fleet::Fleet;
 use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
-use quorate_core::operator::{Advice, Command, Outcome, Procedure, Timeouts, advice};
+use quorate_core::operator::{Advice, Command, Obstacle, Outcome, Procedure, Timeouts, advice};
 use quorate_core::types::config::Config;
 use quorate_core::types::time::Instant;
 use quorate_traces::{OperatorAction, OperatorStep};
@@ -29,6 +29,8 @@ use std::sync::Arc;
 
 /// The number of polls for which advice must stay the same before it is followed.
 const STEADY_POLLS: u32 = 4;
+/// Abandoned machines return at one poll in this many: some before the operator removes them, and some after.
+const RETURN_ODDS: u64 = 4;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Operations {
@@ -101,6 +103,7 @@ impl Operations {
                     self.fleet.install(cx, hosts, node.0 as usize - 1, ClusterVersion(version));
                 }
                 (None, OperatorAction::Destroy(node)) => self.fleet.destroy(cx, hosts, node.0 as usize - 1),
+                (None, OperatorAction::Abandon(node)) => self.fleet.abandon(cx, hosts, node.0 as usize - 1),
                 // The others have shaped the fleet before the run.
                 (None, _) => {}
             }
@@ -157,8 +160,13 @@ impl Operations {
         if polls >= STEADY_POLLS {
             advised.iter().for_each(|step| self.follow(cx, hosts, cluster, step));
         }
+        let has_majority = !advised.iter().any(|step| matches!(step, Advice::Recover(Obstacle::NoMajority { .. })));
+        if self.fleet.has_abandoned_machines() && has_majority && self.rng.one_in(RETURN_ODDS) {
+            self.fleet.bring_back(cx, hosts, self.rng.pick(&[1, usize::MAX]));
+        }
         let problem = checks::health_problem(hosts, cluster);
-        self.is_done = problem.is_none() && advised.is_empty() && self.running.is_empty();
+        self.is_done =
+            problem.is_none() && advised.is_empty() && self.running.is_empty() && !self.fleet.has_abandoned_machines();
         let phases = &cx.plan.shape.phases;
         if !self.is_done && phases.live_within.is_some_and(|within| cx.now > phases.heal_at + within / 2) {
             let waiting: Vec<_> = self.running.iter().map(|running| (&running.command, &running.obstacle)).collect();
@@ -176,6 +184,7 @@ impl Operations {
         match (step, step.command()) {
             (Advice::Restart(name), _) if uses_spares => self.fleet.provide_spare(cx, hosts, cluster, name),
             (Advice::Stop { name, .. }, _) => self.fleet.stop_joiner(cx, hosts, cluster, name),
+            (Advice::SeparateCluster(name), _) => self.fleet.give_up_recovery(cx, hosts, cluster, name),
             // Advice about a member that is down applies only if it is gone.
             (_, Some(_)) if self.fleet.is_restarting(hosts) => {}
             (_, Some(command)) => {
