@@ -36,6 +36,11 @@ pub enum WorkloadStep {
     },
     /// Operations and a fault that start at a transition of the cluster.
     Trigger(TriggerPlan),
+    /// Some writes send the request ID of a different write, or a client ID that no node has issued.
+    WrongIds {
+        /// The writes with an ID whose number is a multiple of this do so.
+        every: u32,
+    },
 }
 
 /// A scan, with a client of its own.
@@ -148,14 +153,15 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 6] = ["finalize", "scan", "transaction", "slow-reads", "gc", "trigger"];
+    pub(crate) const FIELDS: [&str; 7] =
+        ["finalize", "scan", "transaction", "slow-reads", "gc", "trigger", "wrong-ids"];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
     pub fn time(&self, plan: &Plan) -> Option<u64> {
         match self {
             Self::Finalize { at } | Self::Scan(ScanPlan { at, .. }) => Some(*at),
             Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
-            Self::SlowReads(_) | Self::Gc { .. } | Self::Trigger(_) => Some(0),
+            Self::SlowReads(_) | Self::Gc { .. } | Self::Trigger(_) | Self::WrongIds { .. } => Some(0),
         }
     }
 }
@@ -177,6 +183,7 @@ impl std::fmt::Display for WorkloadStep {
                 write!(f, "op {of} is the transaction {steps}{}", if *watch { " on a watched version" } else { "" })
             }
             Self::Trigger(trigger) => trigger.fmt(f),
+            Self::WrongIds { every } => write!(f, "one write in {every} sends a wrong request ID"),
             Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),
             Self::SlowReads(latency) => {
                 let latency = serde_json::to_string(latency).expect("a latency always serializes");

@@ -5,18 +5,22 @@
 //! its most recent clients, in rows that change atomically with the data, so the next chain head has them too. A write
 //! whose result has been evicted may have been applied, and is never applied again.
 //!
-//! The table depends only on the sequence of updates, so it is identical on all chain members.
+//! The results depend only on the sequence of updates, so they are identical on all chain members. Each has the
+//! fingerprint of its update, unless it was stored or sent by release 0.2.0 or earlier. Fingerprints follow the results
+//! in a row, and travel in the meta of a message, where those releases ignore them.
 //!
 //! Source: Ongaro's thesis, section 6.3.
 
 use crate::types::chain_update::{Forgotten, Update};
+use crate::types::codec;
+use crate::types::fingerprint::Fingerprint;
 use crate::types::id::{Boot, ClientId, Incarnation, NamedRequest};
 use crate::types::row::{Row, RowRange};
 use crate::types::version::Version;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Maximum number of clients tracked per partition. With all their results they take about 200 KiB.
 pub const CLIENTS_MAX: usize = 512;
@@ -37,13 +41,83 @@ impl Verdict {
     pub const fn of(update: &Update) -> Self {
         Self { version: update.version, is_met: update.is_applied() }
     }
+
+    /// Returns the sequence number of the request's update.
+    pub(crate) fn sequence(&self) -> u64 {
+        self.version.hlc.as_ticks()
+    }
+}
+
+/// A result in the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RecordedResult {
+    pub(crate) verdict: Verdict,
+    pub(crate) fingerprint: Option<Fingerprint>,
+}
+
+impl RecordedResult {
+    /// Returns the result of an update. A stub has lost its content, and so has no fingerprint.
+    pub(crate) fn of(update: &Update) -> Self {
+        let (verdict, written) = (Verdict::of(update), update.written());
+        let is_whole = written.is_some() == verdict.is_met;
+        Self { verdict, fingerprint: is_whole.then(|| Fingerprint::of(&update.key, written.as_ref())) }
+    }
+}
+
+/// A [`RecordedResult`] in JSON. Without a fingerprint it reads as a [`Verdict`].
+#[derive(Serialize, Deserialize)]
+struct NamedFields {
+    version: Version,
+    is_met: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fingerprint: Option<Fingerprint>,
+}
+
+/// What follows the version of a [`RecordedResult`] in postcard. The first two variants read as [`Verdict::is_met`].
+/// The third occurs only in the snapshot of a node.
+#[derive(Serialize, Deserialize)]
+enum Evaluation {
+    Unmet,
+    Met,
+    Fingerprinted { is_met: bool, fingerprint: Fingerprint },
+}
+
+impl Serialize for RecordedResult {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let Self { verdict: Verdict { version, is_met }, fingerprint } = *self;
+        if to.is_human_readable() {
+            return NamedFields { version, is_met, fingerprint }.serialize(to);
+        }
+        let evaluation = match fingerprint {
+            Some(fingerprint) => Evaluation::Fingerprinted { is_met, fingerprint },
+            None if is_met => Evaluation::Met,
+            None => Evaluation::Unmet,
+        };
+        (version, evaluation).serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for RecordedResult {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        if from.is_human_readable() {
+            let NamedFields { version, is_met, fingerprint } = NamedFields::deserialize(from)?;
+            return Ok(Self { verdict: Verdict { version, is_met }, fingerprint });
+        }
+        let (version, evaluation) = Deserialize::deserialize(from)?;
+        let (is_met, fingerprint) = match evaluation {
+            Evaluation::Unmet => (false, None),
+            Evaluation::Met => (true, None),
+            Evaluation::Fingerprinted { is_met, fingerprint } => (is_met, Some(fingerprint)),
+        };
+        Ok(Self { verdict: Verdict { version, is_met }, fingerprint })
+    }
 }
 
 /// The recent results of one client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Results {
     #[serde(rename = "last")]
-    recent: BTreeMap<u64, Verdict>,
+    recent: BTreeMap<u64, RecordedResult>,
     /// The highest request sequence number that has been evicted.
     #[serde(rename = "forgotten")]
     evicted_up_to: u64,
@@ -54,9 +128,9 @@ pub struct Results {
 
 impl Results {
     fn add(&mut self, sequence: u64, verdict: Verdict) {
-        self.last_used = verdict.version.hlc.as_ticks();
+        self.last_used = verdict.sequence();
         if sequence > self.evicted_up_to {
-            self.recent.insert(sequence, verdict);
+            self.recent.insert(sequence, RecordedResult { verdict, fingerprint: None });
         }
         while self.recent.len() > RESULTS_MAX {
             let (oldest, _) = self.recent.pop_first().expect("the map is over its limit, so it is not empty");
@@ -64,9 +138,40 @@ impl Results {
         }
     }
 
+    /// Adds the fingerprint of an update to its result, if that is still kept.
+    pub(crate) fn add_fingerprint(&mut self, update: &Update) {
+        let result = update.named.and_then(|named| self.recent.get_mut(&named.sequence));
+        if let Some(result) = result.filter(|result| result.verdict.version == update.version) {
+            result.fingerprint = result.fingerprint.or_else(|| RecordedResult::of(update).fingerprint);
+        }
+    }
+
+    /// Removes the fingerprints, and returns one entry for each result.
+    pub(crate) fn take_fingerprints(&mut self) -> Vec<Option<Fingerprint>> {
+        self.recent.values_mut().map(|result| result.fingerprint.take()).collect()
+    }
+
+    /// Reverses [`Self::take_fingerprints`].
+    pub(crate) fn set_fingerprints(&mut self, fingerprints: Vec<Option<Fingerprint>>) {
+        self.recent.values_mut().zip(fingerprints).for_each(|(result, fingerprint)| result.fingerprint = fingerprint);
+    }
+
     /// Encodes the results as a row value.
     pub fn encode(&self) -> Bytes {
-        crate::types::codec::encode(self)
+        let mut results = self.clone();
+        let fingerprints = results.take_fingerprints();
+        match fingerprints.iter().any(Option::is_some) {
+            true => codec::encode(&(results, fingerprints)),
+            false => codec::encode(&results),
+        }
+    }
+
+    fn decode(value: &[u8]) -> Option<Self> {
+        let (mut results, rest): (Self, _) = postcard::take_from_bytes(value).ok()?;
+        if !rest.is_empty() {
+            results.set_fingerprints(postcard::from_bytes(rest).ok()?);
+        }
+        Some(results)
     }
 }
 
@@ -93,7 +198,7 @@ impl Clients {
     pub fn recall(&self, named: &NamedRequest, forgotten: &Forgotten) -> Remembered {
         match self.0.get(&named.client) {
             Some(results) => match results.recent.get(&named.sequence) {
-                Some(verdict) => Remembered::Done(*verdict),
+                Some(result) => Remembered::Done(result.verdict),
                 None if named.sequence <= results.evicted_up_to => Remembered::Forgotten,
                 None => Remembered::New,
             },
@@ -102,7 +207,17 @@ impl Clients {
         }
     }
 
-    /// Returns the changes that result from applying `updates` in order.
+    /// Returns the result of a request id, if it is kept.
+    pub(crate) fn result(&self, named: &NamedRequest) -> Option<RecordedResult> {
+        self.0.get(&named.client)?.recent.get(&named.sequence).copied()
+    }
+
+    /// Returns the results of a client, if it is tracked.
+    pub(crate) fn results_mut(&mut self, client: &ClientId) -> Option<&mut Results> {
+        self.0.get_mut(client)
+    }
+
+    /// Returns the changes that result from applying `updates` in order. The new results have no fingerprints yet.
     pub fn changes_for<'a>(
         &self,
         updates: impl Iterator<Item = &'a Update>,
@@ -161,7 +276,7 @@ impl Clients {
             .chunks_exact(8)
             .map(|chunk| u64::from_be_bytes(chunk.try_into().expect("each chunk has 8 bytes")))
             .collect();
-        let ([0, incarnation, boot, number], Ok(results)) = (&numbers[..], postcard::from_bytes(value)) else {
+        let ([0, incarnation, boot, number], Some(results)) = (&numbers[..], Results::decode(value)) else {
             return false;
         };
         let client = ClientId { incarnation: Incarnation(*incarnation), boot: Boot(*boot), number: *number };
@@ -189,7 +304,7 @@ mod tests {
     use super::*;
     use crate::types::chain_update::{row_at, update_range};
     use crate::types::id::{Epoch, GroupId, Key, PartitionId, RequestId};
-    use crate::types::version::Actor;
+    use crate::types::version::{Actor, Content};
 
     fn client(number: u64) -> ClientId {
         ClientId { incarnation: Incarnation(7), boot: Boot(1), number }
@@ -268,6 +383,23 @@ mod tests {
         let mut read = Clients::default();
         assert!(read.load_row(&row.key, &Results::default().encode()) && !read.load_row(&row.key[8..], b""));
         assert_eq!(read.all(), [(client(9), Results::default())]);
+    }
+
+    #[test]
+    fn fingerprints_survive_a_row_and_a_snapshot_and_follow_the_released_encoding() {
+        let named = NamedRequest { client: client(9), sequence: 1 };
+        let update = update(3, Some(named)).writing(Content::Value(Bytes::from_static(b"v")), None);
+        let changes = Clients::default().changes_for([&update].into_iter(), &mut Forgotten::new());
+        let mut results = changes[&client(9)].clone().unwrap();
+        let released = codec::encode(&(BTreeMap::from([(1u64, Verdict::of(&update))]), 0u64, 3u64));
+        assert_eq!(results.encode(), released);
+        results.add_fingerprint(&update.clone().into_stub());
+        assert_eq!(results.encode(), released, "a stub does not show what was written");
+
+        results.add_fingerprint(&update);
+        assert!(results.encode().starts_with(&released) && results.encode() != released);
+        assert_eq!(Results::decode(&results.encode()).as_ref(), Some(&results));
+        assert_eq!(postcard::from_bytes(&codec::encode(&results)), Ok(results));
     }
 
     #[test]

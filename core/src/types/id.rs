@@ -170,7 +170,8 @@ pub struct CallId {
 pub struct OperationId {
     /// The client's name, 1 to [`OperationId::CLIENT_BYTES_MAX`] bytes.
     pub client: Bytes,
-    /// The client's sequence number. A client must not use one number for two operations.
+    /// The client's sequence number. A client must not use one number for two operations. Reuse is an error if the
+    /// key, the value or the presence of a TTL differs; conditions and the operands of other edits are not compared.
     pub sequence: u64,
 }
 

@@ -7,6 +7,7 @@ pub mod coverage;
 pub(crate) mod decimal;
 pub mod dedup;
 pub(crate) mod envelope;
+pub(crate) mod fingerprint;
 pub mod id;
 pub(crate) mod key_hash;
 pub mod keyspace;

@@ -121,12 +121,16 @@ impl Ttl {
         }
     }
 
+    /// Returns whether this sets an expiry time that is not in the future.
+    pub(crate) fn has_passed(self, now: WallTime) -> bool {
+        self.needs_clock() && self.expires_at(None, now) <= Some(Hlc::of_wall_clock(now))
+    }
+
     /// Returns the state of a key that gets `value` with this TTL.
     fn state(self, value: Bytes, current: Option<Hlc>, now: WallTime) -> KeyState {
-        let expires_at = self.expires_at(current, now);
-        match self.needs_clock() && expires_at <= Some(Hlc::of_wall_clock(now)) {
+        match self.has_passed(now) {
             true => KeyState::default(),
-            false => KeyState { value: Some(value), expires_at },
+            false => KeyState { value: Some(value), expires_at: self.expires_at(current, now) },
         }
     }
 }

@@ -153,6 +153,15 @@ impl Transaction {
         self.returns_results || self.watched.is_some() || self.operations.iter().any(Operation::needs_read)
     }
 
+    /// Returns whether this is one put or delete without a condition.
+    pub(crate) fn is_unconditional(&self) -> bool {
+        let is_overwrite = matches!(
+            self.operations[..],
+            [Operation::Write { when: Condition::Always, then: Edit::Put(_) | Edit::Delete, .. }]
+        );
+        is_overwrite && self.watched.is_none()
+    }
+
     /// Returns whether an operation may set an expiry time.
     pub(crate) fn needs_clock(&self) -> bool {
         self.operations.iter().any(|operation| operation.ttl().needs_clock())

@@ -1,16 +1,25 @@
 //! Request deduplication in chains: a write with a request ID takes effect once, however often and through whichever
-//! node it is retried.
+//! node it is retried, and no other write is acknowledged under that ID.
 
-use crate::harness::{TestCluster, get, put, value};
+use crate::harness::{TestCluster, delete, get, put, value, with_request_id, with_ttl};
+use crate::online_changes::{finalized, restart_all};
 use bytes::Bytes;
-use quorate_core::io::effect::{Outcome, RequestRefusal};
-use quorate_core::io::input::{ClientRequest, Command};
+use quorate_core::io::effect::{Outcome, RequestRefusal, Unavailable};
+use quorate_core::io::input::{ClientRequest, Command, Lifetime};
+use quorate_core::io::storage_op::{Step, StoreOp};
 use quorate_core::types::chain_update::{Attempt, Condition, Edit};
-use quorate_core::types::dedup::{CLIENTS_MAX, RESULTS_MAX};
+use quorate_core::types::config::Config;
+use quorate_core::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, RESULTS_MAX, Results};
 use quorate_core::types::id::{Boot, ClientId, Incarnation, OperationId};
+use quorate_core::types::keyspace::{Consistency, Mode};
+use quorate_core::types::row::{RowKind, RowValue};
 use quorate_core::types::time::Duration;
 
 const KEY: &str = "cas/k";
+/// Two keys of one partition.
+const A: &str = "cas/{p64}a";
+const B: &str = "cas/{p64}b";
+const REUSED: Outcome = Outcome::Refused(RequestRefusal::IdReused);
 
 /// Returns an increment by client `number` with the given sequence number.
 fn add(number: u64, sequence: u64) -> ClientRequest {
@@ -18,6 +27,35 @@ fn add(number: u64, sequence: u64) -> ClientRequest {
     let id = OperationId::checked(Bytes::from(client.to_string()), sequence);
     let command = Command::Attempt(Attempt { when: Condition::Always, then: Edit::Add(1), tells: false });
     ClientRequest { id, command, ..get(KEY) }
+}
+
+/// Gives a request the ID of client 1 with this sequence number.
+fn named(sequence: u64, request: ClientRequest) -> ClientRequest {
+    ClientRequest { id: add(1, sequence).id, ..request }
+}
+
+fn swap(k: &str, when: Condition, value: &'static str) -> ClientRequest {
+    ClientRequest { command: Command::Attempt(Attempt { when, then: Edit::Put(value.into()), tells: false }), ..get(k) }
+}
+
+/// Leaves the disks as release 0.2.0 would: client rows without fingerprints, and stubs only if `keeps_stubs`.
+fn strip_fingerprints(cluster: &mut TestCluster, keeps_stubs: bool) {
+    cluster.run_for(Duration::from_secs(1));
+    for host in cluster.hosts.values_mut() {
+        let mut steps = Vec::new();
+        for (range, row_key, value) in host.disk.of_kind(RowKind::Chain) {
+            let (row, RowValue::Bytes(bytes)) = (range.row(row_key.clone()), value) else { continue };
+            if row_key.len() == CLIENT_KEY_BYTES {
+                let (_, fingerprints) = postcard::take_from_bytes::<Results>(bytes).unwrap();
+                assert!(!fingerprints.is_empty());
+                steps.push(Step::Put { row, value: bytes.slice(..bytes.len() - fingerprints.len()) });
+            } else if !keeps_stubs && row_key.iter().any(|byte| *byte != 0) {
+                steps.push(Step::Delete { row });
+            }
+        }
+        steps.into_iter().for_each(|step| drop(host.disk.execute(StoreOp::step(step))));
+    }
+    restart_all(cluster);
 }
 
 fn started() -> TestCluster {
@@ -101,4 +139,148 @@ fn unregistered_client_id_is_rejected() {
     let refused = Outcome::Refused(RequestRefusal::NotRegistered);
     assert_eq!(cluster.execute(1, unregistered).unwrap().outcome, refused);
     assert_eq!(value(&cluster.get(1, KEY)), "(missing)");
+}
+
+#[test]
+fn id_reused_for_another_write_is_refused() {
+    let mut cluster = finalized(3);
+    let expiring = |value| with_ttl(put(A, value), Lifetime::For(Duration::from_secs(900)));
+    let writes = [put(A, "v"), put(B, "v"), put(A, "w"), put(A, ""), expiring("v"), delete(A), delete(B)];
+    for (sequence, first) in (1..).zip(&writes) {
+        let version = cluster.execute(1, named(sequence, first.clone())).unwrap().version;
+        // The second round finds the result in the table instead of among the unapplied updates.
+        for _ in 0..2 {
+            for (on, second) in (1..=3).cycle().zip(&writes) {
+                let response = cluster.execute(on, named(sequence, second.clone())).unwrap();
+                match first == second {
+                    true => assert_eq!((response.outcome, response.version), (Outcome::Stored, version)),
+                    false => assert_eq!(response.outcome, REUSED, "{second:?} after {first:?}"),
+                }
+            }
+            cluster.run_for(Duration::from_secs(1));
+        }
+        assert_eq!(cluster.get(2, &first.key.to_string()).version, version);
+    }
+}
+
+#[test]
+fn id_of_a_failed_condition_is_refused_for_another_write() {
+    let mut cluster = started();
+    let failing = |k| named(1, swap(k, Condition::Present, "v"));
+    for on in 1..=3 {
+        assert_eq!(ask(&mut cluster, on, failing(A)), Outcome::Unmet { held: None });
+        assert_eq!(ask(&mut cluster, on, failing(B)), REUSED);
+        assert_eq!(ask(&mut cluster, on, named(1, put(A, "v"))), REUSED);
+    }
+}
+
+#[test]
+fn reused_id_is_an_error_through_a_node_outside_the_chain() {
+    let mut cluster = TestCluster::one_partition(Mode::Chain, false);
+    let [.., outsider] = cluster.roles();
+    assert_eq!(ask(&mut cluster, outsider, named(1, put(A, "v"))), Outcome::Stored);
+    assert_eq!(ask(&mut cluster, outsider, named(1, put(B, "v"))), Outcome::Unknown);
+    assert_eq!(ask(&mut cluster, outsider, named(1, put(A, "v"))), Outcome::Stored);
+    assert_eq!(value(&cluster.get(outsider, B)), "(missing)");
+}
+
+#[test]
+fn id_taken_while_a_write_waits_for_its_read_is_not_used_twice() {
+    let mut cluster = started();
+    let head = cluster.replicas(A)[0];
+    cluster.hosts.get_mut(&head).unwrap().is_storage_stalled = true;
+    let waiting = cluster.submit(head, named(1, swap(A, Condition::Absent, "v")));
+    let overtaking = cluster.submit(head, named(1, put(B, "v")));
+    cluster.deliver();
+    cluster.hosts.get_mut(&head).unwrap().is_storage_stalled = false;
+    cluster.release_storage(head);
+    cluster.run_for(Duration::from_millis(900));
+    assert_eq!([waiting, overtaking].map(|call| cluster.responses[&call].outcome.clone()), [REUSED, Outcome::Stored]);
+    assert_eq!(value(&cluster.get(head, A)), "(missing)");
+}
+
+#[test]
+fn reuse_is_told_from_a_retry_after_restarts_and_by_a_head_that_joined_later() {
+    let mut cluster = TestCluster::one_partition(Mode::Chain, false);
+    let [a, b, c, joiner] = cluster.roles();
+    assert_eq!(ask(&mut cluster, a, named(1, put(A, "first"))), Outcome::Stored);
+    cluster.put(a, A, "second");
+    cluster.move_to([joiner, b, c]);
+    cluster.run_until(|cluster| cluster.is_settled(joiner));
+    // Each member that fails rejoins as the tail.
+    for victim in [b, c] {
+        cluster.crash(victim);
+        cluster.lose_connection(joiner, victim);
+        cluster.run_for(Duration::from_secs(4));
+        cluster.restart(victim);
+        cluster.heal();
+        cluster.run_for(Duration::from_secs(4));
+    }
+    for _ in 0..2 {
+        for on in [joiner, b, c] {
+            assert_eq!(ask(&mut cluster, on, named(1, put(A, "first"))), Outcome::Stored);
+            assert_eq!(ask(&mut cluster, on, named(1, put(B, "first"))), REUSED);
+        }
+        assert_eq!(value(&cluster.get(a, A)), "second");
+        restart_all(&mut cluster);
+    }
+}
+
+#[test]
+fn result_without_a_fingerprint_is_verified_by_its_stub_or_the_record() {
+    for keeps_stubs in [true, false] {
+        let mut cluster = started();
+        assert_eq!(ask(&mut cluster, 1, named(1, put(A, "overwritten"))), Outcome::Stored);
+        assert_eq!(ask(&mut cluster, 1, named(2, put(A, "v"))), Outcome::Stored);
+        assert_eq!(ask(&mut cluster, 1, named(3, swap(A, Condition::Absent, "w"))), Outcome::Unmet { held: None });
+        strip_fingerprints(&mut cluster, keeps_stubs);
+        let (retried, reused) =
+            if keeps_stubs { (Outcome::Stored, REUSED) } else { (Outcome::Unknown, Outcome::Unknown) };
+        assert_eq!(ask(&mut cluster, 2, named(1, put(A, "overwritten"))), retried);
+        assert_eq!(ask(&mut cluster, 2, named(2, put(A, "v"))), Outcome::Stored);
+        assert_eq!(ask(&mut cluster, 2, named(2, put(A, "w"))), reused);
+        assert_eq!(ask(&mut cluster, 2, named(2, put(B, "v"))), reused);
+        assert_eq!(ask(&mut cluster, 2, named(3, swap(A, Condition::Absent, "w"))), Outcome::Unmet { held: None });
+        assert_eq!(ask(&mut cluster, 2, named(3, put(B, "v"))), REUSED);
+        assert_eq!([A, B].map(|k| value(&cluster.get(3, k))), ["v", "(missing)"]);
+    }
+}
+
+#[test]
+fn client_id_from_a_future_boot_is_rejected() {
+    let mut cluster = started();
+    let issuer = cluster.hosts[&1].node.sender().unwrap();
+    for on in 1..=3 {
+        for (ahead, expected) in [(0, Outcome::Stored), (1, Outcome::Refused(RequestRefusal::NotRegistered))] {
+            let client = ClientId { incarnation: issuer.incarnation, boot: Boot(issuer.boot.0 + ahead), number: 1 };
+            let id = OperationId::checked(Bytes::from(client.to_string()), 1);
+            assert_eq!(ask(&mut cluster, on, ClientRequest { id, ..put(KEY, "v") }), expected);
+        }
+    }
+}
+
+#[test]
+fn put_that_the_head_does_not_apply_is_an_error() {
+    let mut cluster = TestCluster::new(3);
+    let [head, other, _] = cluster.replicas(A)[..] else { panic!("there are three replicas") };
+    cluster.crash(head);
+    cluster.restart_with(head, Config { value_bytes_max: 4, ..crate::harness::scripted_config() });
+    cluster.run_for(Duration::from_secs(1));
+    let refused = Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 });
+    assert_eq!(ask(&mut cluster, other, put(A, "too long")), refused);
+}
+
+#[test]
+fn quorum_write_that_reuses_an_id_does_not_get_the_other_version() {
+    let mut cluster = TestCluster::new(3);
+    for k in ["k", "sib/k"] {
+        let sequence = k.len() as u64;
+        let version = cluster.execute(1, with_request_id(put(k, "v"), sequence)).unwrap().version;
+        let mut send = |request| cluster.execute(1, with_request_id(request, sequence)).unwrap();
+        assert_eq!(send(with_ttl(put(k, "v"), Lifetime::For(Duration::from_secs(9)))).outcome, REUSED);
+        let invalid = |value| ClientRequest { consistency: Consistency::Homes(9), ..put(k, value) };
+        let (retry, reuse) = (send(invalid("v")), send(invalid("w")));
+        assert_eq!((retry.outcome, retry.version), (Outcome::Unknown, version));
+        assert!(matches!(reuse.outcome, Outcome::Refused(_)) && reuse.version.is_absent(), "{reuse:?}");
+    }
 }

@@ -12,5 +12,6 @@ mod pki;
 mod privacy;
 mod reload;
 mod revocation;
+mod request_ids;
 mod rights;
 mod rotation;

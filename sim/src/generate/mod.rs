@@ -40,6 +40,7 @@ mod triggers;
 mod ttl;
 mod version2;
 mod workload;
+mod wrong_ids;
 
 use crate::rng::{Purpose, Stream};
 use quorate_traces::{FaultKind, Plan};

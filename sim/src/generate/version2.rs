@@ -4,7 +4,7 @@
 //! stay at version 1, like a cluster that has not been upgraded.
 
 use super::topology::GeneratedShape;
-use super::{GenerateOptions, chain_ttl, gc, scans};
+use super::{GenerateOptions, chain_ttl, gc, scans, wrong_ids};
 use crate::rng::{Purpose, Stream};
 use quorate_traces::{Plan, WorkloadStep};
 
@@ -56,6 +56,7 @@ impl Features {
         if plan.operator_steps().is_empty() {
             plan.directives.push(WorkloadStep::Finalize { at: 0 }.into());
         }
+        wrong_ids::generate(plan, &mut self.rng(5));
         chain_ttl::generate(plan, &mut self.rng(2));
         if self.has_gc {
             gc::generate(plan, &mut self.rng(4));

@@ -20,6 +20,7 @@
 //! | regions.rs | a region's local quorum sees what a local quorum of that region, or an `each_quorum`, acknowledged or returned |
 //! | availability.rs | a request succeeds on any side of a network partition that has the replicas it needs |
 //! | replies.rs | each operation takes effect at most once, and each call is answered exactly once |
+//! | request_ids.rs | a write never gets the result of another with the same ID, and an unissued ID is refused |
 //! | epochs.rs | no client sees a stale epoch |
 //! | chains.rs | every chain member holds the committed updates; only members serve local reads |
 //! | chain_log.rs | chain keys with TTLs or transactions are linearizable, and their values expire on time |
@@ -69,6 +70,7 @@ mod rebuild;
 mod regions;
 mod repair_rate;
 mod replies;
+mod request_ids;
 mod rollbacks;
 mod routing;
 mod scans;
@@ -194,6 +196,11 @@ struct OpState {
     needed: u8,
     /// The coordinator of the first attempt.
     via: u32,
+    /// The other operation that sends the same request ID.
+    shares_id_with: Option<u32>,
+    has_unissued_id: bool,
+    /// The last version that a response named.
+    reported_version: Option<Version>,
     /// The causal context that the client sent.
     context: Option<Summary>,
     /// The TTL of the written value, if it has one.

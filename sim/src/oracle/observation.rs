@@ -94,6 +94,8 @@ pub(crate) enum Observation<'a> {
     /// A client starts an operation. It has the required replicas (`need`), whether fallback replicas may count, the
     /// client's causal context and the TTL of the written value.
     OpStarted { op: u32, record: &'a OpRecord, need: Need, is_sloppy: bool, context: Option<Summary>, ttl: Option<Ttl> },
+    /// An operation that has started sends the ID of the operation `reused`, or else one that was never issued.
+    WrongId { op: u32, reused: Option<u32> },
     /// A client sends a call (one attempt) for an operation. Calls are numbered in this order.
     CallSent { op: u32 },
     /// A call arrives at its node.

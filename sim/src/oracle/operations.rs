@@ -167,9 +167,8 @@ impl Oracles {
                 format!("fallback replicas acknowledged for {hints} replicas in a keyspace with strict quorums");
             violations.record(key as usize, op, fail_check(Property::DurableAck, message));
         }
+        violations.record(key as usize, op, self.check_request_id(op, false, response));
         let is_wrongly_refused = match response.outcome {
-            // Clients repeat an ID only in a retry.
-            Outcome::Refused(RequestRefusal::IdReused) => true,
             Outcome::Refused(RequestRefusal::TooManySiblings { values }) => {
                 // Only a write that has been given a version can meet the sibling limit.
                 values < 2 && !self.ops[op as usize].has_had_version

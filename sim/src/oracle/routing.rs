@@ -9,7 +9,7 @@ use super::wal_loss::WalLossOracle;
 use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety};
 use crate::history::Ending;
 use crate::keys::Keys;
-use quorate_core::io::effect::{Outcome, PhaseKind, RequestRefusal};
+use quorate_core::io::effect::PhaseKind;
 use quorate_core::types::keyspace::Versions;
 use quorate_traces::OpKind;
 
@@ -43,14 +43,8 @@ impl Oracles {
                     return false;
                 }
                 violations.record(None, op, self.answers.check_reply(*node, *call));
-                let is_first = op.is_some_and(|op| self.ops[op as usize].attempts == 1);
-                if is_first && response.outcome == Outcome::Refused(RequestRefusal::NotRegistered) {
-                    violations.record(
-                        None,
-                        op,
-                        fail_check(Property::Available, "a valid client ID was refused as not registered"),
-                    );
-                }
+                let op = op.expect("checked above");
+                violations.record(self.ops[op as usize].key as usize, op, self.check_request_id(op, true, response));
             }
             Observation::Final { key, held, must_be_equal: alike } if is_chained(*key) => {
                 if *alike {
@@ -78,6 +72,7 @@ impl Oracles {
                 let must_serve = self.available.must_serve(record.invoke, record.via.0 - 1, info, need, is_sloppy);
                 self.on_op_started(keys, op, record, OpState { need, must_serve, context, ttl, ..OpState::default() });
             }
+            Observation::WrongId { op, reused } => self.on_wrong_id(op, reused),
             Observation::CallSent { op } => {
                 self.ops[op as usize].attempts += 1;
                 self.answers.on_call_sent(op);

@@ -196,8 +196,8 @@ pub enum RequestRefusal {
     NoLocalCopies,
     /// Atomic conditional writes are supported only by chain keyspaces.
     NotAChain,
-    /// Chains recognize a retry only by a `ClientId` that a node has issued, and the request used another kind of id or
-    /// a version.
+    /// Chains recognize a retry only by a `ClientId` that a node has issued, and the request used another kind of id,
+    /// one from a boot that has not happened, or a version.
     NotRegistered,
     /// The operation id was already used for a different operation.
     IdReused,

@@ -1,25 +1,57 @@
-//! Wire codec for [`ChainMessage`]. The message follows the meta in its on-disk encoding.
+//! Wire codec for [`ChainMessage`]. The message follows the meta in its on-disk encoding. The fingerprints of
+//! a deduplication table are in the meta, because peers skip unknown fields only there.
 
 use super::error::{Fault, FrameError};
 use super::fields::{Outgoing, Payload, build_message, decode_tail, encode_tail, malformed};
+use super::format::META_BYTES_MAX;
 use super::frame::Encoded;
 use crate::io::message::{Body, ChainKind, ChainMessage, Message};
 use crate::types::chain_update::Update;
 use crate::types::config::Config;
+use crate::types::dedup::{CLIENTS_MAX, RESULTS_MAX};
+use crate::types::fingerprint::Fingerprint;
 use crate::types::version::{Hlc, VersionedValue};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// For each client of a table, one entry for each of its results.
+type Fingerprints = Vec<Vec<Option<Fingerprint>>>;
+
+const _: () = assert!(
+    CLIENTS_MAX * (1 + RESULTS_MAX * size_of::<Option<Fingerprint>>()) + 1_024 <= META_BYTES_MAX,
+    "the fingerprints of a full table must fit in the meta, beside its head"
+);
 
 pub(super) fn encode(outgoing: &Outgoing, message: &ChainMessage) -> Encoded {
-    outgoing.to_frames(&meta::Chain { head: outgoing.head }, encode_tail(message))
+    let (fingerprints, tail) = match message {
+        ChainMessage::Rows { .. } => {
+            let mut message = message.clone();
+            (take_fingerprints(&mut message), encode_tail(&message))
+        }
+        _ => (Bytes::new(), encode_tail(message)),
+    };
+    outgoing.to_frames(&meta::Chain { head: outgoing.head, fingerprints }, tail)
+}
+
+/// Removes the fingerprints from a message and returns their encoding, which is empty if there are none.
+fn take_fingerprints(message: &mut ChainMessage) -> Bytes {
+    let ChainMessage::Rows { base, .. } = message else { return Bytes::new() };
+    let all: Fingerprints = base.clients.iter_mut().map(|(_, results)| results.take_fingerprints()).collect();
+    if all.iter().flatten().any(Option::is_some) { encode_tail(&all) } else { Bytes::new() }
 }
 
 pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, FrameError> {
-    let (meta::Chain { head }, tail) = payload.read()?;
-    let message: ChainMessage = decode_tail(&tail, "chain")?;
+    let (meta::Chain { head, fingerprints }, tail) = payload.read()?;
+    let mut message: ChainMessage = decode_tail(&tail, "chain")?;
     if message.kind() != kind {
         return Err(malformed("chain", Fault::Unexpected));
     }
     if let ChainMessage::Append { update, .. } = &message {
         validate_update(update)?;
+    }
+    if let (ChainMessage::Rows { base, .. }, false) = (&mut message, fingerprints.is_empty()) {
+        let all: Fingerprints = decode_tail(&fingerprints, "fingerprints")?;
+        base.clients.iter_mut().zip(all).for_each(|((_, results), of_client)| results.set_fingerprints(of_client));
     }
     build_message(head, Body::Chain(message))
 }
@@ -41,11 +73,14 @@ fn validate_update(update: &Update) -> Result<(), FrameError> {
 /// Protobuf types. No validation happens here.
 mod meta {
     use super::super::fields::Head;
+    use bytes::Bytes;
     use prost::Message;
 
-    #[derive(Clone, Copy, PartialEq, Message)]
+    #[derive(Clone, PartialEq, Message)]
     pub(super) struct Chain {
         #[prost(message, optional, tag = "1")]
         pub(super) head: Option<Head>,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub(super) fingerprints: Bytes,
     }
 }

@@ -8,8 +8,9 @@
 //! request that is older than the retained stubs may have been applied, and is not applied again.
 
 use super::expiry::{observe, own_expiry};
-use super::link::{Link, LinkState, PendingUpdate, RequestStatus, WriteRequest};
+use super::link::{Link, LinkState, PendingUpdate, WriteRequest};
 use super::read::stored_state;
+use super::retries::RequestStatus;
 use super::{Chain, ReplicaInstance, StorePurpose, chain_id};
 use crate::io::effect::ChainNotice;
 use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue};
@@ -41,13 +42,9 @@ impl Chain {
             // This node is not the serving head; the coordinator will look up the head again.
             return Self::send_keepalive(cx, partition, order.from);
         };
-        match link.request_status(&order, &key) {
-            RequestStatus::New => {}
-            RequestStatus::Queued => return Self::send_keepalive(cx, partition, order.from),
-            RequestStatus::Sequenced(outcome) => return Self::on_retry(cx, link, &order, outcome),
-            RequestStatus::Evicted => {
-                return Self::answer(cx, order.from, order.request_id, ChainAnswer::Unknown);
-            }
+        let status = link.request_status(&order, &key, cx.now.wall);
+        if Self::answer_if_known(cx, link, &order, status) {
+            return;
         }
         let bytes = order.attempt.bytes() + key.bytes().len();
         if self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max {
@@ -67,9 +64,25 @@ impl Chain {
         }
     }
 
+    /// Responds to a request whose id has been seen before. Returns false if the request must take its key's turn.
+    fn answer_if_known(cx: &mut Context<'_>, link: &mut Link, order: &WriteRequest, status: RequestStatus) -> bool {
+        match status {
+            RequestStatus::New | RequestStatus::Unverified(_) => return false,
+            // The other write may still be lost with this head, and the id is then free.
+            RequestStatus::Queued | RequestStatus::Reused { is_committed: false } => {
+                Self::send_keepalive(cx, (link.chain.group, link.chain.partition), order.from);
+            }
+            RequestStatus::Sequenced(verdict) => Self::on_retry(cx, link, order, verdict),
+            RequestStatus::Reused { is_committed: true } | RequestStatus::Unknown => {
+                Self::answer(cx, order.from, order.request_id, ChainAnswer::Unknown);
+            }
+        }
+        true
+    }
+
     /// Handles a retry of a request that already has a sequence number.
     fn on_retry(cx: &mut Context<'_>, link: &mut Link, order: &WriteRequest, verdict: Verdict) {
-        let sequence = verdict.version.hlc.as_ticks();
+        let sequence = verdict.sequence();
         if sequence <= link.committed {
             sometimes!(cx, "chain: a request is retried after it committed");
             sometimes!(cx, order.named.is_some(), "chain: a client retries a request id that has committed");
@@ -118,14 +131,16 @@ impl Chain {
     ) {
         loop {
             let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-            let queue = link.awaiting_read.get_mut(&key).expect("the key has queued requests");
+            let queue = link.awaiting_read.get(&key).expect("the key has queued requests");
             let Some(order) = queue.front() else {
                 link.awaiting_read.remove(&key);
                 return;
             };
             let (born, transaction) = (link.instance, Transaction::of_attempt(&order.attempt));
+            // A request for another key may have taken the id while this one waited.
+            let mut status = link.client_id_status(order, &key, cx.now.wall);
             let current = link.newest(&key).map(Update::written).or(found.take());
-            if transaction.needs_read() && current.is_none() {
+            if (transaction.needs_read() || matches!(status, RequestStatus::Unverified(_))) && current.is_none() {
                 let row = Row::data(partition.0, partition.1, key.clone());
                 let token = cx.store(Owner::Chain, StoreOp::Read { row });
                 self.in_flight
@@ -134,6 +149,13 @@ impl Chain {
             }
             let queue = link.awaiting_read.get_mut(&key).expect("checked above");
             let order = queue.pop_front().expect("checked above");
+            if let (RequestStatus::Unverified(verdict), Some(current)) = (status, &current) {
+                status = link.verify(&order, &key, (verdict, current.as_ref()), cx.now.wall);
+            }
+            if Self::answer_if_known(cx, link, &order, status) {
+                found = current;
+                continue;
+            }
             found = current.map(|current| self.expire_if_overdue(cx, partition, &key, current));
             if order.is_expiry_check() {
                 continue;

@@ -155,7 +155,7 @@ impl Chain {
             match (at, ChainCheckpoint::decode(&bytes), Update::decode(&bytes)) {
                 (Some(0), Some(checkpoint), _) => link.checkpoint = checkpoint,
                 (Some(at), _, Some(update)) if at == update.sequence() && at <= link.checkpoint.settled => {
-                    link.record_result(&update)
+                    link.load_applied(&update)
                 }
                 (Some(at), _, Some(update))
                     if at == update.sequence() && at == link.last_sequence() + 1 && gap.is_none() =>

@@ -4,7 +4,7 @@ use super::read_queue::PendingReads;
 use crate::cluster::ChainMembers;
 use crate::io::message::{ChainId, ObservedValue};
 use crate::types::chain_update::{Attempt, ChainCheckpoint, STUBS, Update, forget};
-use crate::types::dedup::{ClientChanges, Clients, Remembered, Verdict};
+use crate::types::dedup::{ClientChanges, Clients, Verdict};
 use crate::types::id::{Epoch, Key, NamedRequest, NodeId, RequestId};
 use crate::types::time::{Duration, Instant};
 use crate::types::version::Content;
@@ -46,9 +46,9 @@ pub(super) struct Link {
     /// For each key that `updates` changes, the sequence number of its latest change.
     newest: BTreeMap<Key, u64>,
     /// The results of recent requests, including those in `updates`.
-    requests: BTreeMap<RequestId, Verdict>,
+    pub(super) requests: BTreeMap<RequestId, Verdict>,
     /// The results of the entries in `updates` that have a client-chosen id.
-    client_requests: BTreeMap<NamedRequest, Verdict>,
+    pub(super) client_requests: BTreeMap<NamedRequest, Verdict>,
     /// The ids in `requests`, by sequence number.
     requests_by_sequence: BTreeMap<u64, RequestId>,
     /// Updates that arrived out of order.
@@ -158,19 +158,6 @@ pub(super) struct WriteRequest {
     pub(super) attempt: Attempt,
 }
 
-/// The status of an incoming request.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum RequestStatus {
-    /// It has not been seen before.
-    New,
-    /// It is waiting for a sequence number.
-    Queued,
-    /// It has been sequenced, with this result.
-    Sequenced(Verdict),
-    /// It may have been sequenced, but its result has been evicted.
-    Evicted,
-}
-
 impl Link {
     pub(super) fn new(instance: u64, generation: Epoch, chain: ChainId, members: ChainMembers, now: Instant) -> Self {
         Self {
@@ -228,9 +215,17 @@ impl Link {
     }
 
     /// Records a request's result for deduplication.
-    pub(super) fn record_result(&mut self, update: &Update) {
+    fn record_result(&mut self, update: &Update) {
         self.requests.insert(update.once, Verdict::of(update));
         self.requests_by_sequence.insert(update.sequence(), update.once);
+    }
+
+    /// Loads an update that has been applied. Its client's row may lack the fingerprint.
+    pub(super) fn load_applied(&mut self, update: &Update) {
+        self.record_result(update);
+        if let Some(results) = update.named.and_then(|named| self.clients.results_mut(&named.client)) {
+            results.add_fingerprint(update);
+        }
     }
 
     /// Returns an incoming update if it is the next in sequence. Otherwise buffers it, space permitting, and returns
@@ -265,33 +260,6 @@ impl Link {
     /// Discards the out-of-order updates, because the predecessor may have changed.
     pub(super) fn clear_buffered(&mut self) {
         (self.out_of_order_bytes, self.out_of_order) = (0, BTreeMap::new());
-    }
-
-    /// Looks up the status of a request.
-    pub(super) fn request_status(
-        &self,
-        WriteRequest { request_id, named, .. }: &WriteRequest,
-        key: &Key,
-    ) -> RequestStatus {
-        let in_flight = named.as_ref().and_then(|named| self.client_requests.get(named));
-        if let Some(verdict) = self.requests.get(request_id).or(in_flight) {
-            return RequestStatus::Sequenced(*verdict);
-        }
-        let is_same =
-            |order: &WriteRequest| order.request_id == *request_id || named.is_some() && order.named == *named;
-        if self.awaiting_read.get(key).is_some_and(|orders| orders.iter().any(is_same)) {
-            return RequestStatus::Queued;
-        }
-        match named.as_ref().map(|named| self.clients.recall(named, &self.checkpoint.strangers)) {
-            Some(Remembered::Done(verdict)) => return RequestStatus::Sequenced(verdict),
-            Some(Remembered::Forgotten) => return RequestStatus::Evicted,
-            Some(Remembered::New) | None => {}
-        }
-        let forgotten = self.checkpoint.forgotten.get(&request_id.incarnation);
-        match forgotten.is_some_and(|last| (request_id.boot, request_id.counter) <= *last) {
-            true => RequestStatus::Evicted,
-            false => RequestStatus::New,
-        }
     }
 
     /// Returns the latest unapplied update that changes a key.
@@ -339,7 +307,12 @@ impl Link {
         let evicted = self.requests_by_sequence.range(..=settled.saturating_sub(STUBS));
         evicted.for_each(|(_, request_id)| forget(&mut checkpoint.forgotten, request_id));
         let applied = self.updates.range(..=settled).map(|(_, entry)| &entry.update);
-        let clients = self.clients.changes_for(applied, &mut checkpoint.strangers);
+        let mut clients = self.clients.changes_for(applied.clone(), &mut checkpoint.strangers);
+        for update in applied {
+            if let Some(Some(results)) = update.named.and_then(|named| clients.get_mut(&named.client)) {
+                results.add_fingerprint(update);
+            }
+        }
         PendingCheckpoint { checkpoint, clients }
     }
 

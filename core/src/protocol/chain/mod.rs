@@ -13,6 +13,7 @@
 //! |---|---|
 //! | link | one member's replica: unapplied updates and the results of recent requests |
 //! | head | sequencing and evaluation of requests |
+//! | retries | recognition of retries and of reused request ids |
 //! | expiry | TTLs: deletion of overdue values by the head |
 //! | read | reads at any serving member |
 //! | read_queue | reads that wait for a commit or a confirmation |
@@ -42,6 +43,7 @@ mod read;
 mod read_queue;
 mod requests;
 mod resume;
+mod retries;
 mod scan;
 
 use crate::cluster::ClusterState;

@@ -9,6 +9,8 @@
 //! A read that finds a value past its expiry time continues as an empty transaction, so that the head decides.
 
 use super::eviction::PROBE_ROUND;
+use super::link::{LinkState, WriteRequest};
+use super::retries::RequestStatus;
 use super::{Chain, chain_id};
 use crate::cluster::ClusterVersion;
 use crate::io::effect::{ChainNotice, ClientResponse, Outcome, RequestRefusal, Unavailable};
@@ -83,8 +85,26 @@ impl Chain {
             ChainRequest { call, partition, key, attempt, named, deadline: now + timeout, resend_at: now, tries: 0 };
         self.request_bytes += request.bytes();
         self.requests.insert(self.request_counter, request);
+        // A head of release 0.2.0 would take the request for a retry.
+        if self.local_status(cx, self.request_counter) == Some(RequestStatus::Reused { is_committed: true }) {
+            return self.refuse_reused_id(cx, self.request_counter);
+        }
         self.send_request(cx, self.request_counter);
         self.schedule_check_if_needed(cx);
+    }
+
+    /// Returns the status of an open write with a client-chosen id, if this node is a member of its chain.
+    fn local_status(&self, cx: &Context<'_>, counter: u64) -> Option<RequestStatus> {
+        let request = self.requests.get(&counter).filter(|request| request.named.is_some())?;
+        let link = self.links.get(&request.partition).filter(|link| link.stage == LinkState::Open)?;
+        let (from, request_id) = (cx.shared.me, self.request_id(cx, counter));
+        let order = WriteRequest { from, request_id, named: request.named, attempt: request.attempt.clone()? };
+        Some(link.request_status(&order, &request.key, cx.now.wall))
+    }
+
+    fn refuse_reused_id(&mut self, cx: &mut Context<'_>, counter: u64) {
+        sometimes!(cx, "chain: a request id is reused for another write");
+        self.finish(cx, counter, ClientResponse::of(Outcome::Refused(RequestRefusal::IdReused), Version::ABSENT));
     }
 
     fn request_id(&self, cx: &Context<'_>, counter: u64) -> RequestId {
@@ -123,8 +143,8 @@ impl Chain {
         let named = match id.filter(|_| attempt.is_some()) {
             None => None,
             Some(OperationId { client, sequence }) => match ClientId::parse(&client) {
-                Some(client) => Some(NamedRequest { client, sequence }),
-                None => return refuse(RequestRefusal::NotRegistered),
+                Some(client) if !is_from_future_boot(cx, client) => Some(NamedRequest { client, sequence }),
+                Some(_) | None => return refuse(RequestRefusal::NotRegistered),
             },
         };
         if let Some(attempt) = &attempt {
@@ -259,6 +279,15 @@ impl Chain {
         if request_id != self.request_id(cx, request_id.counter) {
             return;
         }
+        if matches!(answer, ChainAnswer::Unknown | ChainAnswer::Unmet { .. })
+            && let Some(RequestStatus::Reused { is_committed }) = self.local_status(cx, request_id.counter)
+        {
+            // If this node has not heard of the commit yet, it will have by the answer to the next resend.
+            if is_committed {
+                self.refuse_reused_id(cx, request_id.counter);
+            }
+            return;
+        }
         let Some(request) = self.requests.get_mut(&request_id.counter) else { return };
         let returns_previous = request.attempt.as_ref().is_some_and(|attempt| attempt.tells);
         let (outcome, version) = match answer {
@@ -277,6 +306,11 @@ impl Chain {
             ChainAnswer::Found { version, value: Some(value) } => (Outcome::Values(NonEmpty::one(value)), version),
             ChainAnswer::Found { version, value: None } => (Outcome::Missing, version),
             ChainAnswer::Done { version, .. } if !returns_previous => (Outcome::Stored, version),
+            // The head has a lower size limit, or is of release 0.2.0 and returns the result of another write. A host
+            // expects no `Unmet` for a put or delete, and would acknowledge it.
+            ChainAnswer::Unmet { .. } if !returns_previous && request.is_unconditional() => {
+                (Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 }), Version::ABSENT)
+            }
             ChainAnswer::Unmet { .. } if !returns_previous => (Outcome::Unmet { held: None }, Version::ABSENT),
             ChainAnswer::Done { version, before: Some(ObservedValue { value, .. }) } => {
                 (Outcome::Changed { before: value }, version)
@@ -339,12 +373,24 @@ impl ChainRequest {
         self.attempt.as_ref().is_none_or(|attempt| Envelope::Transaction.is(attempt) && *attempt == head_read())
     }
 
+    fn is_unconditional(&self) -> bool {
+        self.attempt.as_ref().is_some_and(|attempt| Transaction::of_attempt(attempt).is_unconditional())
+    }
+
     /// Returns whether this is the transaction of a `Command::Expire`.
     fn is_expire(&self) -> bool {
         let Some(attempt) = self.attempt.as_ref().filter(|attempt| !attempt.tells) else { return false };
         let transaction = Transaction::of_attempt(attempt);
         matches!(transaction.operations(), [Operation::Expire { when, .. }] if *when == TtlCondition::default())
     }
+}
+
+/// Returns whether an id names a boot that its node has not reached. Its eviction would raise the watermark above the
+/// ids that the node has yet to issue.
+fn is_from_future_boot(cx: &Context<'_>, client: ClientId) -> bool {
+    let Sender { incarnation, boot, .. } = cx.shared.sender;
+    let mut boots = cx.shared.accepted_peers.values().copied().chain([(incarnation, boot)]);
+    boots.any(|(incarnation, boot)| incarnation == client.incarnation && boot < client.boot)
 }
 
 fn single(operation: Operation) -> Attempt {
@@ -359,6 +405,7 @@ fn head_read() -> Attempt {
 coverage_points! {
     "chain: a write times out with an unknown outcome",
     "chain: a write is resent",
+    "chain: a request id is reused for another write",
     "chain: a read of an overdue value goes to the head",
     "chain: a write was applied but its previous value is unknown",
 }

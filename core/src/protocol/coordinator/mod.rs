@@ -186,7 +186,7 @@ impl Coordinator {
             Caller::Node { origin, .. } => CoordinatorNotice::TakenOver { once: origin, request },
         });
         if let Some(id) = &admitted.id {
-            self.operations.begin(id.clone(), request, &admitted.key, admitted.goal.content());
+            self.operations.begin(id.clone(), request, &admitted.key, admitted.goal.write_hash());
         }
         if !is_replica {
             sometimes!(cx, "coordinator: the coordinator is not a replica");
@@ -245,17 +245,20 @@ impl Coordinator {
     /// Returns the version chosen by an earlier attempt of the same operation that may have taken effect. If there is
     /// one, rejecting the retry does not mean that the operation failed.
     pub(crate) fn earlier_attempt_version(&self, client_request: &ClientRequest) -> Option<Version> {
-        let presented = match &client_request.command {
+        let ClientRequest { id, key, command, .. } = client_request;
+        let (presented, value, lifetime) = match command {
             Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) => return None,
-            Command::Put { presented, .. } | Command::Delete { presented, .. } => *presented,
+            Command::Put { presented, value, lasts, .. } => (*presented, Some(&value[..]), *lasts),
+            Command::Delete { presented, .. } => (*presented, None, Lifetime::Forever),
         };
-        presented.or_else(|| self.operations.attempt_version(client_request.id.as_ref()?))
+        presented
+            .or_else(|| self.operations.attempt_version(id.as_ref()?, key, operations::write_hash(value, lifetime)))
     }
 
     /// Looks up the request's operation id. A retry of a request in flight is joined to it.
     fn look_up_operation(&mut self, cx: &mut Context<'_>, call: Caller, admitted: &admission::Admitted) -> RetryAction {
         let Some(id) = &admitted.id else { return RetryAction::New };
-        match self.operations.find(id, &admitted.key, admitted.goal.content()) {
+        match self.operations.find(id, &admitted.key, admitted.goal.write_hash()) {
             Ok(operations::OperationStatus::Unseen) => RetryAction::New,
             Ok(operations::OperationStatus::InFlight(request)) => {
                 sometimes!(cx, "coordinator: a retry joined its first attempt");

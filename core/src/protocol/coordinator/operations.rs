@@ -8,8 +8,10 @@
 
 use super::forward::Delegate;
 use crate::io::effect::RequestRefusal;
+use crate::io::input::Lifetime;
+use crate::types::fingerprint::content_hash;
 use crate::types::id::{Key, OperationId, RequestId};
-use crate::types::version::{Content, Version};
+use crate::types::version::Version;
 use alloc::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -68,10 +70,15 @@ pub(super) enum RetryAction {
     Handled,
 }
 
-fn content_hash(content: Option<&Content>) -> u64 {
-    match content {
-        Some(Content::Value(value)) => xxhash_rust::xxh3::xxh3_64_with_seed(value, 1),
-        Some(Content::Tombstone) | None => 0,
+/// Returns the hash that a retry must match: of a put of `value`, or of a delete if there is none. The length of a TTL
+/// is left out, because a host computes it anew from an absolute time.
+pub(super) fn write_hash(value: Option<&[u8]>, lifetime: Lifetime) -> u64 {
+    content_hash(value, lifetime != Lifetime::Forever)
+}
+
+impl Operation {
+    fn is(&self, key: &Key, content_hash: u64) -> bool {
+        self.key == *key && self.content_hash == content_hash
     }
 }
 
@@ -85,13 +92,13 @@ impl Operations {
         &self,
         id: &OperationId,
         key: &Key,
-        content: Option<&Content>,
+        content_hash: u64,
     ) -> Result<OperationStatus, RequestRefusal> {
         let Some(operation) = self.by_id.get(id) else {
             let is_evicted = self.evicted_up_to.get(&id.client).is_some_and(|&highest| id.sequence <= highest);
             return if is_evicted { Err(RequestRefusal::IdTooOld) } else { Ok(OperationStatus::Unseen) };
         };
-        if operation.key != *key || operation.content_hash != content_hash(content) {
+        if !operation.is(key, content_hash) {
             return Err(RequestRefusal::IdReused);
         }
         Ok(match operation.state {
@@ -101,9 +108,9 @@ impl Operations {
     }
 
     /// Returns the version that the previous attempt chose, `Version::ABSENT` if that is not known or not chosen yet,
-    /// and `None` if there was no attempt.
-    pub(super) fn attempt_version(&self, id: &OperationId) -> Option<Version> {
-        Some(match self.by_id.get(id)?.state {
+    /// and `None` if there was no attempt. Another operation with the same id is no attempt of this one.
+    pub(super) fn attempt_version(&self, id: &OperationId, key: &Key, content_hash: u64) -> Option<Version> {
+        Some(match self.by_id.get(id).filter(|operation| operation.is(key, content_hash))?.state {
             State::InFlight { chosen, .. } => chosen.unwrap_or(Version::ABSENT),
             State::Ended(PriorAttempt::Chosen(version)) => version,
             State::Ended(PriorAttempt::Forwarded(_) | PriorAttempt::Lost) => Version::ABSENT,
@@ -111,9 +118,9 @@ impl Operations {
     }
 
     /// Records the start of an operation or of its retry.
-    pub(super) fn begin(&mut self, id: OperationId, request: RequestId, key: &Key, content: Option<&Content>) {
+    pub(super) fn begin(&mut self, id: OperationId, request: RequestId, key: &Key, content_hash: u64) {
         let state = State::InFlight { request, chosen: None };
-        let operation = Operation { key: key.clone(), content_hash: content_hash(content), state };
+        let operation = Operation { key: key.clone(), content_hash, state };
         if self.by_id.insert(id.clone(), operation).is_some() {
             self.finished.retain(|finished| *finished != id);
         }

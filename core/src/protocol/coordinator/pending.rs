@@ -175,6 +175,18 @@ impl RequestKind {
         }
     }
 
+    /// Returns the hash by which a write's retry is recognized.
+    pub(super) fn write_hash(&self) -> u64 {
+        match self {
+            Self::Write(Write { content: Content::Value(value), lifetime, .. }) => {
+                super::operations::write_hash(Some(value), *lifetime)
+            }
+            Self::Get { .. } | Self::Expire { .. } | Self::Write(_) => {
+                super::operations::write_hash(None, Lifetime::Forever)
+            }
+        }
+    }
+
     /// Returns a stored write's version and the writer's resulting context. `sent` summarizes the record sent to the
     /// replicas.
     pub(super) fn stored_version(&self, sent: Summary) -> (Version, Summary) {

@@ -80,7 +80,7 @@ pub struct Endpoint {
     pub wants_comparison: Cell<bool>,
     /// A configuration change proposed by a client. The driver takes it and passes it to the node.
     pub proposes: RefCell<Option<Change>>,
-    /// The last id assigned to a client. `None` while this node has no identity.
+    /// The serial of the last id assigned to a client. `None` while this node has no identity.
     pub last_client: Cell<Option<ClientId>>,
     /// The password of the user `default`. `None` disables authentication, unless the node has a users file.
     pub password: Option<Secret>,

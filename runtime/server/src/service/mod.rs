@@ -14,6 +14,7 @@
 //! | `checks` | rights, and limits on keys and batches |
 //! | `level` | the names of consistency levels |
 //! | `token` | causal contexts and retry tokens as authenticated text |
+//! | `client_ids` | issues client ids, and binds request ids to their user |
 //! | `outcome` | turns the node's response into metrics and an error |
 //! | `slots` | the limit on clients, across protocols |
 //! | `queue` | hands requests from other threads to the event loop |
@@ -24,6 +25,7 @@
 
 pub(crate) mod checks;
 mod client;
+pub(crate) mod client_ids;
 mod error;
 pub(crate) mod handoff;
 pub(crate) mod level;

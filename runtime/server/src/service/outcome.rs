@@ -303,8 +303,8 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
         RequestRefusal::NotRegistered => error(
             Unsupported,
             "ERR",
-            "chain keyspaces deduplicate writes by ID with a client id from Q.REGISTER, not by VERSION; nothing was \
-             done",
+            "chain keyspaces deduplicate writes by ID with a client id that Q.REGISTER issued to this user, not by \
+             another id or by VERSION; nothing was done",
         ),
         RequestRefusal::IdReused => error(
             Invalid,

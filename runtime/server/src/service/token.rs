@@ -59,7 +59,7 @@ impl Tokens {
         Self(blake3::derive_key("quorate 2026-12 seals of context tokens", &material))
     }
 
-    fn mac(&self, key: &[u8], context: &[u8]) -> blake3::Hash {
+    pub(super) fn mac(&self, key: &[u8], context: &[u8]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         hasher.update(&(key.len() as u64).to_le_bytes()).update(key).update(context);
         hasher.finalize()

@@ -8,6 +8,7 @@
 //! resent to the next process. A client that times out closes its connection, and the node is told.
 
 mod bursts;
+mod request_ids;
 mod requests;
 mod scans;
 mod transactions;
@@ -27,6 +28,7 @@ use quorate_core::types::id::{CallId, NodeId};
 use quorate_core::types::keyspace::Versions;
 use quorate_core::types::version::{CausalContext, Summary, Version};
 use quorate_traces::{FaultKind, Latency, Level, Op, OpKind, Plan, Retry, Timeouts, TransactionPlan, WorkloadStep};
+use request_ids::SentId;
 use requests::forged_version;
 use scans::Scans;
 use serde::{Deserialize, Serialize};
@@ -48,6 +50,8 @@ pub(crate) struct Clients {
     /// The plan's transactions, by operation number.
     #[serde(with = "crate::as_json")]
     transactions: Arc<BTreeMap<u32, TransactionPlan>>,
+    /// See [`WorkloadStep::WrongIds`].
+    wrong_ids_every: Option<u32>,
     /// The time at which a planned operation last ended.
     pub(crate) last_planned_end: u64,
     /// The number for the next operation that is added during the run.
@@ -112,6 +116,7 @@ struct Progress {
     /// The version named in a response with an unknown outcome.
     named_version: Option<Version>,
     retried: bool,
+    sent_id: SentId,
     /// The client's causal context at the start of the operation, if it sends one. All calls send the same.
     context: Option<(Summary, CausalContext)>,
     /// The value that a compare-and-set expects, and (`found`) the value that it found instead.
@@ -130,8 +135,10 @@ impl Clients {
         let mut clients = vec![Client::default(); count as usize];
         plan.ops.iter().filter(|op| op.context).for_each(|op| clients[op.client as usize].sends_context = true);
         let by_op = |step| if let WorkloadStep::Transaction(plan) = step { Some((plan.of, plan)) } else { None };
+        let every = |step| if let WorkloadStep::WrongIds { every } = step { Some(every) } else { None };
         Self {
             clients,
+            wrong_ids_every: plan.workload_steps().find_map(every),
             transactions: Arc::new(plan.workload_steps().filter_map(by_op).collect()),
             seed: Stream::new(plan.shape.seed, Purpose::Client, 0).next_u64(),
             latency: plan.shape.net.client_latency,
@@ -237,6 +244,7 @@ impl Clients {
             let (key, request, at) = (key as usize, self.chain_request(op), correct_time(cx.now));
             cx.observe(Observation::Chain(ChainEvent::OpStarted { op, key, request, at }));
         }
+        self.choose_id(cx, hosts, op);
         let call = self.send_call(cx, hosts, op, via);
         if is_forged {
             cx.audit.fired(FaultKind::ClientForged);

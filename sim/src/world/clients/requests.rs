@@ -5,7 +5,6 @@ use crate::world::context::Context;
 use crate::world::machine::clock::WALL_CLOCK_START;
 use quorate_core::io::input::{ClientRequest, Command, Lifetime};
 use quorate_core::types::chain_update::{Attempt, Condition, Edit};
-use quorate_core::types::id::{Boot, ClientId, Incarnation, OperationId};
 use quorate_core::types::keyspace::{Consistency, Need, Regional};
 use quorate_core::types::time::{Duration, WallTime};
 use quorate_core::types::version::{CausalContext, Dot, Hlc, Summary, Version};
@@ -85,15 +84,7 @@ impl Clients {
         };
         let consistency = consistency(planned_op.level);
         let info = &cx.keys[self.op_keys[op as usize] as usize];
-        let id = planned_op.id.then(|| {
-            let client = match info.is_chained() {
-                // Build the client IDs as if one node had issued them all.
-                true => ClientId { incarnation: Incarnation(1), boot: Boot(1), number: planned_op.client.into() }
-                    .to_string(),
-                false => format!("c{}", planned_op.client),
-            };
-            OperationId::checked(client.into(), u64::from(op) + 1).expect("the client ID is short enough")
-        });
+        let id = self.request_id(cx, op);
         let key = info.key.clone();
         ClientRequest { id, key, timeout: None, consistency, command }
     }

@@ -4,6 +4,7 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::glob::matches;
 use crate::security::{CLIENT_KEEPALIVE, Right};
+use crate::service::client_ids;
 use quorate_core::cluster::Change;
 use quorate_core::types::chain_update::parse_integer;
 use quorate_core::types::id::ClientId;
@@ -61,7 +62,8 @@ pub(super) fn register(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
     let last = &exchange.endpoint.last_client;
     let next = last.get().map(|last| ClientId { number: last.number + 1, ..last });
     last.set(next);
-    match next {
+    let user = exchange.auth.user().expect("the command needs a login");
+    match next.map(|serial| client_ids::issue(&exchange.endpoint.tokens, &user.name, serial)) {
         Some(client) => exchange.reply(|writer| writer.bulk(client.to_string().as_bytes())),
         None => exchange.error("LOADING this node has no identity yet; use another member"),
     }

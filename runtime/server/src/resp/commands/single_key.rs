@@ -7,8 +7,9 @@ use crate::resp::options::Options;
 use crate::resp::pipeline::ReplyShape;
 use crate::service::checks::key;
 use crate::service::outcome::RequestContext;
+use crate::service::{ServiceError, client_ids};
 use quorate_core::io::input::{ClientRequest, Command};
-use quorate_core::types::id::Key;
+use quorate_core::types::id::{Key, OperationId};
 
 /// A command on one key.
 pub(super) struct SingleKeyCommand {
@@ -28,6 +29,10 @@ impl SingleKeyCommand {
     ) {
         let Self { op, shape, key, mut command } = self;
         let Options { consistency, id, timeout, .. } = options;
+        let id = match id.map(|id| bind_to_user(exchange, &key, id)).transpose() {
+            Ok(id) => id,
+            Err(error) => return exchange.error(error),
+        };
         let consistency = exchange.level(&key, consistency, op == Op::Get);
         let request_context = {
             let view = exchange.endpoint.cluster.view();
@@ -48,6 +53,15 @@ impl SingleKeyCommand {
             reply.value = Some(value.clone());
         }
         exchange.send(turn, reply, ClientRequest { id, key, timeout, consistency, command });
+    }
+}
+
+/// Returns the id under which the node runs this user's write of `key`.
+fn bind_to_user(exchange: &Exchange, key: &Key, id: OperationId) -> Result<OperationId, ServiceError> {
+    let user = &exchange.auth.user().ok_or_else(|| exchange.auth.missing_login())?.name;
+    match exchange.is_chain(key.bytes()) {
+        true => client_ids::verify(&exchange.endpoint.tokens, user, &id).map(|()| id),
+        false => Ok(client_ids::in_namespace(user, &id)),
     }
 }
 
