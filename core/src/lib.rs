@@ -54,6 +54,12 @@ pub use protocol::gc::GcStatus;
 pub use protocol::hints::hint_target;
 pub use protocol::identity::IdentityStatus;
 
+/// Items that only the other crates of this workspace use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::types::chain_position::ChainPosition;
+}
+
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.
 #[doc(hidden)]
 pub const SOURCE_HASH: &str = env!("QUORATE_SOURCE_HASH");

@@ -41,6 +41,7 @@ use crate::state::reachability::Reachability;
 use crate::state::read_lease::ReadLease;
 use crate::state::rebuilds::Rebuilds;
 use crate::state::timestamps::TimestampAllocator;
+use crate::types::chain_position::ChainPosition;
 use crate::types::codec;
 use crate::types::config::{BootstrapConfig, Config};
 use crate::types::id::{Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, Term};
@@ -509,6 +510,13 @@ impl Node {
             true => Some(BTreeMap::new()),
             false => None,
         }
+    }
+
+    /// Returns how far the chain of `key` is known here to have committed, or `None` if it is not a chain key.
+    #[doc(hidden)]
+    pub fn chain_position(&self, key: &Key) -> Option<ChainPosition> {
+        let Role::Initialized(node) = &self.role else { return None };
+        node.protocols.chain.position(&node.shared.cluster, key)
     }
 
     /// Returns the peers that anti-entropy found to be fully in sync with this node, each with the time of that

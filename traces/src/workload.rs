@@ -81,6 +81,10 @@ pub struct TransactionPlan {
     /// Whether the key must still have the version that the client last saw.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub watch: bool,
+    /// With `watch`, the number of an earlier `get` that stands for the `WATCH`. It counts only if it found the
+    /// key missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<u32>,
     /// Whether the client asks for the result of each step.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub results: bool,
@@ -147,7 +151,7 @@ impl ScanPlan {
 impl TransactionPlan {
     /// Creates a transaction that neither watches the key nor asks for results.
     pub fn new(of: u32, steps: Vec<KeyStep>) -> Self {
-        Self { of, steps, watch: false, results: false }
+        Self { of, steps, watch: false, since: None, results: false }
     }
 }
 

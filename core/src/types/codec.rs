@@ -18,7 +18,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     bytes.into()
 }
 
-/// Reads a field at the end of a serialized node. In a recording of release 0.1.0 the input ends before it.
+/// Reads a field at the end of a serialized node or payload. In that of an earlier release the input ends before it.
 pub(crate) fn if_present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     Ok(T::deserialize(from).unwrap_or_default())
 }

@@ -1,5 +1,6 @@
 //! Basic types shared by every layer: ids, time, configuration, versions and stored rows.
 
+pub(crate) mod chain_position;
 pub mod chain_update;
 pub(crate) mod codec;
 pub mod config;

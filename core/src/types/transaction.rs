@@ -6,7 +6,9 @@
 //!
 //! A transaction needs cluster version 2, and travels in an envelope, unless a plain [`Attempt`] expresses it.
 
+use super::chain_position::ChainPosition;
 use super::chain_update::{Attempt, Condition, Edit};
+use super::codec;
 use super::envelope::Envelope;
 use super::operation::{Environment, KeyState, Operation, OperationError, Ttl};
 use super::time::WallTime;
@@ -21,7 +23,14 @@ pub struct Transaction {
     operations: Vec<Operation>,
     watched: Option<Version>,
     returns_results: bool,
+    /// Set if the watched version is that of a missing key. It is transmitted in the [`Payload`].
+    #[serde(skip)]
+    missing_since: Option<ChainPosition>,
 }
+
+/// The content of a transaction's envelope. Release 0.2.0 neither sends nor reads the second field.
+#[derive(Deserialize)]
+struct Payload(Transaction, #[serde(deserialize_with = "codec::if_present")] Option<ChainPosition>);
 
 /// The result of one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,13 +67,27 @@ impl Transaction {
     /// Two transactions stand for other commands, and have their outcomes: a lone unconditional `Expire` without
     /// results is `Command::Expire`, and an empty one with results and no watched version is `Command::Get`.
     pub const fn new(operations: Vec<Operation>) -> Self {
-        Self { operations, watched: None, returns_results: false }
+        Self { operations, watched: None, returns_results: false, missing_since: None }
     }
 
-    /// Makes the transaction do nothing unless the key still has this version.
+    /// Makes the transaction do nothing unless the key still has this version. A key has `Version::ABSENT` again
+    /// once it has been deleted and its tombstone purged.
     #[must_use]
     pub fn watching(self, version: Version) -> Self {
-        Self { watched: Some(version), ..self }
+        Self { watched: Some(version), missing_since: None, ..self }
+    }
+
+    /// Like [`Self::watching`], for the version of a read that found no value, and also across a purge. `since` must
+    /// have been taken before the client got the result of that read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn watching_missing(self, version: Version, since: ChainPosition) -> Self {
+        Self { watched: Some(version), missing_since: Some(since), ..self }
+    }
+
+    /// Returns the arguments of [`Self::watching_missing`].
+    pub(crate) fn watched_absence(&self) -> Option<(Version, ChainPosition)> {
+        self.watched.zip(self.missing_since)
     }
 
     /// Requests the data for [`Self::results`]: the outcome is then `Changed` or `Unmet`. Only the head that evaluated
@@ -81,16 +104,23 @@ impl Transaction {
 
     /// Returns the payload for `Command::Attempt`.
     pub fn to_attempt(&self) -> Attempt {
-        self.as_plain().unwrap_or_else(|| Attempt { tells: self.returns_results, ..Envelope::Transaction.seal(self) })
+        self.as_plain().unwrap_or_else(|| {
+            let sealed = match self.missing_since {
+                Some(_) => Envelope::Transaction.seal(&(self, self.missing_since)),
+                None => Envelope::Transaction.seal(self),
+            };
+            Attempt { tells: self.returns_results, ..sealed }
+        })
     }
 
     /// Returns the transaction that an attempt expresses. A malformed envelope is a condition that fails.
     pub fn of_attempt(attempt: &Attempt) -> Self {
-        Envelope::Transaction.open(attempt).unwrap_or_else(|| {
-            let Attempt { when, then, tells } = attempt.clone();
-            let operations = Vec::from([Operation::Write { when, ttl: implied_ttl(&then), then }]);
-            Self { operations, watched: None, returns_results: tells }
-        })
+        if let Some(Payload(transaction, missing_since)) = Envelope::Transaction.open(attempt) {
+            return Self { missing_since, ..transaction };
+        }
+        let Attempt { when, then, tells } = attempt.clone();
+        let operations = Vec::from([Operation::Write { when, ttl: implied_ttl(&then), then }]);
+        Self { returns_results: tells, ..Self::new(operations) }
     }
 
     fn as_plain(&self) -> Option<Attempt> {

@@ -5,13 +5,16 @@ use crate::one_partition::BATCH_BYTES;
 use crate::online_changes::{addition, amend, finalized, restart_all};
 use quorate_core::cluster::{Change, PartitionChange, Step as Move};
 use quorate_core::io::effect::{ClientResponse, Outcome};
-use quorate_core::io::input::{ClientRequest, Lifetime};
+use quorate_core::io::input::{ClientRequest, Command, Lifetime};
 use quorate_core::io::message::{Body, ConfigLogMessage, HintMessage, ReplicaRequest, Round, Route, TimestampRule};
 use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::types::chain_update::{Condition, Edit};
 use quorate_core::types::id::{NodeId, RequestId};
 use quorate_core::types::keyspace::Mode;
+use quorate_core::types::operation::{Operation, Ttl};
 use quorate_core::types::row::Row;
 use quorate_core::types::time::Duration;
+use quorate_core::types::transaction::Transaction;
 use quorate_core::types::version::{Content, Hlc, Put, Record, Siblings, Summary};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -517,4 +520,81 @@ fn expiry_of_a_sibling_does_not_keep_a_salvaged_value() {
         }
         assert!(cluster.stored_record(c, "{p64}k").is_none_or(Record::is_deleted), "{wait_millis} ms");
     }
+}
+
+/// Reads a missing key through node `on`, and returns a transaction that watches it.
+fn watch(cluster: &mut TestCluster, on: u32, k: &str) -> Transaction {
+    let read = call(cluster, on, get(k));
+    assert_eq!(read.outcome, Outcome::Missing);
+    let position = cluster.hosts[&on].node.chain_position(&key(k)).unwrap();
+    let write = Operation::Write { when: Condition::Always, then: Edit::Put("exec".into()), ttl: Ttl::Clear };
+    Transaction::new(vec![write]).with_results().watching_missing(read.version, position)
+}
+
+/// Returns whether a transaction is applied, and checks that its results and the key agree.
+fn exec(cluster: &mut TestCluster, on: u32, k: &str, transaction: &Transaction) -> bool {
+    let request = ClientRequest { command: Command::Attempt(transaction.to_attempt()), ..get(k) };
+    let reported = match call(cluster, on, request).outcome {
+        Outcome::Changed { before } => Ok(before),
+        Outcome::Unmet { held } => Err(held),
+        other => panic!("{other:?}"),
+    };
+    let is_applied = reported.is_ok();
+    assert_eq!(transaction.results(reported).is_some(), is_applied);
+    assert_eq!(value(&call(cluster, on, get(k))) == "exec", is_applied);
+    is_applied
+}
+
+#[test]
+fn watch_of_a_missing_key_notices_a_write_that_was_purged() {
+    let mut cluster = TestCluster::one_partition(Mode::Chain, false);
+    for on in cluster.roles() {
+        let keys = ["deleted", "expired", "deleted twice"].map(|name| format!("{{p64}}{name} {on}"));
+        call(&mut cluster, on, delete(&keys[2]));
+        let watches = keys.each_ref().map(|k| watch(&mut cluster, on, k));
+        call(&mut cluster, 1, with_ttl(put(&keys[1], "v"), Lifetime::For(SECOND)));
+        for k in [&keys[0], &keys[2]] {
+            call(&mut cluster, 1, put(k, "v"));
+            call(&mut cluster, 1, delete(k));
+        }
+        cluster.run_for(DELAY);
+        collect(&mut cluster);
+        for (k, transaction) in keys.iter().zip(&watches) {
+            assert!(holders(&cluster, k).is_empty() && !exec(&mut cluster, on, k, transaction), "{k}");
+            let again = watch(&mut cluster, on, k);
+            assert!(exec(&mut cluster, on, k, &again), "{k}");
+        }
+    }
+}
+
+#[test]
+fn watch_of_a_missing_key_survives_the_purge_of_earlier_deletes() {
+    let mut cluster = TestCluster::one_partition(Mode::Chain, false);
+    let [_, member, ..] = cluster.roles();
+    let keys = ["{p64}deleted", "{p64}never written"];
+    for k in [keys[0], "{p64}neighbour"] {
+        call(&mut cluster, member, delete(k));
+    }
+    let watches = keys.map(|k| watch(&mut cluster, member, k));
+    call(&mut cluster, member, put("{p64}other", "v"));
+    collect(&mut cluster);
+    assert!(floor(&cluster, member, keys[0]) > Hlc::ZERO && holders(&cluster, keys[0]).is_empty());
+    for (k, transaction) in keys.into_iter().zip(&watches) {
+        assert!(exec(&mut cluster, member, k, transaction), "{k}");
+    }
+}
+
+#[test]
+fn watch_of_a_missing_key_is_not_compared_with_the_chain_of_a_new_keyspace() {
+    let mut cluster = finalized(3);
+    let k = "cas/new/{p}k";
+    (0..20).for_each(|_| drop(call(&mut cluster, 1, put("cas/{p}other", "v"))));
+    let transaction = watch(&mut cluster, 1, k);
+    amend(&mut cluster, addition("cas/new/", Mode::Chain));
+    cluster.run_for(Duration::from_secs(5));
+    assert!(call(&mut cluster, 1, put(k, "v")).version.hlc.as_ticks() < 20, "the key has a new chain");
+    call(&mut cluster, 1, delete(k));
+    collect(&mut cluster);
+    assert!(call(&mut cluster, 1, get(k)).version.is_absent());
+    assert!(!exec(&mut cluster, 1, k, &transaction));
 }

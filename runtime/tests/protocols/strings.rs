@@ -145,3 +145,29 @@ fn transaction_across_keys_runs_in_order_when_allowed() {
         GET a; => nil";
     check(&mut client, "cas:k", script);
 }
+
+#[test]
+fn watch_of_a_missing_key_notices_only_later_writes_across_a_purge() {
+    let (cluster, mut other) = start(Setup { settings: &["gc.delay=1s"], ..Setup::THREE });
+    // Each key has a partition of its own, so that no other key's purge can fail its watch.
+    let cases = [
+        ("cas:{a}k", "", "SET K 1; DEL K;", "nil"),
+        ("cas:{b}k", "", "SET K 1 PX 1;", "nil"),
+        ("cas:{c}k", "SET K 1; DEL K;", "", "[OK]"),
+    ];
+    let mut write = |key: &str, commands: &str| {
+        commands.split_terminator(';').for_each(|command| drop(run(&mut other, &command.trim().replace('K', key))));
+    };
+    let mut watchers = Vec::new();
+    for (ports, (key, before, after, _)) in cluster.ports.iter().zip(cases) {
+        let mut watcher = RespClient::connect(ports.client);
+        write(key, before);
+        assert_eq!(run(&mut watcher, &format!("WATCH {key}")), "OK");
+        write(key, after);
+        watchers.push(watcher);
+    }
+    for (mut watcher, (key, _, _, reply)) in watchers.into_iter().zip(cases) {
+        wait_until("the tombstone is purged", || run(&mut watcher, &format!("Q.VERSION {key}")) == "nil");
+        check(&mut watcher, key, &format!("MULTI; SET K 2; EXEC; => {reply}\nWATCH K; MULTI; SET K 3; EXEC; => [OK]"));
+    }
+}

@@ -2,7 +2,8 @@
 
 use super::topology::GeneratedShape;
 use crate::rng::Stream;
-use quorate_traces::{OpKind, Plan, WorkloadStep};
+use quorate_traces::names::Blob;
+use quorate_traces::{KeyStep, Level, Op, OpKind, Plan, TransactionPlan, WorkloadStep};
 
 /// The length of the workload in resend intervals. A pass starts at most once per interval.
 const WORKLOAD_RESENDS: u64 = 30;
@@ -33,4 +34,26 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
             (op.what, op.value) = (OpKind::Delete, None);
         }
     }
+    if rng.one_in(2) {
+        watch_across_purge(plan, rng);
+    }
+}
+
+/// Makes one client write and delete a chain key, read it before or after that, and much later send a transaction that
+/// watches the read.
+fn watch_across_purge(plan: &mut Plan, rng: &mut Stream) {
+    let mut plain: Vec<&mut Op> =
+        plan.ops.iter_mut().filter(|op| super::chains::is_chained(op) && op.what != OpKind::Swap).collect();
+    let [first, second, third, .., exec] = &mut plain[..] else { return };
+    let (read, kinds) = match rng.one_in(4) {
+        true => (third.op, [OpKind::Put, OpKind::Delete, OpKind::Get, OpKind::Swap]),
+        false => (first.op, [OpKind::Get, OpKind::Put, OpKind::Delete, OpKind::Swap]),
+    };
+    let (client, mut transaction) = (first.client, TransactionPlan::new(exec.op, vec![KeyStep::Add(1)]));
+    (transaction.watch, transaction.since) = (true, Some(read));
+    for (op, what) in [first, second, third, exec].into_iter().zip(kinds) {
+        (op.key, op.client, op.level, op.lasts) = (Blob::text("cas/watched"), client, Level::Keyspace, None);
+        (op.what, op.value) = (what, (what == OpKind::Put).then(|| Blob::text("1")));
+    }
+    plan.directives.push(WorkloadStep::Transaction(transaction).into());
 }

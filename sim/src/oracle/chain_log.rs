@@ -7,6 +7,7 @@
 //! - A client's update must be what the model computes from the key's previous committed state.
 //! - Any other update is an expiry. It must delete a value whose deadline the head's clock has reached, by the drift
 //!   bound if another node set it. So no value expires early while the clocks are within that bound.
+//! - A transaction that watches a missing key is not applied after any later write, even if that has been purged.
 //! - A key's sequence numbers, which are its fencing tokens, only rise.
 //! - A response must match a committed state that is at least as new as any that was reported before the request began.
 //! - With accurate clocks, no request sees a value later than twice the drift bound after its deadline. A head that
@@ -142,6 +143,11 @@ impl ChainLogOracle {
         self.keys[key].reported
     }
 
+    /// Returns the number of committed states of `key`.
+    pub(crate) fn state_count(&self, key: usize) -> usize {
+        self.keys[key].states.len()
+    }
+
     /// Returns the committed states of `key` from index `floor` on.
     pub(super) fn states_from(&self, key: usize, floor: usize) -> &[(Version, KeyModel)] {
         &self.keys[key].states[floor..]
@@ -264,7 +270,16 @@ impl ChainLogOracle {
         let evaluate = |version| state.request.evaluate(version, &before, *head, self.value_bytes_max);
         let mut expected = evaluate(version);
         if self.keys[*key].is_collected(seen) && expected.is_some() != update.record().is_some() {
-            expected = evaluate(Version::ABSENT);
+            expected = match (state.request.missing_at, update.is_applied()) {
+                (None, _) => evaluate(Version::ABSENT),
+                (Some(states), true) if states == seen + 1 => state.request.watched.and_then(evaluate),
+                (Some(_), true) => {
+                    let message = format!("{name} applied a transaction although {seen_version} followed its watch");
+                    return fail_check(Property::Linearizable, message);
+                }
+                // The purge of another key may fail the watch.
+                (Some(_), false) => None,
+            };
         }
         let (written, wanted) = (update.record().as_ref().map(content_of), expected.as_ref().map(KeyModel::content));
         if written != wanted {

@@ -14,6 +14,8 @@ pub(crate) struct ChainRequest {
     #[serde(with = "crate::as_json")]
     pub(crate) steps: std::sync::Arc<Vec<KeyStep>>,
     pub(crate) watched: Option<Version>,
+    /// If the watched key was missing, the number of states that it had been through when the watch began.
+    pub(crate) missing_at: Option<usize>,
     /// Whether the response shows the key's earlier state.
     pub(crate) returns_results: bool,
     /// Whether all of the request's calls carry one ID, so that at most one of them may take effect.

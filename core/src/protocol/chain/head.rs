@@ -11,6 +11,7 @@ use super::expiry::{observe, own_expiry};
 use super::link::{Link, LinkState, PendingUpdate, WriteRequest};
 use super::read::stored_state;
 use super::retries::RequestStatus;
+use super::watch::version_without_record;
 use super::{Chain, ReplicaInstance, StorePurpose, chain_id};
 use crate::io::effect::ChainNotice;
 use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue};
@@ -182,7 +183,10 @@ impl Chain {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let version = Update::version_at(link.last_sequence() + 1, cx.actor(), link.chain.epoch);
         let WriteRequest { from, request_id, named, attempt } = order;
-        let observation = observe(cx, current);
+        let mut observation = observe(cx, current);
+        if current.is_none() {
+            observation.env.version = version_without_record(&cx.shared.cluster, partition, &transaction);
+        }
         let previous = attempt.tells.then(|| ObservedValue {
             version: observation.env.version,
             value: match Envelope::Transaction.is(&attempt) {

@@ -15,6 +15,7 @@
 //! | head | sequencing and evaluation of requests |
 //! | retries | recognition of retries and of reused request ids |
 //! | expiry | TTLs: deletion of overdue values by the head |
+//! | watch | watches of a missing key across a purge |
 //! | read | reads at any serving member |
 //! | read_queue | reads that wait for a commit or a confirmation |
 //! | scan | a member's part in a quorum scan |
@@ -45,6 +46,7 @@ mod requests;
 mod resume;
 mod retries;
 mod scan;
+mod watch;
 
 use crate::cluster::ClusterState;
 use crate::io::effect::ChainNotice;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Buf;
+use quorate_core::Node;
 use quorate_core::cluster::Change;
 use quorate_core::io::effect::ClientResponse;
 use quorate_core::io::message::Sender;
@@ -150,13 +151,14 @@ impl Clients {
     /// Passes a response to its session, or drops it if the connection is gone.
     pub(super) fn complete(
         &mut self,
-        now: Now,
+        (node, now): (&Node, Now),
         id: ConnectionId,
         sequence: u64,
         response: ClientResponse,
         calls: &mut Vec<SessionCall>,
     ) {
         let Some(slot) = self.slot(id) else { return };
+        self.table[slot].session.record_watch_position(node);
         self.table[slot].session.complete(now, sequence, response, calls);
         self.mark_dirty(slot);
     }

@@ -104,7 +104,7 @@ impl Driver {
         match CallOrigin::from_call_id(call) {
             CallOrigin::Resp(id) => {
                 let mut calls = Vec::new();
-                self.clients.complete(self.now, id, call.sequence, response, &mut calls);
+                self.clients.complete((&self.node, self.now), id, call.sequence, response, &mut calls);
                 self.queue_follow_up_calls(id, calls);
             }
             CallOrigin::Service => self.service_calls.complete(call.sequence, response),

@@ -515,7 +515,7 @@ impl Exchange {
             response = ClientResponse::of(Outcome::Refused(refusal), response.version);
         }
         if slot.shape == ReplyShape::Watch && !outcome::is_failure(&response.outcome) {
-            self.client.transaction.on_watched(response.version);
+            self.client.transaction.on_watched(&response);
         }
         let held_before = slot.held_bytes();
         let is_session = self.contexts.is_session;

@@ -318,6 +318,11 @@ impl Session {
         self.tracker.finish_before(now, self.exchange.first_slot);
     }
 
+    /// Must precede [`Self::complete`] for a `WATCH` of a missing key to notice writes whose tombstone is purged.
+    pub(crate) fn record_watch_position(&mut self, node: &quorate_core::Node) {
+        self.exchange.client.transaction.record_position(node);
+    }
+
     /// Completes a call to the host with its result.
     pub fn listed(&mut self, sequence: u64, listed: ListingResult) {
         self.finish_listing(sequence, Ok(listed));

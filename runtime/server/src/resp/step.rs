@@ -5,13 +5,14 @@
 use super::output::Output;
 use super::projection::{Projection, Reading, write_value_or_null};
 use super::reply::{Protocol, Writer};
+use super::transaction::Watched;
 use bytes::Bytes;
 use quorate_core::io::effect::Outcome;
 use quorate_core::types::chain_update::{Condition, Edit, parse_integer};
 use quorate_core::types::operation::{KeyState, Operation, OperationError, TtlCondition};
 use quorate_core::types::time::WallTime;
 use quorate_core::types::transaction::{OperationResult, Transaction};
-use quorate_core::types::version::{Hlc, Version};
+use quorate_core::types::version::Hlc;
 
 /// One parsed command on one key.
 #[derive(Clone, Debug)]
@@ -77,11 +78,11 @@ impl Plan {
     }
 
     /// Plans an `EXEC`.
-    pub(super) fn exec(steps: Vec<Step>, watched: Option<Version>) -> Self {
+    pub(super) fn exec(steps: Vec<Step>, watched: Option<Watched>) -> Self {
         let (operations, replies) = steps.into_iter().map(|step| (step.operation, step.reply)).unzip();
         let mut transaction = Transaction::new(operations).with_results();
-        if let Some(version) = watched {
-            transaction = transaction.watching(version);
+        if let Some(watched) = watched {
+            transaction = watched.guard(transaction);
         }
         Self { transaction, replies, is_exec: true }
     }

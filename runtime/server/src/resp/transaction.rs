@@ -6,6 +6,11 @@
 
 use super::step::Step;
 use bytes::{Bytes, BytesMut};
+use quorate_core::Node;
+use quorate_core::internal::ChainPosition;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::types::id::Key;
+use quorate_core::types::transaction::Transaction;
 use quorate_core::types::version::Version;
 
 #[derive(Debug, Default)]
@@ -13,6 +18,8 @@ pub(super) struct TransactionState {
     /// Present from `MULTI` until `EXEC` or `DISCARD`.
     pub(super) queue: Option<Queue>,
     pub(super) watch: Watch,
+    /// The position of the watched key's chain when the read was about to complete.
+    position: Option<ChainPosition>,
     /// Requests that the session must insert at the front of its input.
     pub(super) replay: Option<BytesMut>,
     /// Number of those requests that have not been executed yet.
@@ -38,10 +45,28 @@ pub(super) struct Queue {
 pub(super) enum Watch {
     #[default]
     None,
-    /// The version is unknown until the read has succeeded.
-    Key(Bytes, Option<Version>),
+    /// The key's state is unknown until the read has succeeded.
+    Key(Bytes, Option<Watched>),
     /// A `WATCH` was refused. The client relies on it, so `EXEC` must fail.
     Refused,
+}
+
+/// The state of a key when it was watched.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Watched {
+    version: Version,
+    /// Set if the key had no value.
+    missing_since: Option<ChainPosition>,
+}
+
+impl Watched {
+    /// Makes a transaction conditional on this state.
+    pub(super) fn guard(self, transaction: Transaction) -> Transaction {
+        match self.missing_since {
+            Some(since) => transaction.watching_missing(self.version, since),
+            None => transaction.watching(self.version),
+        }
+    }
 }
 
 impl TransactionState {
@@ -52,10 +77,19 @@ impl TransactionState {
         }
     }
 
-    /// Records the version that a `WATCH` read. The first one counts.
-    pub(super) fn on_watched(&mut self, version: Version) {
+    /// Records the position of the watched key's chain, if the next response may be that of the `WATCH`.
+    pub(super) fn record_position(&mut self, node: &Node) {
+        if let Watch::Key(key, None) = &self.watch {
+            // An invalid key has failed the `WATCH` already.
+            self.position = Key::new(key.clone()).ok().and_then(|key| node.chain_position(&key));
+        }
+    }
+
+    /// Records the state that a `WATCH` read. The first one counts.
+    pub(super) fn on_watched(&mut self, response: &ClientResponse) {
+        let missing_since = self.position.take().filter(|_| response.outcome == Outcome::Missing);
         if let Watch::Key(_, watched) = &mut self.watch {
-            watched.get_or_insert(version);
+            watched.get_or_insert(Watched { version: response.version, missing_since });
         }
     }
 

@@ -34,6 +34,7 @@ use scans::Scans;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use transactions::Absence;
 
 /// All clients, with their operations and calls.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -124,6 +125,8 @@ struct Progress {
     found: Option<Option<Bytes>>,
     /// The version that a transaction watches.
     watched: Option<Version>,
+    /// For a read of a missing chain key, when it was missing. A transaction that watches that read has a copy.
+    absence: Option<Absence>,
     /// The key's earlier value, if the response to a successful write showed it.
     replaced: Option<Option<Bytes>>,
 }
@@ -232,9 +235,18 @@ impl Clients {
         };
         let key = self.op_keys[op as usize];
         let last_version = self.clients[planned_op.client as usize].last_versions.get(&key).copied();
+        let absence = self.watched_absence(op);
+        let last_version = absence.map(|absence| absence.version).or(last_version);
         let watched = self.transaction_plan(op).filter(|plan| plan.watch).map(|_| last_version.unwrap_or_default());
-        self.progress[op as usize] =
-            Progress { invoke: cx.now, via, context: context.clone(), expected, watched, ..Progress::default() };
+        self.progress[op as usize] = Progress {
+            invoke: cx.now,
+            via,
+            context: context.clone(),
+            expected,
+            watched,
+            absence,
+            ..Progress::default()
+        };
         let (need, context) = (self.required_replicas(cx, op), context.map(|(seen, _)| seen));
         let Op { lasts: ttl, level, .. } = self.ops[op as usize];
         let is_sloppy = cx.keys[self.op_keys[op as usize] as usize].keyspace.sloppy
@@ -342,6 +354,9 @@ impl Clients {
                 if self.ops[op as usize].forged.is_some_and(|ahead| refused || version > forged_version(cx.now, ahead))
                 {
                     cx.fault_had_effect(FaultKind::ClientForged);
+                }
+                if outcome == Outcome::Missing && self.ops[op as usize].what == OpKind::Get {
+                    self.record_absence(cx, hosts, call, version);
                 }
                 let progress = &mut self.progress[op as usize];
                 (progress.acks, progress.hints) = (acks, hints);

@@ -1,17 +1,47 @@
 //! Chain requests: converts a planned transaction for the core, and any operation on a chain key for its oracle.
 
-use super::Clients;
+use super::{CallRecord, Clients};
 use crate::oracle::ChainRequest;
+use crate::world::context::Context;
+use crate::world::machine::hosts::Hosts;
 use bytes::Bytes;
+use quorate_core::internal::ChainPosition;
 use quorate_core::types::chain_update::{Condition, Edit};
 use quorate_core::types::operation::{self, Operation, TtlCondition};
 use quorate_core::types::time::Duration;
 use quorate_core::types::transaction::Transaction;
+use quorate_core::types::version::Version;
 use quorate_traces::names::Blob;
 use quorate_traces::{KeyCondition, KeyStep, OpKind, TransactionPlan, Ttl};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// The result of a read that found a chain key missing, as a `WATCH` keeps it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Absence {
+    pub(super) version: Version,
+    position: ChainPosition,
+    /// The number of states that the key had been through by then, for the oracle.
+    states: usize,
+}
+
 impl Clients {
+    /// Records that a call has found its key missing, if that is a chain key and the coordinator still runs.
+    pub(super) fn record_absence(&mut self, cx: &Context, hosts: &Hosts, call: u32, version: Version) {
+        let CallRecord { op, node, .. } = self.calls[call as usize];
+        let key = self.op_keys[op as usize] as usize;
+        let position = hosts.all[node as usize].running().and_then(|up| up.node.chain_position(&cx.keys[key].key));
+        self.progress[op as usize].absence =
+            position.map(|position| Absence { version, position, states: cx.oracles.chain_log.state_count(key) });
+    }
+
+    /// Returns the absence that a transaction watches, if its read has found one.
+    pub(super) fn watched_absence(&self, op: u32) -> Option<Absence> {
+        let since = self.transaction_plan(op).filter(|plan| plan.watch)?.since?;
+        let read = self.ops.iter().position(|read| read.op == since && read.key == self.ops[op as usize].key)?;
+        self.progress[read].absence
+    }
+
     /// Returns the transaction that `op` sends instead of a compare-and-set, if any.
     pub(super) fn transaction_plan(&self, op: u32) -> Option<&TransactionPlan> {
         let planned_op = &self.ops[op as usize];
@@ -28,7 +58,10 @@ impl Clients {
     pub(super) fn transaction(&self, op: u32) -> Option<Transaction> {
         let plan = self.transaction_plan(op)?;
         let mut transaction = Transaction::new(plan.steps.iter().map(operation_of).collect());
-        if let Some(version) = self.progress[op as usize].watched {
+        let progress = &self.progress[op as usize];
+        if let Some(absence) = progress.absence {
+            transaction = transaction.watching_missing(absence.version, absence.position);
+        } else if let Some(version) = progress.watched {
             transaction = transaction.watching(version);
         }
         Some(if plan.results { transaction.with_results() } else { transaction })
@@ -63,7 +96,14 @@ impl Clients {
                 (vec![KeyStep::Set(when, value(), None)], !planned_op.id)
             }
         };
-        ChainRequest { steps: Arc::new(steps), watched: progress.watched, returns_results, has_id: planned_op.id }
+        let missing_at = progress.absence.map(|absence| absence.states);
+        ChainRequest {
+            steps: Arc::new(steps),
+            watched: progress.watched,
+            missing_at,
+            returns_results,
+            has_id: planned_op.id,
+        }
     }
 }
 

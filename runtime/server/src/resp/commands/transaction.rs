@@ -13,12 +13,11 @@ use crate::resp::options::Options;
 use crate::resp::pipeline::ReplyShape;
 use crate::resp::reply::{Protocol, Writer};
 use crate::resp::step::{Plan, Step, StepReply};
-use crate::resp::transaction::{Queue, Watch};
+use crate::resp::transaction::{Queue, Watch, Watched};
 use crate::security::Right;
 use crate::service::checks::key;
 use bytes::Bytes;
 use quorate_core::types::operation::Operation;
-use quorate_core::types::version::Version;
 use std::mem;
 
 const NOT_ATOMIC: &str = "EXECABORT Transaction discarded: MULTI is atomic only for string commands on one key of a \
@@ -116,6 +115,8 @@ pub(super) fn watch(exchange: &mut Exchange, turn: &mut CallContext<'_>, request
                 .to_owned());
         }
     }
+    // A pipelined read must wait, or another member could answer it with a value older than the watched one.
+    exchange.mark_key(wanted);
     read(exchange, turn, ReplyShape::Watch, request)
 }
 
@@ -145,8 +146,8 @@ fn execute(
     let steps: Option<Vec<Step>> = steps.into_iter().collect();
     match (watch, key, steps.filter(|_| !has_several_keys)) {
         (Watch::Key(_, None), ..) => Err("EXECABORT Transaction discarded because WATCH failed; try again".to_owned()),
-        (Watch::Key(watched, version), key, Some(steps)) if key.as_ref().is_none_or(|key| *key == watched) => {
-            send_atomic(exchange, turn, request, watched, (steps, version))
+        (Watch::Key(watched, state), key, Some(steps)) if key.as_ref().is_none_or(|key| *key == watched) => {
+            send_atomic(exchange, turn, request, watched, (steps, state))
         }
         (Watch::Key(..) | Watch::Refused, ..) => Err(NOT_WATCHABLE.to_owned()),
         (Watch::None, Some(key), Some(steps)) if count > 1 && exchange.is_chain(&key) => {
@@ -171,7 +172,7 @@ fn send_atomic(
     turn: &mut CallContext<'_>,
     request: &Request<'_>,
     key_bytes: Bytes,
-    (steps, watched): (Vec<Step>, Option<Version>),
+    (steps, watched): (Vec<Step>, Option<Watched>),
 ) -> Result<(), String> {
     let steps_max = exchange.limits().batch_max;
     if steps.len() > steps_max {

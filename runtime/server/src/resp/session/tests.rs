@@ -26,7 +26,8 @@ fn endpoint(password: Option<&str>, limits: SessionLimits) -> Rc<Endpoint> {
     let ids = [1, 2, 3].map(NodeId);
     let members = ids.map(|id| Member::new(id, "z", format!("r{id}")));
     let keyspace = |prefix: &'static str, mode| Keyspace::new(Bytes::from_static(prefix.as_bytes()), mode, [3, 2, 2]);
-    let keyspaces = vec![keyspace("", Mode::Lww), keyspace("reg/", Mode::Register), keyspace("sib/", Mode::Siblings)];
+    let modes = [("", Mode::Lww), ("reg/", Mode::Register), ("sib/", Mode::Siblings), ("cas/", Mode::Chain)];
+    let keyspaces = modes.map(|(prefix, mode)| keyspace(prefix, mode)).to_vec();
     let bootstrap = BootstrapConfig::checked(ClusterId(1), members.to_vec(), 16, 3, keyspaces).unwrap();
     let views = ids.map(|id| MemberView {
         id,
@@ -529,6 +530,7 @@ fn request_never_overtakes_earlier_one_on_same_key() {
         // One coordinator's timestamps order lww writes, but not writes to a register.
         ("set k 1\r\nset k 2\r\n", 2),
         ("set reg/k 1\r\nset reg/k 2\r\n", 1),
+        ("watch cas/k\r\nget cas/k\r\n", 1),
         ("get k\r\nget k\r\n", 2),
         ("set k 1\r\nget j\r\n", 2),
         // `DEL` both reads and writes, so it is ordered against earlier and later requests.
