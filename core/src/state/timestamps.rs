@@ -7,6 +7,10 @@
 //! The timestamp lease extends `clock_drift_max` beyond the wall clock, so a restarted node never starts further in the
 //! future than its peers accept. Under load the lease is renewed early, when half of it is used.
 //!
+//! If a sync takes longer than that, the clock has passed the new bound by the time it is durable. A write that had to
+//! wait then gets the timestamp that it would have had when it began to wait, which the first renewal since then covers.
+//! To all other nodes this looks like a write whose messages were delayed.
+//!
 //! A restarted HLC does start ahead of the wall clock, and a timestamp from it would win over writes that begin later
 //! on other nodes. Until the wall clock has caught up (or has had time to), new timestamps for `lww` keyspaces are held
 //! back. During that time peers are sent only the highest reading that this boot has received, so that they do not
@@ -104,13 +108,24 @@ impl TimestampAllocator {
         if self.held_until(now).is_some() { self.clock.observed() } else { self.clock.shown() }
     }
 
+    /// Returns the timestamp that a write would get now if the lease covered it.
+    pub(crate) fn preview(&self, wall_clock: WallTime) -> Hlc {
+        self.clock.preview(wall_clock)
+    }
+
     /// Returns a version for a new write, above the HLC's readings and above `floor`. Returns `None` until a sufficient
-    /// lease is durable.
-    pub(crate) fn next_version(&mut self, actor: Actor, wall_clock: WallTime, floor: Hlc) -> Option<Version> {
+    /// lease is durable. `earliest` is a [`Self::preview`] from during the request, for use if the lease ends before now.
+    pub(crate) fn next_version(
+        &mut self,
+        actor: Actor,
+        wall_clock: WallTime,
+        earliest: Hlc,
+        floor: Hlc,
+    ) -> Option<Version> {
         if self.next_sequence >= self.leased.sequence || self.is_setting_back() {
             return None;
         }
-        let hlc = self.clock.timestamp(wall_clock, floor)?;
+        let hlc = self.clock.timestamp(wall_clock, floor).or_else(|| self.clock.timestamp_as_of(earliest, floor))?;
         let dot = Dot { actor, sequence: self.next_sequence };
         self.next_sequence += 1;
         Some(Version { hlc, dot })
@@ -221,12 +236,26 @@ mod tests {
     fn no_version_is_issued_before_the_lease_is_durable() {
         let config = Config::default();
         let mut timestamps = TimestampAllocator::recover(Leases::default());
-        assert_eq!(timestamps.next_version(Actor::default(), wall_clock(1), Hlc::ZERO), None);
+        assert_eq!(timestamps.next_version(Actor::default(), wall_clock(1), Hlc::MAX, Hlc::ZERO), None);
         assert!(timestamps.begin_renewal(wall_clock(1), &config).is_some());
-        assert_eq!(timestamps.next_version(Actor::default(), wall_clock(1), Hlc::ZERO), None);
+        assert_eq!(timestamps.next_version(Actor::default(), wall_clock(1), Hlc::MAX, Hlc::ZERO), None);
         assert_eq!(timestamps.begin_renewal(wall_clock(1), &config), None, "one renewal at a time");
         timestamps.on_lease_durable();
-        assert!(timestamps.next_version(Actor::default(), wall_clock(1), Hlc::ZERO).is_some());
+        assert!(timestamps.next_version(Actor::default(), wall_clock(1), Hlc::MAX, Hlc::ZERO).is_some());
+        timestamps.check_invariants();
+    }
+
+    #[test]
+    fn renewal_that_outlasts_its_bound_covers_only_the_writes_that_waited_for_it() {
+        let (config, mut timestamps) = (Config::default(), TimestampAllocator::recover(Leases::default()));
+        let earliest = timestamps.preview(wall_clock(1_000));
+        renew(&mut timestamps, wall_clock(1_000), &config);
+        timestamps.observe(wall_clock(5_000), Hlc::of_wall_clock(wall_clock(5_000)), &config).unwrap();
+        let later = timestamps.preview(wall_clock(5_000));
+        let mut next = |earliest| {
+            timestamps.next_version(Actor::default(), wall_clock(5_000), earliest, Hlc::ZERO).map(|version| version.hlc)
+        };
+        assert_eq!([next(earliest), next(earliest), next(later)], [Some(earliest), Some(earliest.successor()), None]);
         timestamps.check_invariants();
     }
 
@@ -271,7 +300,7 @@ mod tests {
             // The wall clock steps back after every crash.
             let wall_clock = wall_clock(1_000 - restart * 50);
             for _ in 0..7 {
-                if let Some(version) = timestamps.next_version(Actor::default(), wall_clock, Hlc::ZERO) {
+                if let Some(version) = timestamps.next_version(Actor::default(), wall_clock, Hlc::MAX, Hlc::ZERO) {
                     assert!(version.hlc > highest.hlc);
                     assert!(version.dot > highest.dot);
                     highest = version;

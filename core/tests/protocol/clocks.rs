@@ -215,3 +215,35 @@ fn write_at_consistency_one_reports_being_superseded() {
     assert_eq!(answer.outcome, Outcome::Stored, "replica 3 has the write");
     assert!(answer.superseded.is_some());
 }
+
+#[test]
+fn write_that_waits_for_a_slow_lease_gets_the_timestamp_of_its_arrival() {
+    let mut cluster = TestCluster::new(3);
+    cluster.run_for(SECOND);
+    cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = true;
+    let arrival = Hlc::of_wall_clock(cluster.wall_clock(1));
+    let call = cluster.submit(1, ClientRequest { timeout: Some(Duration::from_secs(20)), ..put("k", "first") });
+    cluster.run_for(Duration::from_secs(3));
+    // This moves the clock of node 1 beyond the bound too.
+    assert_eq!(cluster.put(2, "k", "second").outcome, Outcome::Stored);
+    cluster.complete_next_storage_op(1);
+    cluster.deliver();
+    assert_eq!((&cluster.responses[&call].outcome, cluster.responses[&call].version.hlc), (&Outcome::Stored, arrival));
+    assert_eq!(value(&cluster.get(3, "k")), "second");
+}
+
+#[test]
+fn write_is_forwarded_when_its_lease_takes_half_of_the_timeout() {
+    let mut cluster = TestCluster::new(3);
+    cluster.run_for(SECOND);
+    cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = true;
+    let call = cluster.submit(1, put("k", "v"));
+    cluster.run_for(Duration::from_millis(400));
+    assert!(!cluster.responses.contains_key(&call));
+    cluster.run_for(Duration::from_millis(200));
+    assert_eq!(cluster.responses[&call].outcome, Outcome::Stored);
+    cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = false;
+    cluster.release_storage(1);
+    cluster.deliver();
+    assert_eq!(cluster.get(1, "k").version, cluster.responses[&call].version, "the write has only one version");
+}

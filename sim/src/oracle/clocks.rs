@@ -9,9 +9,9 @@
 //! node has announced, and only if that wall clock can be trusted. The reset is permanent: from then on, even after a
 //! crash, the bound uses only later wall-clock readings.
 //!
-//! Across nodes, a node that has received an HLC value that was not far ahead must issue larger timestamps. So if a
-//! write reached a node before that node issued a second write, the second write wins, however wrong the wall clocks
-//! are.
+//! Across nodes, a node that has received an HLC value that was not far ahead must give larger timestamps to later
+//! requests. So if a write reached a node before that node accepted a second write, the second write wins, however
+//! wrong the wall clocks are.
 //!
 //! The oracle cannot know which peers a wall clock actually agreed with, because replies take time and silence does not
 //! revoke trust. It does know that wall clocks that were never close have never agreed. A node stores its peers'
@@ -23,7 +23,7 @@ use super::ttl::WallClockRange;
 use quorate_core::types::time::{Duration, Now, WallTime};
 use quorate_core::types::version::Hlc;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const TICKS_PER_BOOT: u64 = 1_000_000;
 
@@ -46,6 +46,8 @@ struct NodeClocks {
     allowance: u64,
     /// The largest HLC value that the node has received and had to adopt, since its last start or reset.
     max_received: Hlc,
+    /// The value of `max_received` when each request began, by request counter.
+    received_before: BTreeMap<u64, Hlc>,
     /// An announced reset: the lowest value the HLC may go back to, and the largest wall-clock reading since the
     /// announcement.
     pending_reset: Option<(u64, u64)>,
@@ -89,6 +91,12 @@ impl ClockOracle {
     pub(crate) fn on_node_started(&mut self, node: usize) {
         self.nodes[node].allowance += TICKS_PER_BOOT;
         self.nodes[node].max_received = Hlc::ZERO;
+        self.nodes[node].received_before.clear();
+    }
+
+    pub(crate) fn on_request_started(&mut self, node: usize, counter: u64) {
+        let state = &mut self.nodes[node];
+        state.received_before.insert(counter, state.max_received);
     }
 
     /// Records that `node` processed a message that carried the HLC value `clock`.
@@ -99,9 +107,9 @@ impl ClockOracle {
         }
     }
 
-    /// Checks that a new timestamp is larger than every HLC value that the node had to adopt.
-    pub(crate) fn check_timestamp_order(&self, node: usize, timestamp: Hlc) -> CheckResult {
-        let max_received = self.nodes[node].max_received;
+    /// Checks that a new timestamp is larger than every HLC value that the node had to adopt before the request.
+    pub(crate) fn check_timestamp_order(&self, node: usize, counter: u64, timestamp: Hlc) -> CheckResult {
+        let max_received = self.nodes[node].received_before.get(&counter).copied().unwrap_or(Hlc::ZERO);
         if timestamp > max_received {
             return Ok(());
         }
@@ -216,6 +224,7 @@ impl ClockOracle {
             if goes_back && ticks >= *to {
                 (state.last_ticks, state.wall_clock_max_ticks, state.pending_reset, state.max_received) =
                     (ticks, *wall_clock_max, None, Hlc::ZERO);
+                state.received_before.clear();
             }
         }
         if ticks < state.last_ticks {

@@ -391,7 +391,7 @@ impl Oracles {
         violations.record(key, op, self.dots.on_version_assigned(version));
         let by_wall_clock = !keys[key].is_register;
         violations.record(key, op, self.clocks.on_timestamp_issued(node, by_wall_clock));
-        violations.record(key, op, self.clocks.check_timestamp_order(node, version.hlc));
+        violations.record(key, op, self.clocks.check_timestamp_order(node, counter, version.hlc));
         let Some(op) = op else {
             let name = node_id_at(node);
             let message = format!("{name} assigned version {version} to request {counter}, which no client made");

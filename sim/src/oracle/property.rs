@@ -49,7 +49,7 @@ properties! {
     ClockForward "clock-forward" disks,
     /// New writes get timestamps only from wall clocks that a majority has agreed with.
     TrustedStamps "trusted-stamps" disks,
-    /// A new timestamp exceeds every clock value the node has received, except those far in the future.
+    /// A new timestamp exceeds every clock value the node received before the request, except those far in the future.
     StampsFollow "stamps-follow" always,
     /// No write is acknowledged if a version with a far-future timestamp hides it.
     HiddenAck "hidden-ack" disks,

@@ -97,6 +97,7 @@ impl Oracles {
 
             Observation::RequestAccepted { node, call, counter } => {
                 self.answers.accepted(node, call);
+                self.clocks.on_request_started(node, counter);
                 if let Some(op) = self.answers.op_of_call(call) {
                     let result = self.load.accepted(node, call, self.ops[op as usize].bytes);
                     violations.record(None, op, result);
@@ -108,6 +109,7 @@ impl Oracles {
             }
             Observation::ForwardedWriteAccepted { node, counter, request_id: once } => {
                 violations.record(None, None, self.answers.on_forwarded_write_accepted(node, once));
+                self.clocks.on_request_started(node, counter);
                 self.on_request_started(keys, (node, counter));
             }
             Observation::Answered { node, call, response, cluster } => {

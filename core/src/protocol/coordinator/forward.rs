@@ -1,11 +1,11 @@
 //! Write forwarding: a write for which this node cannot assign a version is coordinated by one of the key's replicas,
 //! the *delegate*.
 //!
-//! A node cannot assign a version if its disk rejects a lease extension, or if its restart hold lasts longer than the
-//! request's timeout. The write would then fail although any replica could assign one. A node that can assign versions
-//! never forwards. With three replicas, forwarding adds a second round trip to an `lww` write, and a third round trip
-//! and two messages (twelve instead of ten) to a register write; and while the delegate is silent, no other node may be
-//! asked.
+//! A node cannot assign a version if its disk rejects a lease extension or takes half of the request's timeout for it,
+//! or if its restart hold lasts longer than that timeout. The write would then fail although any replica could assign
+//! one. A node that can assign versions never forwards. With three replicas, forwarding adds a second round trip to an
+//! `lww` write, and a third round trip and two messages (twelve instead of ten) to a register write; and while the
+//! delegate is silent, no other node may be asked.
 //!
 //! In a `siblings` keyspace only replicas assign dots (see `dots`), so every other node forwards its writes.
 //!
@@ -82,10 +82,33 @@ impl Coordinator {
         }
     }
 
-    /// Forwards a write for which this node cannot assign a version in time. The delegate must be in sync, have an
-    /// accepted boot, and not have declined before. If there is none, or the write was itself forwarded here, it fails
-    /// with `reason`.
+    /// Forwards a write for which this node cannot assign a version in time. Without a delegate, it fails with `reason`.
     pub(super) fn forward(&mut self, cx: &mut Context<'_>, request: RequestId, reason: Unavailable) {
+        let Some(delegate) = self.choose_delegate(cx, request) else { return self.fail(cx, request, reason) };
+        let pending = self.pending(request).expect("only a request in flight can be forwarded");
+        let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes are forwarded") };
+        if !write.declined_by.is_empty() && !cx.shared.reachability.is_reachable(delegate.replica) {
+            // Trying an unreachable node would only turn a definite failure into an unknown outcome.
+            return self.fail(cx, request, reason);
+        }
+        sometimes!(cx, !write.declined_by.is_empty(), "forward: a second delegate is tried");
+        self.forward_to(cx, request, delegate);
+    }
+
+    /// Forwards a write whose timestamp lease is overdue. Without a reachable delegate, it keeps waiting.
+    pub(super) fn forward_waiting(&mut self, cx: &mut Context<'_>, request: RequestId) {
+        if let Some(delegate) = self.choose_delegate(cx, request)
+            && cx.shared.reachability.is_reachable(delegate.replica)
+        {
+            sometimes!(cx, "forward: a write gives up waiting for a slow disk");
+            self.awaiting_timestamp.retain(|&waiting| waiting != request);
+            self.forward_to(cx, request, delegate);
+        }
+    }
+
+    /// Returns a node that is in sync, has an accepted boot, and has not declined before. There is none for a write that
+    /// was itself forwarded here.
+    fn choose_delegate(&mut self, cx: &mut Context<'_>, request: RequestId) -> Option<Delegate> {
         let pending = self.pending(request).expect("only a request in flight can be forwarded");
         let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes are forwarded") };
         let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
@@ -107,14 +130,7 @@ impl Coordinator {
         // Prefer a responsive delegate, since no other may be tried while it is silent; then prefer the local region.
         let rank =
             |&Delegate { replica, .. }: &Delegate| (cx.shared.reachability.suspicion(replica), !is_local(&replica));
-        let delegate = delegates.min_by_key(rank);
-        let Some(delegate) = delegate else { return self.fail(cx, request, reason) };
-        if !write.declined_by.is_empty() && !cx.shared.reachability.is_reachable(delegate.replica) {
-            // Trying an unreachable node would only turn a definite failure into an unknown outcome.
-            return self.fail(cx, request, reason);
-        }
-        sometimes!(cx, !write.declined_by.is_empty(), "forward: a second delegate is tried");
-        self.forward_to(cx, request, delegate);
+        delegates.min_by_key(rank)
     }
 
     pub(super) fn forward_to(&mut self, cx: &mut Context<'_>, request: RequestId, delegate: Delegate) {
@@ -264,6 +280,7 @@ coverage_points! {
     "forward: the delegate declines",
     "forward: the delegate reports too many siblings",
     "forward: a second delegate is tried",
+    "forward: a write gives up waiting for a slow disk",
     "forward: a write queries first because of a future version",
     "forward: a write is addressed to an earlier boot",
     "forward: a duplicate arrives for a finished write",

@@ -305,7 +305,7 @@ impl Coordinator {
             | Phase::Store { tally, .. }
             | Phase::AwaitLateReads { tally, .. }
             | Phase::AwaitLateAcks { tally, .. } => tally.is_target(from),
-            Phase::AwaitTimestamp { .. } | Phase::AssignDot | Phase::Forwarded(_) => true,
+            Phase::AwaitTimestamp { .. } | Phase::AwaitLease { .. } | Phase::AssignDot | Phase::Forwarded(_) => true,
         };
         if !is_target {
             return EpochMismatch::None;
@@ -381,7 +381,7 @@ impl Coordinator {
                 (Outcome::Unknown, Version::ABSENT, 0)
             }
             (_, Phase::AssignDot) => (Outcome::Unknown, Version::ABSENT, 0),
-            (_, Phase::AwaitTimestamp { .. }) => {
+            (_, Phase::AwaitTimestamp { .. } | Phase::AwaitLease { .. }) => {
                 sometimes!(cx, "coordinator: a write fails before it stored anything");
                 (Outcome::Unavailable(reason), Version::ABSENT, 0)
             }
@@ -491,7 +491,8 @@ impl Coordinator {
             Phase::Query(_) => sometimes!(cx, "coordinator: a query is resent to silent replicas"),
             Phase::Store { write_back: true, .. } => sometimes!(cx, "coordinator: a write-back is resent"),
             Phase::Store { write_back: false, .. } => sometimes!(cx, "coordinator: a write is resent"),
-            Phase::AwaitTimestamp { .. } => {
+            &Phase::AwaitLease { forward_at, .. } if cx.instant() >= forward_at => self.forward_waiting(cx, request),
+            Phase::AwaitTimestamp { .. } | Phase::AwaitLease { .. } => {
                 sometimes!(cx, "coordinator: a write is still waiting for a timestamp lease")
             }
             Phase::Forwarded(_) => {

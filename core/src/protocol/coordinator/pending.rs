@@ -96,7 +96,7 @@ pub(super) struct Write {
 /// The current phase of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Phase {
-    /// Waiting for a timestamp lease, or for the end of the restart hold. Nothing has been stored.
+    /// Waiting for a trusted wall clock, or for the end of the restart hold. Nothing has been stored.
     AwaitTimestamp { floor: Version },
     /// Local storage is recording the put as an event of the key. No other node knows of it, and it cannot be
     /// cancelled.
@@ -112,6 +112,9 @@ pub(super) enum Phase {
     AwaitLateReads { read: Record, tally: Tally },
     /// An answered write, waiting for late acks. A replica that does not ack in time has missed it.
     AwaitLateAcks { sent: Summary, tally: Tally },
+    /// Waiting for a timestamp lease. Nothing has been stored. `earliest` is the timestamp that the write would have had
+    /// without the wait. From `forward_at` on, a replica is asked to take over.
+    AwaitLease { floor: Version, earliest: Hlc, forward_at: Instant },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

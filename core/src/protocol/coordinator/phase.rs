@@ -59,7 +59,7 @@ impl Coordinator {
                 self.store_or_verify(cx, request, record, write_back);
             }
             // Nothing has been sent yet; the next phase uses the epoch current at that time.
-            Phase::AwaitTimestamp { .. } | Phase::AssignDot => {}
+            Phase::AwaitTimestamp { .. } | Phase::AwaitLease { .. } | Phase::AssignDot => {}
             // The delegate learns of the change too.
             Phase::Forwarded(_) => {}
             Phase::AwaitLateReads { .. } => self.finish(cx, request),

@@ -14,6 +14,7 @@ use crate::state::context::Context;
 use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{NodeId, RequestId};
 use crate::types::keyspace::Versions;
+use crate::types::time::Duration;
 use crate::types::version::{CausalContext, ClockAhead, Expiry, Hlc, Record, Summary, Version};
 
 impl Coordinator {
@@ -43,7 +44,15 @@ impl Coordinator {
         }
         let wall_clock = cx.wall_clock_for_timestamps();
         cx.renew_timestamps(wall_clock);
-        let chosen = cx.shared.timestamps.next_version(actor, wall_clock, floor.hlc);
+        let preview = cx.shared.timestamps.preview(wall_clock);
+        let pending = self.pending(request).expect("only a request in flight can choose a version");
+        let (earliest, forward_at) = match pending.phase {
+            // The clock may have been set back meanwhile.
+            Phase::AwaitLease { earliest, forward_at, .. } => (earliest.min(preview), forward_at),
+            // A delegate gets the second half of the time.
+            _ => (preview, cx.instant() + Duration::from_micros(pending.deadline.since(cx.instant()).as_micros() / 2)),
+        };
+        let chosen = cx.shared.timestamps.next_version(actor, wall_clock, earliest, floor.hlc);
         match chosen {
             Some(version) => {
                 assert!(version > floor, "a new version must be above everything that its writer has seen");
@@ -67,7 +76,7 @@ impl Coordinator {
             }
             None => {
                 sometimes!(cx, "coordinator: a write waits for a timestamp lease");
-                self.await_timestamp(request, floor);
+                self.await_timestamp(request, Phase::AwaitLease { floor, earliest, forward_at });
             }
         }
     }
@@ -98,7 +107,7 @@ impl Coordinator {
             (Trust::Trusted, None) => return true,
         };
         cx.shared.timers.set(CoordinatorTimer::Wall, at);
-        self.await_timestamp(request, floor);
+        self.await_timestamp(request, Phase::AwaitTimestamp { floor });
         false
     }
 
@@ -143,9 +152,8 @@ impl Coordinator {
         }
     }
 
-    fn await_timestamp(&mut self, request: RequestId, floor: Version) {
-        let pending = self.pending(request).expect("only a request in flight can wait");
-        pending.phase = Phase::AwaitTimestamp { floor };
+    fn await_timestamp(&mut self, request: RequestId, phase: Phase) {
+        self.pending(request).expect("only a request in flight can wait").phase = phase;
         self.awaiting_timestamp.push(request);
     }
 
@@ -155,7 +163,7 @@ impl Coordinator {
         let waiting = core::mem::take(&mut self.awaiting_timestamp);
         for request in waiting {
             let pending = self.pending(request).expect("a finished request is removed from the wait list");
-            let Phase::AwaitTimestamp { floor } = pending.phase else {
+            let (Phase::AwaitTimestamp { floor } | Phase::AwaitLease { floor, .. }) = pending.phase else {
                 unreachable!("a request in the wait list is waiting for a timestamp")
             };
             if durable {

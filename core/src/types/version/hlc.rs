@@ -142,6 +142,13 @@ impl HybridClock {
         Some(own.max(floor.successor()))
     }
 
+    /// Like [`Self::timestamp`], but as of an earlier [`Self::preview`]: later readings of the wall clock and of peers
+    /// are ignored. The result is still above every timestamp issued.
+    pub(crate) fn timestamp_as_of(&mut self, preview: Hlc, floor: Hlc) -> Option<Hlc> {
+        self.last = Some(preview.max(self.last.successor())).filter(|issued| *issued <= self.bound)?;
+        Some(self.last.max(floor.successor()))
+    }
+
     /// Adopts a peer's timestamp, unless it is too far ahead of the local wall clock.
     ///
     /// # Errors

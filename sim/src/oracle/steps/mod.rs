@@ -18,6 +18,7 @@
 //! | rebuild.rs | a new replica waits for enough sources |
 //! | swim.rs | probes, suspicions and refutations |
 //! | refusals.rs | a coordinator refuses a request only for a true reason |
+//! | renewals.rs | a write gets its timestamp from the first lease renewal that begins while it waits |
 
 mod fallbacks;
 mod handoff;
@@ -29,6 +30,7 @@ mod reconfiguration;
 mod records;
 mod recovery;
 mod refusals;
+mod renewals;
 mod repair;
 mod swim;
 
@@ -71,6 +73,7 @@ struct ProcessOracles {
     rebuild: rebuild::RebuildOracle,
     swim: swim::SwimOracle,
     refusals: refusals::RefusalOracle,
+    renewals: renewals::RenewalOracle,
 }
 
 /// The node whose step is checked, and what is known about the rest of the run.
@@ -150,6 +153,7 @@ impl Oracles {
                     process.swim.on_step(check);
                 }
                 process.refusals.on_step(check);
+                process.renewals.on_step(check);
             }
             NodeEvent::Wrote { records: changes, has_raft_rows } => {
                 for change in changes {
