@@ -84,7 +84,12 @@ impl Cluster {
         fs::write(self.disk_error_file(node), errno).unwrap();
     }
 
-    /// Stops injecting disk errors on the node.
+    /// Makes every later sync of the node's files take `millis`.
+    pub(crate) fn slow_disk(&self, node: usize, millis: u32) {
+        self.fail_disk(node, &format!("-{millis}"));
+    }
+
+    /// Stops injecting disk errors and delays on the node.
     pub(crate) fn restore_disk(&self, node: usize) {
         fs::remove_file(self.disk_error_file(node)).unwrap();
     }

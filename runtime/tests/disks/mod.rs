@@ -188,6 +188,44 @@ fn replica_with_failed_disk_is_read_only_until_restart() {
     }
 }
 
+#[test]
+fn single_node_stores_writes_although_each_sync_outlasts_its_timestamp_lease() {
+    let Some(cluster) = Cluster::start_with_failing_disks(1) else {
+        return eprintln!("SKIPPED: disk error injection needs a C compiler");
+    };
+    cluster.slow_disk(0, 700);
+    let mut client = cluster.client(0);
+    for value in ["1", "2", "3"] {
+        let reply = client.request(&["Q.PUT", "key", value, "TIMEOUT", "30000"]);
+        assert!(!reply.is_error(), "{reply:?}\n{}", cluster.log(0));
+        assert_eq!(client.request(&["GET", "key"]), Reply::bulk(value));
+    }
+}
+
+#[test]
+fn node_whose_slow_disk_hangs_keeps_serving_through_the_other_replicas() {
+    let Some(cluster) = Cluster::start_with_failing_disks(3) else {
+        return eprintln!("SKIPPED: disk error injection needs a C compiler");
+    };
+    let mut client = cluster.client(0);
+    cluster.slow_disk(0, 700);
+    assert!(!client.request(&["Q.PUT", "key", "slow", "TIMEOUT", "30000"]).is_error());
+    // From now on, the event loop leaves all syncs to the sync thread.
+    cluster.wait_for_log(0, "a WAL sync");
+    cluster.slow_disk(0, u32::MAX / 4);
+    // Once the lease has run out, a write waits for half of its timeout and is then forwarded.
+    let hung_at = Instant::now();
+    let mut is_lease_over = false;
+    while !is_lease_over {
+        is_lease_over = hung_at.elapsed() > Duration::from_secs(1);
+        let reply = client.request(&["Q.PUT", "key", "hung", "TIMEOUT", "10000"]);
+        assert!(!reply.is_error(), "{reply:?}\n{}", cluster.log(0));
+    }
+    assert_eq!(client.request(&["PING"]), Reply::status("PONG"));
+    cluster.restore_disk(0);
+    cluster.wait_for(0, TIMEOUT, &["GET", "key"], &Reply::bulk("hung"));
+}
+
 /// Sends a command and returns its reply. Panics with the logs of all nodes if the connection closes.
 fn request_or_dump_logs(cluster: &Cluster, client: &mut Client, args: &[&str]) -> Reply {
     client.send(args);

@@ -40,6 +40,7 @@ mod status;
 
 use crate::descriptors::Budget;
 use crate::observe::metrics::{Metrics, NodeState};
+use crate::observe::progress::ProgressWatch;
 use crate::secret::Secret;
 use crate::security::Security;
 use crate::service::handoff::{self, ServiceCell};
@@ -62,13 +63,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
+pub use crate::observe::progress::STANDSTILL_MAX;
 use connections::RequestOrigin;
 pub use keys::KeyAccess;
 use responses::{error_response, json};
 
-/// Time without an event loop iteration after which the loop is considered hung. A healthy loop iterates at least once
-/// per second.
-pub const STANDSTILL_MAX: Duration = Duration::from_secs(5);
+/// How often the iteration count is read, so that the first probe after a stall already sees it.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 const OPENAPI: &str = include_str!("openapi.json");
 
@@ -77,8 +78,7 @@ pub struct Status {
     metrics: Arc<Metrics>,
     /// Returns the number of event loop iterations so far.
     iterations: Box<dyn Fn() -> u64 + Send + Sync>,
-    /// The last observed iteration count, and the time at which it was first seen.
-    last_progress: Mutex<(u64, Instant)>,
+    progress: ProgressWatch,
     started: Instant,
     /// The cluster view: from the configuration at first, then from the running node.
     cluster: Mutex<watch::Receiver<Arc<ClusterView>>>,
@@ -106,11 +106,11 @@ impl Status {
         token: Option<Secret>,
         iterations: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Self {
-        let last_progress = Mutex::new((iterations(), Instant::now()));
+        let progress = ProgressWatch::new(iterations());
         Self {
             metrics,
             iterations: Box::new(iterations),
-            last_progress,
+            progress,
             started: Instant::now(),
             cluster: Mutex::new(watch::Sender::new(Arc::new(cluster)).subscribe()),
             token,
@@ -163,23 +163,18 @@ impl Status {
 
     /// Returns whether the event loop is making progress.
     fn is_alive(&self, now: Instant) -> bool {
-        let iterations = (self.iterations)();
-        // Poisoning is harmless: both fields are written in one assignment.
-        let mut last = self.last_progress.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.0 != iterations {
-            *last = (iterations, now);
-        }
-        now.duration_since(last.1) < STANDSTILL_MAX
+        self.progress.is_alive((self.iterations)(), now)
     }
 
     /// Returns the name and result of each readiness check, in the order in which they pass during startup.
-    fn checks(&self) -> [(&'static str, bool); 5] {
+    fn checks(&self) -> [(&'static str, bool); 6] {
         let state = self.metrics.node_state();
         [
             ("storage-open", self.storage_open.load(Ordering::Relaxed)),
             ("wal-replayed", self.log_replayed.load(Ordering::Relaxed)),
             ("ring-epoch-known", self.metrics.epoch.get() > 0),
             ("joined", matches!(state, NodeState::Ready | NodeState::Draining)),
+            ("event-loop-running", self.is_alive(Instant::now())),
             ("not-draining", !self.draining.load(Ordering::Relaxed) && !self.cluster().has_handed_over()),
         ]
     }
@@ -203,8 +198,16 @@ pub fn spawn(listener: std::net::TcpListener, status: Arc<Status>) -> std::io::R
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let address = listener.local_addr()?;
     let security = Arc::clone(&status.security);
+    tokio::spawn(watch_progress(Arc::clone(&status)));
     tokio::spawn(connections::serve(listener, router(status), security, Budget::current().admin));
     Ok(address)
+}
+
+async fn watch_progress(status: Arc<Status>) {
+    loop {
+        status.is_alive(Instant::now());
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+    }
 }
 
 /// Builds the routes of the admin endpoint.

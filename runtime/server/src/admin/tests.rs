@@ -30,11 +30,16 @@ const THREE_NODE_CONFIG: &str = r#"
 "#;
 
 fn fixture() -> Fixture {
+    fixture_with_progress(1)
+}
+
+/// Returns a fixture whose event loop makes `step` iterations between any two readings.
+fn fixture_with_progress(step: u64) -> Fixture {
     let metrics = Arc::new(Metrics::new("0.1.0", "abc", "1"));
     let iterations = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&iterations);
     let cluster = Config::load(Some(("q.toml", THREE_NODE_CONFIG)), [], &[]).unwrap().check().unwrap().view();
-    let status = Status::new(Arc::clone(&metrics), cluster, None, move || counter.load(Ordering::Relaxed));
+    let status = Status::new(Arc::clone(&metrics), cluster, None, move || counter.fetch_add(step, Ordering::Relaxed));
     let status = Arc::new(status);
     Fixture { status, iterations, metrics }
 }
@@ -121,7 +126,7 @@ fn unreachable_members_leave_node_ready_but_degraded() {
 
 #[test]
 fn stalled_event_loop_fails_liveness() {
-    let Fixture { status, iterations, .. } = fixture();
+    let Fixture { status, iterations, .. } = fixture_with_progress(0);
     let begin = Instant::now();
     let after = |seconds: u64| begin + Duration::from_secs(seconds);
     iterations.store(1, Ordering::Relaxed);
@@ -130,6 +135,21 @@ fn stalled_event_loop_fails_liveness() {
     assert!(!status.is_alive(after(7)));
     iterations.store(2, Ordering::Relaxed);
     assert!(status.is_alive(after(60)), "the event loop is making progress again");
+}
+
+#[test]
+fn stalled_event_loop_fails_readiness() {
+    let Fixture { status, iterations, metrics } = fixture_with_progress(0);
+    status.set_storage_open();
+    metrics.epoch.set(1);
+    metrics.set_node_state(NodeState::Ready);
+    iterations.store(1, Ordering::Relaxed);
+    assert!(status.is_alive(Instant::now().checked_sub(STANDSTILL_MAX).unwrap()));
+    let (code, body) = http_get(&status, "/readyz");
+    assert_eq!(code, "HTTP/1.1 503 Service Unavailable");
+    assert_eq!(body, "[-]event-loop-running failed\nnot ready\n");
+    iterations.store(2, Ordering::Relaxed);
+    assert_eq!(http_get(&status, "/readyz").1, "ok\n");
 }
 
 #[test]

@@ -9,7 +9,7 @@
 use quorate_core::types::time::Duration;
 
 /// An iteration that takes longer than this had too much work or too little CPU time.
-const LONG_ITERATION: Duration = Duration::from_millis(50);
+pub(super) const LONG_ITERATION: Duration = Duration::from_millis(50);
 /// Upper bound on the limit. Larger batches are no more efficient.
 const REQUESTS_MAX: usize = 1_024;
 const REQUESTS_MIN: usize = 16;

@@ -128,7 +128,7 @@ impl Host {
             own_address: None,
             notice_logger: NoticeLogger::default(),
             stalls: StallMonitor::default(),
-            loop_progress: Arc::default(),
+            loop_progress: Arc::clone(&service.loop_progress),
         };
         if let Some(state) = driver.node.cluster() {
             driver.cluster.set_state(state.clone());
@@ -262,6 +262,11 @@ impl Host {
                 set_for = wake_at;
                 timer.as_mut().reset(clock.to_std(wake_at).into());
             }
+            if self.driver.borrow().has_queued_work() {
+                // The iteration ran out of time. The runtime polls the sockets before it resumes a task that yields.
+                tokio::task::yield_now().await;
+                self.wakeup.notify_one();
+            }
         }
     }
 
@@ -291,7 +296,15 @@ impl Host {
     /// Returns the storage [`Failure`]. The next start then replays the WAL.
     pub fn flush_storage(&self) -> Result<(), Failure> {
         let driver = &mut *self.driver.borrow_mut();
-        if driver.failed { Ok(()) } else { driver.engine.flush_all() }
+        if driver.failed {
+            return Ok(());
+        }
+        // The batch at the sync thread will be in the WAL, so the flush must include it.
+        while driver.engine.is_syncing() {
+            std::thread::sleep(std::time::Duration::from_millis(1));
+            driver.engine.collect(&mut driver.completions)?;
+        }
+        driver.engine.flush_all()
     }
 
     /// Returns the request path, for use by other threads.

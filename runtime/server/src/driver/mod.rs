@@ -7,8 +7,10 @@
 //! ```text
 //! connection tasks:   read once -> decode -> Node::handle -> effects: outboxes, sessions, WAL
 //! end of iteration:   storage completions -> timers -> one write per dirty peer -> one write per dirty client
-//!                     -> one group commit (inline if few records are pending, else on the sync thread) -> repeat
+//!                     -> one group commit (inline if it is small and syncs are fast, else on the sync thread) -> repeat
 //! ```
+//!
+//! The repetition ends after a time limit. The remaining work then waits until the sockets and timers have had a turn.
 //!
 //! Everything runs on one thread, in local tasks that share one [`Host`]. There are no locks, and a message needs no
 //! task, no channel and no allocation beyond the message itself. All tasks woken by one poll of the sockets run before
@@ -41,6 +43,7 @@ mod traffic;
 mod turn;
 mod upgrade;
 
+pub use crate::observe::progress::LoopProgress;
 pub(crate) use accept::accept_cluster_clients;
 pub use accept::{accept_clients, accept_internal};
 pub use host::Host;
@@ -49,7 +52,6 @@ pub(crate) use own_address::OwnAddress;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_core::io::effect::Effects;
 use quorate_core::io::storage_op::StoreOutcome;
@@ -76,20 +78,6 @@ use scans::Listings;
 use service_calls::ServiceCalls;
 use stalls::StallMonitor;
 use upgrade::Upgrade;
-
-/// The event loop's progress counter, readable from other threads.
-#[derive(Debug, Default)]
-pub struct LoopProgress {
-    /// Completed iterations. If the count stops increasing for long, the event loop is stuck.
-    iterations: AtomicU64,
-}
-
-impl LoopProgress {
-    /// Returns the number of completed iterations. A running event loop completes at least one per second.
-    pub fn iterations(&self) -> u64 {
-        self.iterations.load(Ordering::Relaxed)
-    }
-}
 
 /// A snapshot of a node's statistics.
 #[derive(Clone, Debug)]

@@ -1,5 +1,5 @@
 //! Stall detection: counts and logs disk and event loop stalls with their cause, because a client sees them only as
-//! timeouts.
+//! timeouts. It also tells whether syncs are fast enough to run on the event loop.
 
 use quorate_console::warn;
 use quorate_core::types::time::{Duration, Instant};
@@ -10,6 +10,8 @@ use crate::observe::metrics::{Metrics, StallCause};
 const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 /// A sync that has been running for this long is logged before it completes.
 const HUNG_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
+/// The event loop waits for a sync only if recent ones took less than this. Waking the sync thread costs far less.
+const FAST_SYNC_MAX: Duration = Duration::from_millis(10);
 /// Minimum interval between log lines for one cause. Every stall is still counted.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -19,6 +21,8 @@ pub(super) struct StallMonitor {
     last_logged: [Option<Instant>; StallCause::ALL.len()],
     /// The longest lag since the last call to [`Self::take_max_lag`].
     lag: Duration,
+    /// False until a sync has been measured.
+    are_syncs_fast: bool,
 }
 
 impl StallMonitor {
@@ -28,8 +32,22 @@ impl StallMonitor {
         self.record(now, StallCause::Thread, late, metrics);
     }
 
-    /// Records the slowest recently completed WAL sync, and the duration so far of the sync in progress.
+    /// Returns whether the event loop may sync the WAL itself.
+    pub(super) fn are_syncs_fast(&self) -> bool {
+        self.are_syncs_fast
+    }
+
+    /// Records how long a commit has blocked the event loop.
+    pub(super) fn on_commit(&mut self, took: Duration) {
+        self.are_syncs_fast &= took < FAST_SYNC_MAX;
+    }
+
+    /// Records the slowest WAL sync completed since the last call, or zero, and the duration so far of the sync in
+    /// progress.
     pub(super) fn on_syncs(&mut self, now: Instant, slowest: Duration, in_progress: Duration, metrics: &Metrics) {
+        let longest = slowest.max(in_progress);
+        // A sync that has only just begun proves nothing.
+        self.are_syncs_fast = longest < FAST_SYNC_MAX && (self.are_syncs_fast || slowest > Duration::ZERO);
         self.record(now, StallCause::Disk, slowest, metrics);
         // A stall is counted when it ends, but a hung disk must be logged before that.
         if in_progress >= HUNG_SYNC_THRESHOLD && self.should_log(now, StallCause::Disk) {

@@ -152,3 +152,24 @@ fn move_steps_are_aggregated_and_member_changes_logged_immediately() {
     assert_eq!(cluster.metrics.epochs.changes().len(), 26, "the history keeps each change separately");
     assert_metrics_contain(&cluster, &[r#"quorate_peer_state_changes_total{to="left"} 1"#]);
 }
+
+#[test]
+fn syncs_run_inline_only_after_fast_ones() {
+    let (cluster, mut stalls) = (cluster(), StallMonitor::default());
+    let [none, fast, slow] = [0, 1, 100].map(Duration::from_millis);
+    let mut after = |slowest, in_progress| {
+        stalls.on_syncs(Instant::ZERO, slowest, in_progress, &cluster.metrics);
+        stalls.are_syncs_fast()
+    };
+    assert_eq!(
+        [after(none, none), after(none, fast), after(fast, none), after(none, none)],
+        [false, false, true, true]
+    );
+    assert_eq!(
+        [after(fast, slow), after(slow, none), after(none, none), after(fast, fast)],
+        [false, false, false, true]
+    );
+    stalls.on_commit(slow);
+    stalls.on_commit(fast);
+    assert!(!stalls.are_syncs_fast(), "a commit that syncs nothing is always fast");
+}

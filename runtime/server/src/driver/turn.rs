@@ -1,7 +1,5 @@
 //! One turn of the event loop: feeds inputs to the node, executes its effects, writes to sockets and commits the log.
 
-use std::sync::atomic::Ordering;
-
 use quorate_core::io::effect::{ClientResponse, Effect, Notice, Outcome, Unavailable};
 use quorate_core::io::input::{ClientRequest, Command, Input};
 use quorate_core::io::storage_op::StoreOutcome;
@@ -11,6 +9,7 @@ use quorate_core::types::version::Version;
 use quorate_storage::Failure;
 use tokio::sync::Notify;
 
+use super::admission::LONG_ITERATION;
 use super::callers::{CallOrigin, ConnectionId};
 use super::{Driver, traffic};
 use crate::observe::metrics::Direction;
@@ -116,8 +115,14 @@ impl Driver {
         self.follow_up_calls.extend(calls.into_iter().map(with_call_id));
     }
 
-    /// Delivers storage completions and follow-up calls until no new ones are produced.
-    fn drain_queues(&mut self) {
+    /// Returns whether the last iteration has left work that waits for no event.
+    pub(super) fn has_queued_work(&self) -> bool {
+        !self.completions.is_empty() || self.clients.is_dirty()
+    }
+
+    /// Delivers storage completions and follow-up calls until no new ones are produced. After `deadline`, the immediate
+    /// completions are postponed, because each may cause another.
+    fn drain_queues(&mut self, deadline: Instant) {
         if !self.completions.is_empty() || !self.immediate_completions.is_empty() {
             self.publish_key_counts();
         }
@@ -129,12 +134,15 @@ impl Driver {
             if self.immediate_completions.is_empty() {
                 self.advance_upgrade();
             }
-            if let Some((token, outcome)) = self.immediate_completions.pop_front() {
+            if self.now.monotonic < deadline
+                && let Some((token, outcome)) = self.immediate_completions.pop_front()
+            {
                 self.on_storage_completion(token, outcome);
             } else if let Some((call, request)) = self.follow_up_calls.pop_front() {
                 self.submit_call(call, request);
             } else {
-                return;
+                // Writes complete in order, so these must stay ahead of those that the next commit completes.
+                return self.completions.extend(self.immediate_completions.drain(..));
             }
         }
     }
@@ -170,6 +178,7 @@ impl Driver {
 
     fn on_storage_completion(&mut self, token: StoreToken, outcome: StoreOutcome) {
         if token.owner == Owner::Host {
+            self.now = self.clock.now();
             return self.on_scan_completed(token, outcome);
         }
         let synced = self.engine.synced();
@@ -191,7 +200,7 @@ impl Driver {
         self.in_iteration = false;
         self.admission.on_iteration(self.clock.now().monotonic.since(self.iteration_started_at));
         self.failed = result.is_err();
-        self.loop_progress.iterations.fetch_add(1, Ordering::Relaxed);
+        self.loop_progress.on_iteration();
         result.map(|()| self.wake_at())
     }
 
@@ -214,19 +223,25 @@ impl Driver {
         }
         self.submit_service_calls();
         let mut blocked = Vec::new();
+        let deadline = self.now.monotonic + LONG_ITERATION;
         loop {
-            self.drain_queues();
+            self.drain_queues(deadline);
             self.update_request_quota();
             if self.clients.advance_blocked(self.now, &mut blocked) {
                 for (id, call) in blocked.drain(..) {
                     self.queue_follow_up_calls(id, [call]);
                 }
-                continue;
+                self.now = self.clock.now();
+                if self.now.monotonic < deadline {
+                    continue;
+                }
+                // Submit these calls even so, or their connections' next ones could overtake them.
+                self.drain_queues(deadline);
             }
             self.peers.flush();
             self.clients.write();
             self.commit()?;
-            if self.completions.is_empty() && !self.clients.is_dirty() {
+            if !self.has_queued_work() || self.now.monotonic >= deadline {
                 break;
             }
         }
@@ -242,9 +257,11 @@ impl Driver {
     }
 
     fn commit(&mut self) -> Result<(), Failure> {
-        self.engine.commit(true, &mut self.completions)?;
-        if !self.completions.is_empty() {
-            self.now = self.clock.now();
+        let (started_at, completed_before) = (self.clock.now().monotonic, self.completions.len());
+        self.engine.commit(self.stalls.are_syncs_fast(), &mut self.completions)?;
+        self.now = self.clock.now();
+        self.stalls.on_commit(self.now.monotonic.since(started_at));
+        if self.completions.len() > completed_before {
             self.last_commit = self.now.monotonic;
         }
         Ok(())

@@ -7,3 +7,4 @@ pub mod load;
 pub mod log_tail;
 pub mod metrics;
 pub(crate) mod process;
+pub(crate) mod progress;

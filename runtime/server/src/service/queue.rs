@@ -17,6 +17,7 @@ use super::error::{ErrorKind, ServiceError};
 use super::slots::{ClientSlot, ClientSlots};
 use super::token::Tokens;
 use crate::observe::metrics::Metrics;
+use crate::observe::progress::LoopProgress;
 use crate::security::Security;
 use crate::view::{Cluster, ClusterView};
 
@@ -37,6 +38,7 @@ pub(crate) struct Service {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) security: Arc<Security>,
     pub(crate) slots: Arc<ClientSlots>,
+    pub(crate) loop_progress: Arc<LoopProgress>,
     pub(super) tokens: Tokens,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
     pub(super) batch_max: AtomicUsize,
@@ -78,6 +80,7 @@ impl Service {
             metrics: Arc::clone(&cluster.metrics),
             security,
             slots: ClientSlots::unlimited(),
+            loop_progress: Arc::default(),
             tokens,
             view: cluster.watch(),
             batch_max: AtomicUsize::new(usize::MAX),
