@@ -18,7 +18,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The simulator's own coverage points: machine lifecycle events, rare notices, and the scans that were checked.
-pub(crate) const SIM_COVERAGE_POINTS: [&str; 26] = [
+pub(crate) const SIM_COVERAGE_POINTS: [&str; 27] = [
     UNDETECTED_DISK_LOSS,
     "host: bit rot truncated a WAL without detection",
     "notice: ready",
@@ -34,6 +34,7 @@ pub(crate) const SIM_COVERAGE_POINTS: [&str; 26] = [
     "host: the store could not be opened",
     "host: a read overtakes an earlier one",
     "host: a write overtakes a scan",
+    "host: a read or scan fails with a transient error",
     "service: a node was admitted",
     "service: one replica of every partition starts to move",
     "service: a replacement is complete",

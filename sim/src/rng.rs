@@ -65,7 +65,7 @@ pub(crate) enum Purpose {
     Operations = 24,
     /// Plan generation: the workloads of cluster version 2.
     Version2 = 25,
-    /// Plan generation: slow reads.
+    /// Plan generation: slow and failing reads.
     SlowReads = 26,
     /// Plan generation: triggers.
     Triggers = 27,

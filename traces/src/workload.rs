@@ -41,6 +41,11 @@ pub enum WorkloadStep {
         /// The writes with an ID whose number is a multiple of this do so.
         every: u32,
     },
+    /// Until the faults heal, some reads and scans fail with a transient error, as when file descriptors run out.
+    ReadErrors {
+        /// The share of reads and scans that fail.
+        per_million: u32,
+    },
 }
 
 /// A scan, with a client of its own.
@@ -157,15 +162,19 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 7] =
-        ["finalize", "scan", "transaction", "slow-reads", "gc", "trigger", "wrong-ids"];
+    pub(crate) const FIELDS: [&str; 8] =
+        ["finalize", "scan", "transaction", "slow-reads", "gc", "trigger", "wrong-ids", "read-errors"];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
     pub fn time(&self, plan: &Plan) -> Option<u64> {
         match self {
             Self::Finalize { at } | Self::Scan(ScanPlan { at, .. }) => Some(*at),
             Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
-            Self::SlowReads(_) | Self::Gc { .. } | Self::Trigger(_) | Self::WrongIds { .. } => Some(0),
+            Self::SlowReads(_)
+            | Self::Gc { .. }
+            | Self::Trigger(_)
+            | Self::WrongIds { .. }
+            | Self::ReadErrors { .. } => Some(0),
         }
     }
 }
@@ -189,6 +198,7 @@ impl std::fmt::Display for WorkloadStep {
             Self::Trigger(trigger) => trigger.fmt(f),
             Self::WrongIds { every } => write!(f, "one write in {every} sends a wrong request ID"),
             Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),
+            Self::ReadErrors { per_million } => write!(f, "{per_million} of a million reads and scans fail"),
             Self::SlowReads(latency) => {
                 let latency = serde_json::to_string(latency).expect("a latency always serializes");
                 write!(f, "reads that miss the cache take {latency} µs")

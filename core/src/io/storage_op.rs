@@ -217,6 +217,18 @@ impl StoreOp {
     }
 }
 
+impl StepOutcome {
+    /// Returns the key after which a range deletion continues, or `None` at the end of its range.
+    pub(crate) fn into_resume_key(self) -> Option<Bytes> {
+        match self {
+            Self::Cleared { resume } => resume,
+            Self::Merged { .. } | Self::Minted(_) | Self::Written | Self::Expired { .. } => {
+                unreachable!("a range deletion has the outcome `Cleared`")
+            }
+        }
+    }
+}
+
 impl Step {
     /// Returns a step that deletes a data row if it holds exactly this record. Its outcome is [`StepOutcome::Merged`].
     ///
@@ -252,7 +264,7 @@ pub enum StoreError {
     Full,
     /// The data read failed its checksum.
     Corrupt,
-    /// The disk returned an I/O error.
+    /// The disk returned an I/O error. A read or scan may succeed if it is repeated.
     Io,
 }
 

@@ -180,8 +180,8 @@ impl Cleanup {
             }
             // Unreadable rows cannot be deleted; they stay until the disk is replaced.
             StoreOutcome::Failed { error: StoreError::Corrupt } => drop(self.to_clear.remove(&partition)),
-            // The log was full; the deletion is retried.
-            StoreOutcome::Failed { .. } => {}
+            // The deletion is retried.
+            StoreOutcome::Failed { error: StoreError::Full | StoreError::Io } => {}
             StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => {
                 unreachable!("a range deletion cannot return a read or scan outcome")
             }

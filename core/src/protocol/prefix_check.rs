@@ -90,7 +90,12 @@ impl PrefixCheck {
                 }
             }
             // Rows that cannot be read prove nothing. The next attempt starts over.
-            _ => return,
+            (StoreOutcome::Failed { .. }, _) => return,
+            (StoreOutcome::Applied { .. }, Some(_))
+            | (StoreOutcome::Scanned { .. }, None)
+            | (StoreOutcome::Found { .. }, _) => {
+                unreachable!("a search is one write, followed by scans")
+            }
         };
         let Some((range, after)) = next else {
             return self.finish(cx, round, true);

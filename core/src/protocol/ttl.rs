@@ -145,7 +145,7 @@ impl Expiry {
             StoreOutcome::Failed { error: StoreError::Corrupt } => {
                 // The partition has lost rows. Its expired values keep their space until this node restarts.
             }
-            StoreOutcome::Failed { .. } => {
+            StoreOutcome::Failed { error: StoreError::Full | StoreError::Io } => {
                 cx.shared.next_expiry.record(partition, Hlc::ZERO);
                 return Self::retry_later(cx);
             }

@@ -180,8 +180,13 @@ impl MerkleHashes {
         let mut step = 0_usize;
         while self.in_flight.get(first).is_some_and(|write| write.token == token) {
             let write = self.in_flight.remove(first).expect("the index was just checked");
-            if let StoreOutcome::Applied { done, at } = outcome {
-                self.on_written(write, step.checked_sub(1).map_or(&done.first, |later| &done.more[later]), *at);
+            match outcome {
+                StoreOutcome::Applied { done, at } => {
+                    self.on_written(write, step.checked_sub(1).map_or(&done.first, |later| &done.more[later]), *at);
+                }
+                // The rows are unchanged until a restart, which loads the hashes again.
+                StoreOutcome::Failed { .. } => {}
+                StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => unreachable!("a write returns no rows"),
             }
             step += 1;
         }

@@ -34,6 +34,8 @@ pub(crate) struct Host {
     pub(crate) fails_hint_deletes: bool,
     /// The deletion of a partition that has moved away fails with a full-disk error.
     pub(crate) fails_cleanup: bool,
+    /// Reads and scans of this kind of row fail with this error.
+    pub(crate) failing_reads: Option<(RowKind, StoreError)>,
     /// The number of records that were merged into the disk.
     pub(crate) merges: usize,
     pub(crate) wall_clock_offset_micros: i64,
@@ -57,12 +59,24 @@ impl Host {
             is_slow: false,
             fails_hint_deletes: false,
             fails_cleanup: false,
+            failing_reads: None,
             merges: 0,
             wall_clock_offset_micros: 0,
             queued_inputs: None,
             is_releasing: false,
             up: true,
             starts: 0,
+        }
+    }
+
+    fn execute(&mut self, op: StoreOp) -> StoreOutcome {
+        match (&op, self.failing_reads) {
+            (StoreOp::Read { row: Row { range, .. } } | StoreOp::Scan { range, .. }, Some((kind, error)))
+                if range.kind == kind =>
+            {
+                StoreOutcome::Failed { error }
+            }
+            _ => self.disk.execute(op),
         }
     }
 }
@@ -238,10 +252,10 @@ impl TestCluster {
             }
         }
         for (token, op, kind) in scans {
-            let Host { disk, rows_scanned, .. } = self.hosts.get_mut(&id).unwrap();
-            let (outcome, synced) = (disk.execute(op), LogPosition(disk.applied().0));
+            let host = self.hosts.get_mut(&id).unwrap();
+            let (outcome, synced) = (host.execute(op), LogPosition(host.disk.applied().0));
             if let StoreOutcome::Scanned { rows, .. } = &outcome {
-                *rows_scanned.entry(kind).or_default() += rows.len();
+                *host.rows_scanned.entry(kind).or_default() += rows.len();
             }
             self.handle(id, Input::Stored { token, outcome, synced });
         }
@@ -303,9 +317,8 @@ impl TestCluster {
         let is_rejected = host.fails_hint_deletes && count_steps(&op, deletes_hint) > 0
             || host.fails_cleanup && token.owner == Owner::Vacate && count_steps(&op, drops_data) > 0;
         host.merges += count_steps(&op, is_merge);
-        let disk = &mut host.disk;
-        let outcome = if is_rejected { StoreOutcome::Failed { error: StoreError::Full } } else { disk.execute(op) };
-        let synced = LogPosition(disk.applied().0);
+        let outcome = if is_rejected { StoreOutcome::Failed { error: StoreError::Full } } else { host.execute(op) };
+        let synced = LogPosition(host.disk.applied().0);
         self.handle(id, Input::Stored { token, outcome, synced });
     }
 

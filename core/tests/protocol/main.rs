@@ -18,6 +18,7 @@ mod one_partition;
 mod online_changes;
 mod quorum;
 mod raft;
+mod read_errors;
 mod rebuild;
 mod reconfiguration;
 mod recovery;

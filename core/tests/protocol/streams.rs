@@ -1,10 +1,12 @@
 //! Streaming tests: the volume and the rate of a transfer, across crashes.
 
-use crate::harness::{TestCluster, key, put};
+use crate::harness::{TestCluster, delete, key, put};
 use crate::one_partition::BATCH_BYTES;
 use quorate_core::cluster::Step;
 use quorate_core::io::input::ClientRequest;
+use quorate_core::io::storage_op::StoreError;
 use quorate_core::types::keyspace::{Consistency, Mode};
+use quorate_core::types::row::RowKind;
 use quorate_core::types::time::Duration;
 
 const KEYS: usize = 600;
@@ -111,6 +113,34 @@ fn aborted_chain_join_fetches_only_what_it_lacks() {
         cluster.move_to([a, b, d]);
     }
     finish(cluster, KEYS + 2 * KEYS_PER_BATCH);
+}
+
+#[test]
+fn joiner_that_cannot_read_its_cursor_keeps_the_rows_that_the_cursor_covers() {
+    for error in [StoreError::Io, StoreError::Corrupt] {
+        let (mut cluster, [a, b, _, d]) = moving(Mode::Chain);
+        cluster.change_partition(a, Step::Abort);
+        // A joiner that is behind the GC floor deletes all rows that it has no cursor for.
+        cluster.hosts.values_mut().for_each(|host| host.node.set_gc_delay(Duration::from_secs(1)));
+        cluster.execute(a, delete("{p64}gone"));
+        cluster.run_until(|cluster| cluster.hosts[&a].node.gc_status().purged > 0);
+        cluster.hosts.get_mut(&d).unwrap().fails_cleanup = true;
+        cluster.move_to([a, b, d]);
+        run_until_copied(&mut cluster, d, 200);
+        cluster.change_partition(a, Step::Abort);
+        cluster.run_for(Duration::from_secs(2));
+        // The second join ends before it has stored anything.
+        cluster.hosts.get_mut(&d).unwrap().failing_reads = Some((RowKind::Session, error));
+        cluster.dropped_kind = Some("Rows");
+        cluster.move_to([a, b, d]);
+        cluster.run_for(Duration::from_secs(2));
+        cluster.change_partition(a, Step::Abort);
+        cluster.run_for(Duration::from_secs(2));
+        cluster.hosts.get_mut(&d).unwrap().failing_reads = None;
+        cluster.dropped_kind = None;
+        cluster.move_to([a, b, d]);
+        finish(cluster, 2 * KEYS);
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ mod outside_ca;
 mod pki;
 mod privacy;
 mod reload;
-mod revocation;
 mod request_ids;
+mod revocation;
 mod rights;
 mod rotation;

@@ -27,6 +27,7 @@ mod large_counters;
 mod load;
 mod operations;
 mod pacing;
+mod read_errors;
 mod regions;
 mod scans;
 mod service;
@@ -287,6 +288,7 @@ pub fn generate_with_operator(seed: u64, options: &GenerateOptions) -> Plan {
     operations::add_steps(&mut plan, rng);
     features.add_steps(options, &mut plan);
     slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
+    read_errors::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 1));
     triggers::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Triggers, 0));
     plan
 }
@@ -312,6 +314,7 @@ fn generate_scenario(seed: u64, options: &GenerateOptions) -> Plan {
     let mut plan = fill_shape(seed, options, features, generated);
     features.add_steps(options, &mut plan);
     slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
+    read_errors::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 1));
     triggers::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Triggers, 0));
     plan
 }
@@ -457,6 +460,7 @@ mod tests {
                 ("scans", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Scan(_)))),
                 ("transactions", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Transaction(_)))),
                 ("slow reads", plan.workload_steps().any(|step| matches!(step, WorkloadStep::SlowReads(_)))),
+                ("read errors", plan.workload_steps().any(|step| matches!(step, WorkloadStep::ReadErrors { .. }))),
                 ("triggers", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Trigger(_)))),
                 ("tombstone GC", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Gc { .. }))),
                 ("TTL changes", plan.ops.iter().any(|op| op.what == OpKind::Expire)),

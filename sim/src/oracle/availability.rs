@@ -10,7 +10,7 @@ use crate::keys::KeyInfo;
 use quorate_core::io::effect::{Effect, Notice, Outcome, Unavailable};
 use quorate_core::types::keyspace::{Need, Regional};
 use quorate_core::types::version::Hlc;
-use quorate_traces::{Fault, Latency, Plan, Scheduler};
+use quorate_traces::{Fault, Latency, Plan, Scheduler, WorkloadStep};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -175,6 +175,7 @@ fn has_no_other_faults(plan: &Plan) -> bool {
     let shape = &plan.shape;
     shape.service.is_none()
         && plan.workload_steps().count() == plan.directives.len()
+        && !plan.workload_steps().any(|step| matches!(step, WorkloadStep::ReadErrors { .. }))
         && shape.clocks.iter().all(|clock| (clock.skew, clock.drift_ppm, clock.tick) == (0, 0, 1))
         && matches!((shape.net.latency, &shape.scheduler), (Latency::Uniform { .. }, Scheduler::Latency))
         && shape.patience.in_flight_max >= 1_024

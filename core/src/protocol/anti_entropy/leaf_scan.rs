@@ -54,7 +54,11 @@ impl LeafScan {
     }
 
     pub(super) fn on_stored(&mut self, seed: u64, outcome: &StoreOutcome) -> ScanStatus {
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return ScanStatus::NoIndex };
+        let (rows, resume) = match outcome {
+            StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
+            StoreOutcome::Failed { .. } => return ScanStatus::NoIndex,
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
+        };
         let Some(page_bytes) = self.page_bytes else {
             return if is_index_complete(rows, Some(seed)) {
                 self.seek(0, PAGE_BYTES_MIN)

@@ -29,7 +29,7 @@ mod leaf_scan;
 use crate::cluster::ClusterVersion;
 use crate::io::effect::RepairNotice;
 use crate::io::message::{Body, PartitionAtEpoch, RepairMessage, Root};
-use crate::io::storage_op::{StoreOp, StoreOutcome};
+use crate::io::storage_op::{StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::RepairTimer;
 use crate::state::context::{Context, NodeState};
 use crate::state::merkle::{BRANCHES, PartitionRef};
@@ -214,14 +214,18 @@ impl Repair {
     }
 
     fn on_leaves_read(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
-        if let StoreOutcome::Scanned { rows, at, .. } = outcome
-            && is_index_complete(&rows, Some(cx.shared.fingerprint))
-        {
-            sometimes!(cx, "repair: Merkle hashes are loaded from stored leaves");
-            cx.shared.merkle.add_chunk(partition, rows.iter().filter_map(decode_leaf), None, at);
-        } else if !cx.shared.merkle.is_invalidated(partition) {
-            let op = cx.shared.merkle.next_scan(partition, SCAN_CHUNK_BYTES);
-            return self.read(cx, op, ReadPurpose::LoadHashes(partition));
+        match outcome {
+            StoreOutcome::Scanned { rows, at, .. } if is_index_complete(&rows, Some(cx.shared.fingerprint)) => {
+                sometimes!(cx, "repair: Merkle hashes are loaded from stored leaves");
+                cx.shared.merkle.add_chunk(partition, rows.iter().filter_map(decode_leaf), None, at);
+            }
+            StoreOutcome::Scanned { .. } | StoreOutcome::Failed { .. } => {
+                if !cx.shared.merkle.is_invalidated(partition) {
+                    let op = cx.shared.merkle.next_scan(partition, SCAN_CHUNK_BYTES);
+                    return self.read(cx, op, ReadPurpose::LoadHashes(partition));
+                }
+            }
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         }
         self.continue_loading(cx);
     }
@@ -234,11 +238,15 @@ impl Repair {
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        use StoreOutcome::Scanned;
+        use StoreOutcome::{Applied, Failed, Found, Scanned};
         let purpose =
             self.pending_reads.remove(&token).expect("storage completes each requested operation exactly once");
-        sometimes!(cx, !matches!(outcome, Scanned { .. }), "repair: a partition cannot be read");
+        sometimes!(cx, matches!(outcome, Failed { .. }), "repair: a partition cannot be read");
         match (purpose, outcome) {
+            (_, Found { .. } | Applied { .. }) => unreachable!("a scan returns rows or fails"),
+            (ReadPurpose::Abandoned, Scanned { .. } | Failed { .. }) => {}
+            // The partition stays in the comparisons. A later round repeats the read, as does a rebuild that needs hashes.
+            (_, Failed { error: StoreError::Io | StoreError::Full }) => {}
             (ReadPurpose::LoadLeaves(partition), outcome) => self.on_leaves_read(cx, partition, outcome),
             (ReadPurpose::ListIndexedKeys(scan), outcome) => self.list_indexed_keys(cx, *scan, &outcome),
             (ReadPurpose::CompareIndexedKeys(state), outcome) => self.compare_indexed_keys(cx, *state, &outcome),
@@ -255,15 +263,15 @@ impl Repair {
             }
             // Exclude a partition with unreadable data from comparisons. Otherwise each one would stop at it and never
             // reach the later partitions.
-            (ReadPurpose::LoadHashes(partition), _) => {
+            (ReadPurpose::LoadHashes(partition), Failed { error: StoreError::Corrupt }) => {
                 cx.shared.merkle.mark_unreadable(partition);
                 self.load_hashes(cx);
             }
-            (ReadPurpose::ListKeys, _) => self.skip_partition(cx),
-            (ReadPurpose::CompareKeys(comparison) | ReadPurpose::CompareFirstKeys(comparison, _), _) => {
-                cx.shared.merkle.mark_unreadable(comparison.partition())
-            }
-            (ReadPurpose::Abandoned, _) => {}
+            (ReadPurpose::ListKeys, Failed { error: StoreError::Corrupt }) => self.skip_partition(cx),
+            (
+                ReadPurpose::CompareKeys(comparison) | ReadPurpose::CompareFirstKeys(comparison, _),
+                Failed { error: StoreError::Corrupt },
+            ) => cx.shared.merkle.mark_unreadable(comparison.partition()),
         }
     }
 

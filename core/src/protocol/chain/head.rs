@@ -116,6 +116,10 @@ impl Chain {
         key: Key,
         outcome: StoreOutcome,
     ) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        if link.stored == link.last_sequence() {
+            link.failing_since = None;
+        }
         match stored_state(cx, partition, outcome) {
             Ok(current) => self.sequence_queued(cx, partition, key, Some(current)),
             Err(()) => self.mark_damaged(cx, partition),
@@ -123,7 +127,7 @@ impl Chain {
     }
 
     /// Sequences the requests queued for a key, until one needs a read of the current value.
-    fn sequence_queued(
+    pub(super) fn sequence_queued(
         &mut self,
         cx: &mut Context<'_>,
         partition: PartitionRef,

@@ -14,7 +14,7 @@ use super::link::{Joining, Link, LinkState, PendingCheckpoint, WriteState};
 use super::{Chain, ReplicaInstance, StorePurpose, checkpoint_steps};
 use crate::cluster::{Change, ClusterVersion, Stage as Move};
 use crate::io::message::{Body, ChainMessage, JoinBase};
-use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ChainTimer;
 use crate::state::context::{Context, NodeState};
 use crate::state::merkle::{PartitionRef, round_robin_ranges};
@@ -82,7 +82,7 @@ impl Chain {
     }
 
     /// Replaces a link with a new instance, to be reloaded from disk.
-    fn reload(&mut self, partition: PartitionRef, now: Instant) {
+    pub(super) fn reload(&mut self, partition: PartitionRef, now: Instant) {
         self.last_instance += 1;
         let Link { generation, chain, members, .. } = &self.links[&partition];
         let link = Link::new(self.last_instance, *generation, *chain, members.clone(), now);
@@ -137,7 +137,11 @@ impl Chain {
 
     /// Handles one scanned chunk of the update log.
     pub(super) fn on_opened(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return self.mark_damaged(cx, partition) };
+        let (rows, resume) = match outcome {
+            StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
+            StoreOutcome::Failed { .. } => return self.mark_damaged(cx, partition),
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
+        };
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         // A replica without a stored checkpoint starts at its group's initial sequence number.
         link.checkpoint.settled = link.checkpoint.settled.max(cx.shared.cluster.initial_sequence(partition.0));
@@ -196,16 +200,14 @@ impl Chain {
         outcome: StoreOutcome,
     ) {
         match outcome {
-            StoreOutcome::Applied {
-                done: NonEmpty { first: StepOutcome::Cleared { resume: Some(_) }, .. }, ..
-            } => {
-                self.clear(cx, partition, from);
-            }
-            StoreOutcome::Applied { .. } => match self.links[&partition].stage {
-                LinkState::Joining(_) => self.prepare_transfer(cx, partition),
-                _ => self.finish_opening(cx, partition),
+            StoreOutcome::Applied { done, .. } => match (done.first.into_resume_key(), &self.links[&partition].stage) {
+                (Some(_), _) => self.clear(cx, partition, from),
+                (None, LinkState::Joining(_)) => self.prepare_transfer(cx, partition),
+                (None, _) => self.finish_opening(cx, partition),
             },
-            _ => self.mark_damaged(cx, partition),
+            StoreOutcome::Failed { error: StoreError::Full | StoreError::Io } => self.reopen_later(cx, partition),
+            StoreOutcome::Failed { error: StoreError::Corrupt } => self.mark_damaged(cx, partition),
+            StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => unreachable!("a write returns no rows"),
         }
     }
 
@@ -213,6 +215,7 @@ impl Chain {
     fn finish_opening(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let me = cx.shared.me;
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        link.failing_since = None;
         if link.members.serving.contains(&me) {
             link.stage = LinkState::Open;
             // These are not in the expiry index yet.
@@ -297,7 +300,11 @@ impl Chain {
         after: Option<Key>,
         outcome: StoreOutcome,
     ) {
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return self.mark_damaged(cx, partition) };
+        let (rows, resume) = match outcome {
+            StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
+            StoreOutcome::Failed { .. } => return self.mark_damaged(cx, partition),
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
+        };
         let link = &self.links[&partition];
         let key = |bytes| Key::new(bytes).expect("a data row has a valid key");
         let is_missing = |record: &Record| record.summary().newest().hlc.as_ticks() > above;
@@ -473,6 +480,7 @@ impl Chain {
             return;
         }
         link.take_failed().into_iter().for_each(|at| self.write(cx, partition, at));
+        self.repeat_key_reads(cx, partition);
         let link = self.links.get_mut(&partition).expect("the link exists");
         let committed = link.committed;
         if now >= link.resend_at {

@@ -70,7 +70,7 @@ pub(super) struct Link {
     pub(super) resend_at: Instant,
     /// When updates were last applied to the data rows.
     pub(super) applied_at: Instant,
-    /// Since when update writes have been failing on the local disk.
+    /// Since when update writes, or the reads that they need, have been failing on the local disk.
     pub(super) failing_since: Option<Instant>,
     /// The pending fetch of a joining successor: its id, the sequence number above which it needs writes, and the key
     /// to resume after.

@@ -18,6 +18,7 @@
 //! | watch | watches of a missing key across a purge |
 //! | read | reads at any serving member |
 //! | read_queue | reads that wait for a commit or a confirmation |
+//! | read_errors | retries after transient read errors |
 //! | scan | a member's part in a quorum scan |
 //! | requests | requests from this node's clients |
 //! | eviction | removal and readmission of members |
@@ -41,6 +42,7 @@ mod head;
 mod join;
 mod link;
 mod read;
+mod read_errors;
 mod read_queue;
 mod requests;
 mod resume;
@@ -140,6 +142,15 @@ enum StorePurpose {
     Cursor,
     /// Deleting the data rows of a joiner that is behind the GC floor or a forced recovery.
     DropRows,
+}
+
+impl StorePurpose {
+    fn is_read(&self) -> bool {
+        match self {
+            Self::Open | Self::ReadForWrite(_) | Self::Read(_) | Self::Fetch { .. } | Self::Cursor => true,
+            Self::Clear { .. } | Self::Update { .. } | Self::Checkpoint | Self::Rows { .. } | Self::DropRows => false,
+        }
+    }
 }
 
 /// Returns the id of a partition's chain at this node's current epoch.
@@ -369,8 +380,14 @@ impl Chain {
             }
             return;
         }
-        let failed = if let StoreOutcome::Failed { error } = outcome { Some(error) } else { None };
+        let failed = match outcome {
+            StoreOutcome::Failed { error } => Some(error),
+            StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => None,
+        };
         match purpose {
+            purpose if purpose.is_read() && failed == Some(StoreError::Io) => {
+                self.on_transient_error(cx, partition, purpose)
+            }
             StorePurpose::Open => self.on_opened(cx, partition, outcome),
             StorePurpose::Clear { from } => self.on_cleared(cx, partition, from, outcome),
             StorePurpose::Update { at, has_checkpoint } => {
@@ -526,7 +543,7 @@ impl Chain {
         }
     }
 
-    /// Stops serving a partition after a read failed. Its updates and data rows may be lost.
+    /// Stops serving a partition after a read found corrupt data. Its updates and data rows may be lost.
     fn mark_damaged(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         // A new instance id makes the storage operations still in flight obsolete.
@@ -631,5 +648,6 @@ pub(crate) const TABLES: &[&CoverageTable] = &[
     &resume::COVERAGE_POINTS,
     &eviction::COVERAGE_POINTS,
     &read::COVERAGE_POINTS,
+    &read_errors::COVERAGE_POINTS,
     &requests::COVERAGE_POINTS,
 ];

@@ -10,13 +10,12 @@ use super::link::{CopiedKeys, Joining, LinkState};
 use super::{Chain, ReplicaInstance, StorePurpose};
 use crate::cluster::ClusterVersion;
 use crate::io::message::ChainId;
-use crate::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
+use crate::io::storage_op::{Step, StoreOp, StoreOutcome};
 use crate::state::context::Context;
 use crate::state::merkle::PartitionRef;
 use crate::types::codec;
 use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Epoch, Key, Owner};
-use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -50,7 +49,12 @@ impl Chain {
         let cursor: Option<Cursor> = match outcome {
             StoreOutcome::Found { value: Some(RowValue::Bytes(bytes)) } => postcard::from_bytes(&bytes).ok(),
             // Without a cursor, the joiner fetches more than it needs.
-            _ => None,
+            StoreOutcome::Found { value: None | Some(RowValue::Record(_)) } => None,
+            // Starting over would delete rows that the cursor, once it is readable again, claims to be there.
+            StoreOutcome::Failed { .. } => return self.mark_damaged(cx, partition),
+            StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => {
+                unreachable!("a read returns one row or fails")
+            }
         };
         let floor = cx.shared.cluster.gc_floor(partition.0, partition.1).as_ticks();
         let copied = cursor
@@ -79,12 +83,12 @@ impl Chain {
 
     pub(super) fn on_rows_dropped(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
         match outcome {
-            StoreOutcome::Applied { done: NonEmpty { first: StepOutcome::Cleared { resume }, .. }, .. } => match resume
-            {
+            StoreOutcome::Applied { done, .. } => match done.first.into_resume_key() {
                 Some(after) => self.drop_rows(cx, partition, Some(after)),
                 None => self.joining(partition).is_cleared = true,
             },
-            _ => self.mark_damaged(cx, partition),
+            StoreOutcome::Failed { .. } => self.mark_damaged(cx, partition),
+            StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => unreachable!("a write returns no rows"),
         }
     }
 

@@ -41,12 +41,16 @@ impl Census {
     /// Returns whether the count is complete.
     pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, outcome: StoreOutcome) -> bool {
         let (_, partition) = self.in_flight.expect("the caller has checked the token");
-        // After a failed read, the earlier count stays.
-        if let StoreOutcome::Found { value } = outcome {
-            match value.as_ref().map_or(0, decode_tombstone_count) {
-                0 => self.counts.remove(&partition),
-                count => self.counts.insert(partition, count),
-            };
+        match outcome {
+            StoreOutcome::Found { value } => match value.as_ref().map_or(0, decode_tombstone_count) {
+                0 => drop(self.counts.remove(&partition)),
+                count => drop(self.counts.insert(partition, count)),
+            },
+            // The earlier count stays.
+            StoreOutcome::Failed { .. } => {}
+            StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => {
+                unreachable!("a read returns one row or fails")
+            }
         }
         self.read_next(cx);
         self.in_flight.is_none()

@@ -134,14 +134,24 @@ impl Selection {
     /// Handles a scan of the index or a read of a tombstone. Rows that cannot be read are left to the next pass.
     pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         if let Some((cursor, key)) = self.reads.remove(&token) {
-            let value = if let StoreOutcome::Found { value } = outcome { value } else { None };
+            let value = match outcome {
+                StoreOutcome::Found { value } => value,
+                StoreOutcome::Failed { .. } => None,
+                StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => {
+                    unreachable!("a read returns one row or fails")
+                }
+            };
             if self.reads.is_empty() && self.remaining.last().is_some_and(|next| next.after.is_some()) {
                 self.paused_until = Some(pacing::end_of_pause(cx, self.page_started_at));
             }
             return self.on_read(&cursor, key, value.and_then(RowValue::into_record));
         }
         let (_, cursor) = self.scan.take().expect("the caller has checked the token");
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return };
+        let (rows, resume) = match outcome {
+            StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
+            StoreOutcome::Failed { .. } => return,
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
+        };
         for (timestamp, key) in rows.iter().filter_map(|(index_key, _)| decode_tombstone_entry(index_key)) {
             if timestamp > cursor.cutoff {
                 return;

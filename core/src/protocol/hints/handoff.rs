@@ -3,7 +3,7 @@
 //! For each partition the hints are scanned in order, and the current record of each hinted key is read and sent,
 //! within the window that the replica has granted. A hint is deleted once the replica has its record durably. If a key
 //! is hinted again during replay, its hint is kept and the partition is scanned again, because the record already sent
-//! may be older than the new write.
+//! may be older than the new write. A hint whose record cannot be read is kept too, and tried again later.
 //!
 //! If the replica needs the whole partition, all records are sent first, except for Merkle leaves that already match,
 //! and then the hints. If anti-entropy covers the two replicas, only the hints are replayed, and anti-entropy repairs
@@ -18,7 +18,7 @@ use super::transfer::{PartitionTransfer, QueuedRecord, TransferPhase};
 use super::{Comparison, HINT_OVERHEAD_BYTES, Hints, KeyHint, RecordLocation, StorePurpose};
 use crate::io::effect::HintNotice;
 use crate::io::message::{Body, HintMessage};
-use crate::io::storage_op::{Fact, HintTarget, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{Fact, HintTarget, SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, is_durable};
 use crate::state::merkle::contains_leaf;
 use crate::types::coverage::{coverage_points, sometimes};
@@ -272,13 +272,17 @@ impl Hints {
         outcome: StoreOutcome,
     ) {
         let Some(transfer) = self.resume_transfer(replica, token) else { return };
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else {
-            sometimes!(cx, "handoff: scan of the backlog fails");
-            // Remember the failed partition, so that the next attempt starts with the others.
-            let target = transfer.target;
-            self.stalled_at.insert(replica, target);
-            drop(self.handoffs.remove(&replica));
-            return;
+        let (rows, resume) = match outcome {
+            StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
+            StoreOutcome::Failed { .. } => {
+                sometimes!(cx, "handoff: scan of the backlog fails");
+                // Remember the failed partition, so that the next attempt starts with the others.
+                let target = transfer.target;
+                self.stalled_at.insert(replica, target);
+                drop(self.handoffs.remove(&replica));
+                return;
+            }
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
         transfer.is_scan_done = resume.is_none();
         transfer.after = resume;
@@ -339,10 +343,20 @@ impl Hints {
             StoreOutcome::Found { value: Some(RowValue::Record(record)) } => {
                 transfer.queue.push_front(QueuedRecord { record: Some(record), ..next });
             }
-            // The local record is corrupt or gone, so there is nothing to replay.
-            _ => {
+            // The local record is gone, so there is nothing to replay.
+            StoreOutcome::Found { value: None } => {
                 sometimes!(cx, "handoff: hinted record is missing");
                 transfer.delivered.push(next.hint);
+            }
+            // The record may be the only copy. Its hint stays, and the pass continues with the other keys.
+            StoreOutcome::Failed { .. } | StoreOutcome::Found { value: Some(RowValue::Bytes(_)) } => {
+                sometimes!(cx, "handoff: hinted record cannot be read");
+                transfer.needs_rescan = true;
+                let target = transfer.target;
+                self.stalled_at.insert(replica, target);
+            }
+            StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => {
+                unreachable!("a read returns one row or fails")
             }
         }
         self.advance_handoff(cx, replica);
@@ -390,6 +404,13 @@ impl Hints {
                 let update = Step::Fact(Box::new(Fact::Hints { of: target, kept: *backlog }));
                 self.apply(cx, NonEmpty::one(update), StorePurpose::Delete(target));
                 transfer.start_phase(TransferPhase::HintedKeys);
+            }
+            // Another pass would probably fail again, so leave it to the next periodic check.
+            TransferPhase::HintedKeys if transfer.needs_rescan && self.stalled_at.get(&replica) == Some(&target) => {
+                if self.handoffs.remove(&replica).is_some_and(|handoff| handoff.window > 0) {
+                    cx.send(replica, Body::Hint(HintMessage::Done));
+                }
+                return;
             }
             TransferPhase::HintedKeys if transfer.needs_rescan => {
                 sometimes!(cx, "handoff: partition is scanned again for new hints");
@@ -452,13 +473,16 @@ impl Hints {
         outcome: StoreOutcome,
     ) {
         let Some(transfer) = self.resume_transfer(replica, token) else { return };
-        let (target, is_full) = (transfer.target, matches!(outcome, StoreOutcome::Failed { error: StoreError::Full }));
-        let resume = match outcome {
-            StoreOutcome::Applied { done: NonEmpty { first: StepOutcome::Cleared { resume }, .. }, .. } => resume,
-            _ => None,
+        let target = transfer.target;
+        let (resume, must_retry) = match outcome {
+            StoreOutcome::Applied { done, .. } => (done.first.into_resume_key(), false),
+            StoreOutcome::Failed { error: StoreError::Full | StoreError::Io } => (None, true),
+            // Unreadable rows cannot be deleted.
+            StoreOutcome::Failed { error: StoreError::Corrupt } => (None, false),
+            StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => unreachable!("a write returns no rows"),
         };
         transfer.cleanup_cursor = Some(resume);
-        if is_full {
+        if must_retry {
             self.retry_delete_later(cx, target);
         }
         self.advance_handoff(cx, replica);
@@ -540,6 +564,7 @@ coverage_points! {
     "handoff: full transfer of a partition completes",
     "handoff: key is hinted again during replay",
     "handoff: hinted record is missing",
+    "handoff: hinted record cannot be read",
     "handoff: partition is scanned again for new hints",
     "handoff: remaining differences are left to anti-entropy",
     "handoff: full transfer must be repeated",

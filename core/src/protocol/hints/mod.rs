@@ -82,7 +82,7 @@ pub(crate) struct Hints {
     /// For each replica, the partition at which its last replay stopped, because the replica did not accept it or it is
     /// unreadable here.
     stalled_at: BTreeMap<NodeId, HintTarget>,
-    /// Targets whose hints could not be deleted because the disk was full. They are processed again.
+    /// Targets whose hints could not be deleted because the disk was full or failed. They are processed again.
     pending_deletes: BTreeSet<HintTarget>,
     /// Sequence number of replayed records, across all targets. Each boot starts at a different offset.
     replay_counter: u64,
@@ -407,10 +407,12 @@ impl Hints {
         let purpose = self.in_flight.remove(&token).expect("each storage operation completes exactly once");
         match (purpose, outcome) {
             (StorePurpose::Record(target), StoreOutcome::Failed { .. }) => self.on_hint_write_failed(cx, target),
-            (StorePurpose::Delete(target), StoreOutcome::Failed { error: StoreError::Full }) => {
+            (StorePurpose::Delete(target), StoreOutcome::Failed { error: StoreError::Full | StoreError::Io }) => {
                 self.retry_delete_later(cx, target)
             }
-            (StorePurpose::Record(_) | StorePurpose::Delete(_), _) => {}
+            // A retry would fail too, and a hint that stays causes only a duplicate replay.
+            (StorePurpose::Delete(_), StoreOutcome::Failed { error: StoreError::Corrupt }) => {}
+            (StorePurpose::Record(_) | StorePurpose::Delete(_), StoreOutcome::Applied { .. }) => {}
             (StorePurpose::Begin { replica }, outcome) => self.on_barrier_stored(cx, replica, token, &outcome),
             (StorePurpose::Scan { replica }, outcome) => self.on_backlog_scanned(cx, replica, token, outcome),
             (StorePurpose::Read { replica, next }, outcome) => self.on_record_read(cx, (replica, next), token, outcome),
@@ -418,10 +420,14 @@ impl Hints {
             (StorePurpose::Receive { from, number, .. }, StoreOutcome::Applied { .. }) => {
                 self.receiver.on_write_finished(cx, Some((from, number)));
             }
-            (StorePurpose::Receive { .. }, _) => {
+            (StorePurpose::Receive { .. }, StoreOutcome::Failed { .. }) => {
                 sometimes!(cx, "hints: a replayed record could not be stored");
                 self.receiver.on_write_finished(cx, None);
             }
+            (
+                StorePurpose::Record(_) | StorePurpose::Delete(_) | StorePurpose::Receive { .. },
+                StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. },
+            ) => unreachable!("a write returns no rows"),
         }
     }
 

@@ -51,7 +51,7 @@ pub(super) struct PartitionTransfer {
     pub(super) missed_since: BTreeSet<(NodeId, Key)>,
     /// Hints that have been delivered.
     pub(super) delivered: Vec<KeyHint>,
-    /// Whether new hints arrived during the transfer, so that another scan is needed.
+    /// Whether new hints arrived during the transfer or a record could not be read, so that another scan is needed.
     pub(super) needs_rescan: bool,
     /// Whether a write was missed during the transfer that could not be hinted for lack of quota.
     pub(super) has_dropped_hints: bool,

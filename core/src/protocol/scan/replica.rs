@@ -100,8 +100,12 @@ impl ScanReplica {
         if cx.instant() > deadline || !admits(cx, from, &request) {
             return;
         }
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else {
-            return cx.send(from, RowsReply::Refused(request.of.epoch).to_body(request.id));
+        let (rows, resume) = match outcome {
+            StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
+            StoreOutcome::Failed { .. } => {
+                return cx.send(from, RowsReply::Refused(request.of.epoch).to_body(request.id));
+            }
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
         let reply = match select(&request.selection, (rows, resume), unapplied) {
             Some(rows) => RowsReply::Rows(request.of.epoch, rows),

@@ -43,8 +43,11 @@ impl StreamSource {
 
     pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         let (to, pull) = self.scans.remove(&token).expect("the caller has checked the token");
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else {
-            return cx.send(to, StreamMessage::Batch(pull, None).into_body());
+        let (rows, resume) = match outcome {
+            StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
+            // The stream ends, and the rebuild fetches the remaining rows from all sources.
+            StoreOutcome::Failed { .. } => return cx.send(to, StreamMessage::Batch(pull, None).into_body()),
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
         let records = rows.iter().filter_map(|(key, value)| Some((key, value.record()?)));
         self.sent_bytes += records.clone().map(|(key, record)| (key.len() + record.value_bytes()) as u64).sum::<u64>();

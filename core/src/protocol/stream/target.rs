@@ -219,7 +219,7 @@ impl StreamTarget {
                 }
             }
             // Without a cursor, the stream starts at the first key.
-            (State::Loading(_), _) => {}
+            (State::Loading(_), StoreOutcome::Found { .. } | StoreOutcome::Failed { .. }) => {}
             (State::Storing { since, cursor, .. }, StoreOutcome::Applied { .. }) => {
                 sometimes!(cx, "stream: a batch is stored");
                 stream.cursor = cursor;
@@ -229,8 +229,13 @@ impl StreamTarget {
                 self.time_owed = self.time_owed + Duration::from_micros(period).min(resend);
             }
             // One unreadable row fails a whole batch. The rebuild stores records one by one.
-            (_, StoreOutcome::Failed { error: StoreError::Corrupt }) => stream.cursor.is_complete = true,
-            _ => stream.state = State::Pulling { at: now + cx.shared.config.request_timeout, pulls: 0 },
+            (State::Storing { .. }, StoreOutcome::Failed { error: StoreError::Corrupt }) => {
+                stream.cursor.is_complete = true
+            }
+            (State::Storing { .. }, StoreOutcome::Failed { error: StoreError::Full | StoreError::Io }) => {
+                stream.state = State::Pulling { at: now + cx.shared.config.request_timeout, pulls: 0 };
+            }
+            (state, outcome) => unreachable!("{state:?} cannot have the outcome {outcome:?}"),
         }
     }
 }

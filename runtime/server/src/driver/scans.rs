@@ -140,8 +140,10 @@ impl Listings {
     ) -> Result<Listing, (CallId, ListingResult)> {
         let mut listing =
             self.in_progress.remove(&token.number).expect("storage completes each submitted read exactly once");
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else {
-            return Err((listing.call, ListingResult::Unreadable));
+        let (rows, resume) = match outcome {
+            StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
+            StoreOutcome::Failed { .. } => return Err((listing.call, ListingResult::Unreadable)),
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
         let mut page: BTreeMap<Bytes, bool> =
             rows.into_iter().map(|(key, value)| (key, is_live(&value, wall_clock))).collect();
@@ -295,8 +297,10 @@ impl Driver {
 
 impl HintSearch {
     fn add_hints(mut self, outcome: StoreOutcome) -> ScanProgress {
-        let StoreOutcome::Scanned { rows, resume, .. } = outcome else {
-            return ScanProgress::Done(self.call, ListingResult::Unreadable);
+        let (rows, resume) = match outcome {
+            StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
+            StoreOutcome::Failed { .. } => return ScanProgress::Done(self.call, ListingResult::Unreadable),
+            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
         self.replicas.extend(rows.iter().filter_map(|(name, _)| hint_target(name, self.key.bytes())));
         self.after = resume;

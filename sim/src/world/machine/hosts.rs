@@ -55,6 +55,8 @@ pub(crate) struct Hosts {
     admits_joiners: bool,
     /// The latency of a read that misses the cache. `None` if all reads complete at once.
     pub(super) miss_latency: Option<Latency>,
+    /// The share of reads and scans that fail, per million.
+    pub(super) read_errors: u32,
     /// The GC delay in microseconds, if the plan has tombstone GC.
     pub(crate) gc_delay: Option<u64>,
     /// The triggers that have not fired.
@@ -96,6 +98,11 @@ fn miss_latency(plan: &Plan) -> Option<Latency> {
         .find_map(|step| if let WorkloadStep::SlowReads(latency) = step { Some(latency) } else { None })
 }
 
+fn read_errors(plan: &Plan) -> u32 {
+    let share_of = |step| if let WorkloadStep::ReadErrors { per_million } = step { Some(per_million) } else { None };
+    plan.workload_steps().find_map(share_of).unwrap_or(0)
+}
+
 impl Hosts {
     /// Creates the machines, all of them down, and a fault-free network.
     pub(crate) fn new(cx: &Context, bootstrap: BootstrapConfig, config: Config) -> Self {
@@ -120,6 +127,7 @@ impl Hosts {
             effects: Effects::default(),
             admits_joiners: shape.service.is_some(),
             miss_latency: miss_latency(&cx.plan),
+            read_errors: read_errors(&cx.plan),
             gc_delay,
             triggers: cx.plan.workload_steps().filter_map(trigger_of).collect(),
             recording: None,
@@ -345,6 +353,7 @@ impl Hosts {
     pub(crate) fn heal(&mut self, cx: &mut Context) {
         self.network.heal();
         self.triggers.clear();
+        self.read_errors = 0;
         for node in 0..self.len() {
             self.free_disk_space(cx, node);
             let host = &mut self.all[node];

@@ -1,4 +1,4 @@
-//! The simulated host's read path: point reads and scans, which may be slow and complete in any order.
+//! The simulated host's read path: point reads and scans, which may fail, be slow and complete in any order.
 //!
 //! A real host answers a point read at once if the row is cached, and otherwise on another thread. That thread sees the
 //! row as of some moment between the submission and the completion, so the simulator chooses one of those two. A scan
@@ -13,7 +13,7 @@ use crate::oracle::Observation;
 use crate::world::context::Context;
 use crate::world::event::Event;
 use quorate_core::Input;
-use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_core::io::storage_op::{StoreError, StoreOp, StoreOutcome};
 use quorate_core::types::id::StoreToken;
 use quorate_core::types::row::{RowKind, RowValue};
 use quorate_core::types::version::{Record, Summary};
@@ -37,11 +37,19 @@ impl Hosts {
     ) -> Option<StoreOutcome> {
         let host = &mut self.all[node];
         let Process::Up(running) = &mut host.process else { return None };
-        let Some(latency) = self.miss_latency else { return Some(execute(cx, node, running, token, op)) };
+        let fails = self.read_errors > 0 && host.rng.below(1_000_000) < u64::from(self.read_errors);
+        let mut read_now = |op| match fails {
+            true => {
+                cx.hit_coverage_point("host: a read or scan fails with a transient error");
+                StoreOutcome::Failed { error: StoreError::Io }
+            }
+            false => execute(cx, node, running, token, op),
+        };
+        let Some(latency) = self.miss_latency else { return Some(read_now(op)) };
         let read = match (op, host.rng.below(3)) {
-            (op @ StoreOp::Read { .. }, 0) => return Some(execute(cx, node, running, token, op)),
-            (StoreOp::Read { row }, 1) => PendingRead::Late(row),
-            (op, _) => PendingRead::Early(execute(cx, node, running, token, op)),
+            (op @ StoreOp::Read { .. }, 0) => return Some(read_now(op)),
+            (StoreOp::Read { row }, 1) if !fails => PendingRead::Late(row),
+            (op, _) => PendingRead::Early(read_now(op)),
         };
         running.reads.insert(token, read);
         if host.extra_disk_latency > 0 {
