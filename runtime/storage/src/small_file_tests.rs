@@ -223,7 +223,8 @@ fn damaged_manifest_is_rebuilt_without_loss() {
             fs::write(path, bytes).unwrap();
         }
     };
-    let damages: [(&str, &dyn Fn(&Path)); 5] = [
+    type Damage<'a> = &'a dyn Fn(&Path);
+    let damages: [(&str, Damage<'_>); 5] = [
         ("byte 0", &flip(0)),
         ("byte 10", &flip(10)),
         ("byte 24", &flip(24)),
