@@ -5,14 +5,14 @@
 use super::output::Output;
 use super::projection::{Projection, Reading, write_value_or_null};
 use super::reply::{Protocol, Writer};
-use super::transaction::Watched;
 use bytes::Bytes;
+use quorate_core::internal::ChainPosition;
 use quorate_core::io::effect::Outcome;
 use quorate_core::types::chain_update::{Condition, Edit, parse_integer};
 use quorate_core::types::operation::{KeyState, Operation, OperationError, TtlCondition};
 use quorate_core::types::time::WallTime;
 use quorate_core::types::transaction::{OperationResult, Transaction};
-use quorate_core::types::version::Hlc;
+use quorate_core::types::version::{Hlc, Version};
 
 /// One parsed command on one key.
 #[derive(Clone, Debug)]
@@ -62,6 +62,24 @@ impl Step {
             (Operation::Write { when: Condition::Always, then: Edit::Put(_), .. }, StepReply::OkOrNull) => false,
             (Operation::Expire { when, .. }, StepReply::Flag) => *when != TtlCondition::default(),
             _ => true,
+        }
+    }
+}
+
+/// The state of a key when it was watched.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Watched {
+    pub(super) version: Version,
+    /// Set if the key had no value.
+    pub(super) missing_since: Option<ChainPosition>,
+}
+
+impl Watched {
+    /// Makes a transaction conditional on this state.
+    fn guard(self, transaction: Transaction) -> Transaction {
+        match self.missing_since {
+            Some(since) => transaction.watching_missing(self.version, since),
+            None => transaction.watching(self.version),
         }
     }
 }

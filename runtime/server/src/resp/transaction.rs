@@ -4,14 +4,12 @@
 //! execution one by one. In that case `EXEC` hands the requests back to the session, which reads them as if the client
 //! had sent them next. The handlers are in `commands/transaction.rs`.
 
-use super::step::Step;
+use super::step::{Step, Watched};
 use bytes::{Bytes, BytesMut};
 use quorate_core::Node;
 use quorate_core::internal::ChainPosition;
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::types::id::Key;
-use quorate_core::types::transaction::Transaction;
-use quorate_core::types::version::Version;
 
 #[derive(Debug, Default)]
 pub(super) struct TransactionState {
@@ -49,24 +47,6 @@ pub(super) enum Watch {
     Key(Bytes, Option<Watched>),
     /// A `WATCH` was refused. The client relies on it, so `EXEC` must fail.
     Refused,
-}
-
-/// The state of a key when it was watched.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Watched {
-    version: Version,
-    /// Set if the key had no value.
-    missing_since: Option<ChainPosition>,
-}
-
-impl Watched {
-    /// Makes a transaction conditional on this state.
-    pub(super) fn guard(self, transaction: Transaction) -> Transaction {
-        match self.missing_since {
-            Some(since) => transaction.watching_missing(self.version, since),
-            None => transaction.watching(self.version),
-        }
-    }
 }
 
 impl TransactionState {
