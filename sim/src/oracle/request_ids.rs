@@ -30,6 +30,8 @@ impl Oracles {
                 let message = "a client ID from a future boot was accepted, so its eviction would block later clients";
                 return fail_check(Property::Available, message);
             }
+            // Its version is the newest one that the query has seen, not one of its own.
+            Outcome::Unavailable(_) => return Ok(()),
             // A disk that has lied may have lost the first write, and its version may be assigned again.
             _ if response.version.is_absent() || self.has_undetected_rollback() => return Ok(()),
             _ => {}
