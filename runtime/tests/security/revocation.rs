@@ -26,11 +26,15 @@ fn emptied_users_file_gives_default_no_rights() {
         assert!(session.get("k").is_err() && session.put("other", "v").is_err(), "{session:?}");
     }
     client.assert_refused(&node.addresses, "WRONGPASS");
-    node.wait_for_status("auth.users_file has no users");
+    node.wait_for_status("the user default has lost its entry");
     node.stop();
     node.spawn();
-    assert_eq!(node.wait_for_exit(), Some(2));
-    assert!(node.log().contains("has no users"));
+    assert_ne!(node.wait_for_exit(), Some(0));
+    let log = node.log();
+    let (_, advice) = log.split_once("restore the entry, or delete ").expect("the node refuses to start");
+    std::fs::remove_file(node.path(advice.split(' ').next().unwrap())).unwrap();
+    node.start();
+    client.open(PROTOCOLS[0], &node.addresses).unwrap().put("other", "v").unwrap();
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod address_record;
 mod admission_record;
 mod daemon;
 mod data_dir;
+mod default_user;
 mod identity_record;
 mod join;
 mod lease_settings;
@@ -266,6 +267,7 @@ async fn serve_local<T>(
 ) -> Result<Stopped<T>, ServeError> {
     let started_at = Instant::now();
     metrics.shared_settings.get_or_init(|| settings.sections.cluster_wide_settings());
+    default_user::check(settings.data_dir(), &security)?;
     let listen = &settings.sections.listen;
     let (client_listener, client) = bind("clients", &listen.client).await?;
     let (peer_listener, peer) = bind("peers", &listen.peer).await?;
@@ -317,6 +319,9 @@ async fn serve_local<T>(
         spawn_local(join::save_member_list(settings.data_dir().to_owned(), settings.name.clone(), cluster.watch()));
     }
     spawn_local(join::find_later_members(Rc::clone(&host), Arc::clone(&security), settings.clone()));
+    if matches!(settings.engine, EngineSettings::Lsm(_)) {
+        spawn_local(default_user::record_once_listed(settings.data_dir().to_owned(), Arc::clone(&security)));
+    }
     if awaits_proofs {
         spawn_local(peer_auth::require_once_all_have_proved(Rc::clone(&host), Arc::clone(&security), settings.clone()));
     }

@@ -35,7 +35,7 @@ pub use password::hash_password;
 pub(crate) use policy::check_files;
 pub(crate) use sources::{PeerAuth, Sources, TlsMode, read_private_file};
 pub(crate) use state::Security;
-pub(crate) use users::{Login, Right, User};
+pub(crate) use users::{DefaultUser, Login, Right, User};
 pub use users_file::check_users_file;
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::sources::{Contents, Sources, TlsMode};
-use super::users::Users;
+use super::users::{DEFAULT, DefaultUser, Users};
 use crate::tls::{Authorities, NodeTls, OwnCertificate};
 
 /// The settings with the files that were loaded for them.
@@ -28,10 +28,9 @@ type Renewal<'a> = (Option<&'a Arc<OwnCertificate>>, Option<&'a Arc<Authorities>
 
 /// Checks the files as the start of a node does. Returns the warnings, or else the errors.
 pub(crate) fn check_files(sources: Sources) -> Result<Vec<String>, Vec<String>> {
-    let Policy { sources, users, .. } = Policy::load(sources)?;
+    let is_due = Policy::load(sources)?.default_user() == DefaultUser::Unlisted;
     let warning = "auth.users_file has no entry for the user default, so the password in auth.password_file gives all \
                    rights; add an entry with the rights that it should have";
-    let is_due = !sources.users_file.is_empty() && users.has_unlisted_default();
     Ok(is_due.then(|| warning.to_owned()).into_iter().collect())
 }
 
@@ -68,6 +67,14 @@ impl Policy {
             next.loaded.users.clone_from(&next.wanted.users);
         }
         (next, problems)
+    }
+
+    pub(super) fn default_user(&self) -> DefaultUser {
+        match self.users.get(DEFAULT).filter(|_| !self.sources.users_file.is_empty()) {
+            Some(user) if user.is_unlisted => DefaultUser::Unlisted,
+            Some(_) => DefaultUser::Listed,
+            None => DefaultUser::Unaffected,
+        }
     }
 
     /// Returns the mode that is in effect.

@@ -13,6 +13,7 @@ use super::password::fingerprint;
 use super::policy::Policy;
 use super::sources::{Contents, File, PeerAuth, Sources, TlsMode, bytes};
 use super::throttle::Throttle;
+use super::users::DefaultUser;
 use crate::log_limiter::LogLimiter;
 use crate::secret::Secret;
 use crate::tls::Port;
@@ -136,6 +137,10 @@ impl Security {
         for (kind, time) in [("node", tls.own.expires_at), ("ca", tls.authorities.expires_at())] {
             expiry.get_or_create(&[("kind", kind)]).set(time);
         }
+    }
+
+    pub(crate) fn default_user(&self) -> DefaultUser {
+        self.policy().default_user()
     }
 
     pub(crate) fn tls_mode(&self) -> TlsMode {

@@ -104,13 +104,13 @@ fn default_gains_no_rights_by_losing_its_entry() {
 }
 
 #[test]
-fn start_refuses_a_file_without_users_and_warns_of_one_without_default() {
+fn start_warns_of_a_users_file_without_default() {
     let check = |users: &str, has_password: bool| {
         let (sources, _file) = sources(users);
         check_files(Sources { password: sources.password.clone().filter(|_| has_password), ..sources })
     };
     for empty in ["", "\n", "# Users\n", "user = []"] {
-        assert!(check(empty, true).unwrap_err()[0].contains("has no users"), "{empty:?}");
+        assert!(check(empty, true).unwrap()[0].contains("no entry for the user default"), "{empty:?}");
         assert_eq!(check(empty, false), Ok(Vec::new()), "no client can log in");
     }
     assert!(check(APP, true).unwrap()[0].contains("no entry for the user default"));

@@ -4,7 +4,7 @@
 //! `auth.password_file`, `default` needs that password. The users file adds users, and may restrict `default`.
 //!
 //! The absence of an entry thus grants rights, and a file can lose entries by accident. So a reload never gives an
-//! unlisted `default` rights that it did not have, and a node with a password does not start with a file without users.
+//! unlisted `default` rights that it did not have, and `process/default_user.rs` does the same for a restart.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -14,10 +14,19 @@ use crate::secret::Secret;
 
 pub(super) const DEFAULT: &str = "default";
 
-const EMPTIED: &str = "auth.users_file has no users: those that it had cannot log in, and this node would not start \
-    with it; restore the file, or add an entry for the user default";
-const DEFAULT_REMOVED: &str = "the user default has lost its entry in auth.users_file: it cannot log in, but would \
-    have all rights after a restart; add an entry with the rights that it should have";
+const DEFAULT_REMOVED: &str = "the user default has lost its entry in auth.users_file and cannot log in; restore the \
+    entry before the node is restarted";
+
+/// The source of the rights of the user `default`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DefaultUser {
+    /// Its entry in the users file.
+    Listed,
+    /// It has all rights, because the users file lacks an entry for it.
+    Unlisted,
+    /// There is no users file, or no such user.
+    Unaffected,
+}
 
 /// Something that a user may be allowed to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +100,7 @@ pub(super) struct Users {
     by_name: BTreeMap<Vec<u8>, Arc<User>>,
     /// Whether clients need no authentication.
     pub(super) is_open: bool,
-    /// Describes how a restart would treat the same file differently.
+    /// Describes a loss of entries that needs the operator.
     pub(super) problem: Option<&'static str>,
 }
 
@@ -104,22 +113,14 @@ impl Users {
         current: Option<&Self>,
     ) -> Result<Self, String> {
         let is_open = listed.is_none() && password.is_none();
-        let is_emptied = password.is_some() && listed.as_ref().is_some_and(Vec::is_empty);
-        if is_emptied && current.is_none() {
-            return Err(
-                "has no users, so the password in auth.password_file would give all rights; restore the file, \
-                        add an entry for the user default, or remove the key auth.users_file"
-                    .to_owned(),
-            );
-        }
-        let (mut users, mut problem) = (listed.unwrap_or_default(), is_emptied.then_some(EMPTIED));
+        let (mut users, mut problem) = (listed.unwrap_or_default(), None);
         if (is_open || password.is_some()) && users.iter().all(|user| user.name != DEFAULT) {
             if current.is_none_or(Self::has_unlisted_default) {
                 let (name, all) = (DEFAULT.to_owned(), vec![String::new()]);
                 let (read, write) = (all.clone(), all);
                 users.push(User { name, read, write, is_admin: true, is_unlisted: true, ..User::default() });
             } else {
-                problem = problem.or(Some(DEFAULT_REMOVED));
+                problem = Some(DEFAULT_REMOVED);
             }
         }
         for user in &mut users {
