@@ -75,9 +75,10 @@ fn members_that_return_after_recover_are_fenced_and_can_be_replaced() {
     fill(&machines, "a");
     // The chains exclude n1, in changes that it never learns of.
     machines.kill(0);
-    fill(&machines, "b");
+    wait_until("the others continue", || machines.send_command(1, "SET cas:b v") == "+OK");
     [1, 2].into_iter().for_each(|at| machines.kill(at));
     machines.serve_with(0, "n1", &[]);
+    machines.wait_for_status("the status recommends recovery", |_, output| output.contains("cluster recover n1"));
     wait_until("n1 continues alone", || {
         cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "8s"]);
         machines.request(0, "GET", "/readyz").0.contains("200")
@@ -91,9 +92,9 @@ fn members_that_return_after_recover_are_fenced_and_can_be_replaced() {
         code != 0 && output.contains("quorate cluster replace n2")
     });
     for name in ["n2", "n3"] {
-        wait_until("the member is admitted again", || {
+        wait_until("the member has set its data aside", || {
             cluster(&machines, &["replace", name, "--within", "3s"]);
-            machines.request(if name == "n2" { 1 } else { 2 }, "GET", "/readyz").0.contains("200")
+            machines.folder.path().join(format!("{name}.data/aside-1")).exists()
         });
     }
     let (code, output) = cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "120s"]);
