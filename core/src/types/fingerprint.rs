@@ -61,7 +61,9 @@ impl Fingerprint {
 
 /// Returns the hash of a put of `value`, or of a delete if there is none.
 pub(crate) fn content_hash(value: Option<&[u8]>, has_ttl: bool) -> u64 {
-    value.map_or(0, |value| xxh3_64_with_seed(value, 1 + u64::from(has_ttl)))
+    let hash = value.map_or(0, |value| xxh3_64_with_seed(value, 1));
+    // A second seed would not do: for short values, a small change of the seed can cancel a change of one byte.
+    if has_ttl && value.is_some() { !hash } else { hash }
 }
 
 fn key_hash(key: &Key) -> ShortHash {
