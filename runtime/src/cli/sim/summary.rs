@@ -15,6 +15,9 @@ use crate::cli::console::{Console, Format, print_line};
 use crate::cli::units::{self, format_duration, grouped};
 use crate::cli::version;
 
+/// The width of the summary. Only the verdict may be wider, because scripts read it as the last line.
+const COLUMNS: usize = 80;
+
 /// The results reported at the end of a sweep.
 pub(super) struct SweepResults<'a> {
     pub(super) summary: &'a Summary,
@@ -77,35 +80,54 @@ pub(super) fn text(run: &SweepArgs, verbose: bool, results: &SweepResults<'_>) -
     let mut line = |content: String| writeln!(text, "{content}").expect("writing to a String cannot fail");
     let seconds = took.as_secs_f64().max(1e-3);
     let sim = Duration::from_micros(summary.sim_time);
-    line(format!(
-        " {}/{} seeds in {}, {} per second · {} events · {} operations",
-        grouped(summary.seeds),
-        grouped(run.count()),
-        format_duration(*took),
-        grouped((summary.seeds as f64 / seconds) as u64),
-        grouped(summary.events),
-        grouped(summary.operations),
-    ));
-    line(format!(
-        " {} of virtual time ({}x real) · largest {:#x} ({} events) · {} run twice, {} differed",
-        format_duration(sim),
-        grouped((sim.as_secs_f64() / seconds) as u64),
-        summary.largest.0,
-        grouped(summary.largest.1),
-        results.verified,
-        results.diverged.len(),
-    ));
+    line(wrap(&[
+        format!(
+            "{}/{} seeds in {}, {} per second",
+            grouped(summary.seeds),
+            grouped(run.count()),
+            format_duration(*took),
+            grouped((summary.seeds as f64 / seconds) as u64),
+        ),
+        format!("{} events", grouped(summary.events)),
+        format!("{} operations", grouped(summary.operations)),
+        format!("{} of virtual time ({}x real)", format_duration(sim), grouped((sim.as_secs_f64() / seconds) as u64)),
+        format!("largest {:#x} ({} events)", summary.largest.0, grouped(summary.largest.1)),
+        format!("{} run twice, {} differed", results.verified, results.diverged.len()),
+        faults(summary),
+    ]));
     let never = summary.audit.never_fired();
     if !never.is_empty() {
-        line(format!(" planned faults that never fired: {}", names(&never)));
+        line(wrap(&[format!("planned faults that never fired: {}", names(&never))]));
     }
     let more = if verbose { "" } else { " (-v for details)" };
-    line(format!(" {} · {} · {}{more}", properties(summary), faults(summary), coverage(summary)));
+    line(wrap(&[coverage(summary) + more]));
+    line(wrap(&[properties(summary)]));
     if verbose {
         details(summary).into_iter().for_each(&mut line);
     }
     line(last_line(run, results));
     text
+}
+
+/// Joins `facts` into indented lines of at most [`COLUMNS`] characters. A fact is split only if no line can hold it.
+fn wrap(facts: &[String]) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    let mut append = |separator: &str, piece: &str, indent: &str| match lines.last_mut() {
+        Some(line) if line.chars().chain(separator.chars()).chain(piece.chars()).count() <= COLUMNS => {
+            line.extend([separator, piece]);
+        }
+        _ => lines.push(format!("{indent}{piece}")),
+    };
+    for fact in facts {
+        if fact.chars().count() < COLUMNS {
+            append(" · ", fact, " ");
+        } else {
+            let mut words = fact.split(' ');
+            append(" · ", words.next().unwrap_or_default(), " ");
+            words.for_each(|word| append(" ", word, "   "));
+        }
+    }
+    lines.join("\n")
 }
 
 fn properties(summary: &Summary) -> String {
