@@ -6,6 +6,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors for the WAL, flushes, listeners, event queues and standard streams.
 const FIXED: usize = 48;
+/// The soft limit to ask for if the hard limit is unlimited, as on macOS, which may refuse a higher one.
+const OPEN_MAX: u64 = 10_240;
 
 /// The maximum number of connections of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +46,10 @@ impl Budget {
 /// Raises the soft limit on open files to the hard limit.
 pub(crate) fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
-    if let Some(maximum) = limit.maximum {
+    let raised = limit.maximum.unwrap_or(OPEN_MAX);
+    if limit.current.is_some_and(|current| current < raised) {
         // If this fails, the budget divides the lower limit.
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(maximum), ..limit });
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), ..limit });
     }
 }
 
