@@ -2,9 +2,7 @@
 //!
 //! `QUORATE_CHECKER_HISTORIES` sets the number of histories generated (default 20,000).
 
-mod common;
-
-use common::{Random, generate_history, generate_shape, is_linearizable};
+use crate::common::{Random, generate_history, generate_shape, is_linearizable};
 use quorate_checker::{FailedCas, Identity, Method, Options, Verdict, check_history, verify, write_jsonl};
 
 fn histories() -> u64 {

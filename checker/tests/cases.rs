@@ -5,11 +5,9 @@
 //! the reason. A new file needs only a new row. Every history that has a verdict is also exported in both output
 //! formats and read back.
 
-mod options;
-
 use std::path::{Path, PathBuf};
 
-use options::options;
+use crate::options::options;
 use quorate_checker::{ReadOptions, Source, Verdict, check_history, read_with, run, write_jepsen_edn, write_jsonl};
 
 fn cases_dir() -> PathBuf {

@@ -1,8 +1,6 @@
 //! Tests that the verifier rejects tampered certificates.
 
-mod common;
-
-use common::{Random, generate_history, generate_shape};
+use crate::common::{Random, generate_history, generate_shape};
 use quorate_checker::{
     CertificateError, History, KeyReport, Kind, ModelKind, Operation, Options, Value, Verdict, check_history, verify,
 };

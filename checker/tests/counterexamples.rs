@@ -1,8 +1,6 @@
 //! Tests of which operations a counterexample may omit.
 
-mod common;
-
-use common::{Random, Shape, generate_history, generate_shape};
+use crate::common::{Random, Shape, generate_history, generate_shape};
 use quorate_checker::{
     Anomaly, CertificateError, History, KeyReport, Kind, Operation, Options, Value, Verdict, Violation, check_history,
     minimize, verify,

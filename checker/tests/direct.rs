@@ -1,11 +1,9 @@
 //! Tests of the direct (search-free) checkers: agreement with a brute-force oracle, and the violations they report.
 
-mod common;
-
 use std::sync::Arc;
 
-use common::Random;
-use common::objects::{Object, is_linearizable};
+use crate::common::Random;
+use crate::common::objects::{Object, is_linearizable};
 use quorate_checker::{
     Anomaly, History, Kind, Level, Method, ModelKind, NEVER, Operation, Options, Outcome, Report, Value, Verdict,
     check_history, verify, write_jsonl,

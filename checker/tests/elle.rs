@@ -5,14 +5,9 @@
 //! stability, update atomic and read atomic all map to snapshot isolation. A comment explains each deliberate
 //! difference.
 
-mod common;
-#[allow(dead_code)]
-#[path = "common/txns.rs"]
-mod txns;
-
+use crate::common::txns::{Tx, history};
 use quorate_checker::Verdict;
 use quorate_checker::txn::{Level, Order, RegisterOrder, TxnOptions, check_transactions, verify};
-use txns::{Tx, history};
 
 /// The schedule of a row's transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

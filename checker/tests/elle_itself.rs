@@ -3,18 +3,13 @@
 //! `QUORATE_ELLE` must be a class path with Elle and its dependencies (for example the `elle-cli` jar), so these tests
 //! are ignored by default. `QUORATE_CHECKER_HISTORIES` sets the number of histories of each kind (default 2,000).
 
-mod common;
-#[allow(dead_code)]
-#[path = "common/txns.rs"]
-mod txns;
-
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use common::Random;
+use crate::common::Random;
+use crate::common::txns::{ALL_MODES, Mop, Tx, Workload, generate_txns, history};
 use quorate_checker::txn::{Isolation, Level, Order, Shape, TxnOptions, TxnReport, check_transactions, verify};
 use quorate_checker::{NEVER, Outcome, Verdict};
-use txns::{ALL_MODES, Mop, Tx, Workload, generate_txns, history};
 
 /// Returns the levels that Elle also has. It has no strong variants of repeatable read.
 fn levels() -> impl Iterator<Item = Level> {

@@ -3,8 +3,7 @@
 //! The files are written here in the style of real recorders, without the library's own writers. Every format must give
 //! the same verdicts as the first, at every level defined for the data type.
 
-mod support_page;
-
+use crate::support_page;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 

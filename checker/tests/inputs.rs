@@ -1,11 +1,9 @@
 //! Ambiguous, unusual and hostile inputs: each kind is treated alike in every format.
 
-mod options;
-
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use options::options;
+use crate::options::options;
 use quorate_checker::{RunOptions, RunReport, Source, run};
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 

@@ -4,16 +4,14 @@
 //! `QUORATE_CHECKER_HISTORIES` sets the number of histories generated per data type (default 2,000). Each is checked at
 //! every level defined for its type, so every cell of the level table gets that many.
 
-mod common;
-mod support_page;
-
+use crate::support_page;
 use std::collections::BTreeMap;
 
-use common::Random;
-use common::causality::{Causality, ReadSources, infer_reads_from, without_impossible_swaps};
-use common::final_state::is_final_state_valid;
-use common::generators::generate_for_types;
-use common::reference_models::{calls, is_linearizable, is_sequential, is_sequential_per_key};
+use crate::common::Random;
+use crate::common::causality::{Causality, ReadSources, infer_reads_from, without_impossible_swaps};
+use crate::common::final_state::is_final_state_valid;
+use crate::common::generators::generate_for_types;
+use crate::common::reference_models::{calls, is_linearizable, is_sequential, is_sequential_per_key};
 use quorate_checker::levels::{CheckMethod, Ladder, Level, LevelReport, Object, check_level, ladder, verify};
 use quorate_checker::{History, Kind, ModelKind, Options, Verdict, check_history, verify_all, write_jsonl};
 

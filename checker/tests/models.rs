@@ -1,9 +1,7 @@
 //! Tests the text, set, counter and queue models against a brute-force oracle.
 
-mod common;
-
-use common::Random;
-use common::objects::{Object, generate_for_model, is_linearizable};
+use crate::common::Random;
+use crate::common::objects::{Object, generate_for_model, is_linearizable};
 use quorate_checker::{
     Anomaly, CertificateError, History, Kind, ModelKind, Operation, Options, Value, Verdict, Violation, check_history,
     minimize, verify, write_jsonl,

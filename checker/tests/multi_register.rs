@@ -1,8 +1,6 @@
 //! Tests the multi-register model against a brute-force oracle.
 
-mod common;
-
-use common::Random;
+use crate::common::Random;
 use quorate_checker::{
     History, Kind, ModelKind, Operation, Options, Outcome, Value, Verdict, check_history, verify, write_jsonl,
 };

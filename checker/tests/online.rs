@@ -1,9 +1,7 @@
 //! Tests of the online checker: it gives the same verdicts, stops at the first illegal return, and needs memory only
 //! for open operations.
 
-mod common;
-
-use common::{Random, generate_history, generate_shape, is_linearizable};
+use crate::common::{Random, generate_history, generate_shape, is_linearizable};
 use quorate_checker::{
     Anomaly, ClientId, FailedCas, History, KeyId, Kind, Level, NEVER, Online, Operation, Options, Time, Value, Verdict,
     write_jsonl,

@@ -1,8 +1,6 @@
 //! One test for each rule of register checking and each known pitfall.
 
-mod common;
-
-use common::{Random, generate_history, generate_shape};
+use crate::common::{Random, generate_history, generate_shape};
 use quorate_checker::levels;
 use quorate_checker::levels::staleness;
 use quorate_checker::{

@@ -1,18 +1,13 @@
 //! One test for each rule of transaction checking, and for each kind of rejected input.
 
-mod common;
-#[allow(dead_code)]
-#[path = "common/txns.rs"]
-mod txns;
-
 use std::time::Duration;
 
-use common::Random;
+use crate::common::Random;
+use crate::common::txns::{ALL_MODES, Mop, Tx, Workload, generate_txns, history};
 use quorate_checker::txn::{
     Dependency, Evidence, FORBIDDEN, Finding, Level, Order, Shape, TxnOptions, TxnReport, check_transactions, verify,
 };
 use quorate_checker::{Budget, History, RequestedLevel, RunOptions, Source, Value, Verdict, read, run};
-use txns::{ALL_MODES, Mop, Tx, Workload, generate_txns, history};
 
 fn check(txs: &[Tx]) -> (History, TxnReport) {
     let history = history(txs);

@@ -1,17 +1,10 @@
 //! Tests the transaction checker against brute-force implementations of the isolation levels.
 
-mod common;
-#[path = "common/isolation.rs"]
-mod isolation;
-#[allow(dead_code)]
-#[path = "common/txns.rs"]
-mod txns;
-
-use common::Random;
-use isolation::holds;
+use crate::common::Random;
+use crate::common::isolation::holds;
+use crate::common::txns::{ALL_MODES, ExecutionMode, Mop, Tx, Workload, generate_txns, history};
 use quorate_checker::Verdict;
 use quorate_checker::txn::{Isolation, Level, TxnOptions, TxnReport, check_transactions, verify};
-use txns::{ALL_MODES, ExecutionMode, Mop, Tx, Workload, generate_txns, history};
 
 fn count() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(2_000)

@@ -1,8 +1,6 @@
 //! Tests of the weaker levels: known histories, and brute force for the levels with a simple definition.
 
-mod common;
-
-use common::Random;
+use crate::common::Random;
 use quorate_checker::levels::{Level, Staleness, staleness};
 use quorate_checker::{History, Kind, ModelKind, Operation, Options, Value, Verdict, strongest};
 

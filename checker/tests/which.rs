@@ -3,9 +3,7 @@
 //! An example is a code block whose fence has three attributes: `check` (the file name and flags), `exit` (the expected
 //! exit code) and `says` (text that the report must contain).
 
-mod options;
-
-use options::options;
+use crate::options::options;
 use quorate_checker::{Source, run};
 
 const PAGE: &str = include_str!("../../runtime/docs/checker.md");

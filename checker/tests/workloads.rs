@@ -1,10 +1,8 @@
 //! Tests of the workload checkers, including a comparison of `set-full` with its element-by-element definition.
 
-mod common;
-
 use std::sync::Arc;
 
-use common::Random;
+use crate::common::Random;
 use quorate_checker::{
     Anomaly, History, Kind, ModelKind, Operation, Options, Outcome, Report, Value, Verdict, check_history, verify,
 };

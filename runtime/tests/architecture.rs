@@ -116,6 +116,26 @@ fn workspace_has_one_binary() {
     assert_eq!(binaries, ["quorate"]);
 }
 
+/// Every test executable compiles and links its crate's dependencies again.
+#[test]
+fn each_crate_has_one_integration_test_executable_with_all_its_tests() {
+    let metadata = MetadataCommand::new().no_deps().manifest_path(root().join("Cargo.toml")).exec().unwrap();
+    for package in &metadata.packages {
+        let roots: Vec<_> = package.targets.iter().filter(|target| target.is_test()).map(|it| &it.src_path).collect();
+        assert!(roots.len() <= 1, "{} has several test executables: {roots:?}", package.name);
+        let Some(main) = roots.first() else { continue };
+        let declarations = fs::read_to_string(main).unwrap();
+        for entry in main.parent().unwrap().read_dir_utf8().unwrap() {
+            let path = entry.unwrap().into_path();
+            let is_module =
+                path.extension() == Some("rs") || ["mod.rs", "main.rs"].iter().any(|it| path.join(it).exists());
+            let declaration = format!("mod {};", path.file_stem().unwrap());
+            let is_run = path == **main || declarations.lines().any(|line| line == declaration);
+            assert!(is_run || !is_module, "{path} never runs; add `{declaration}` to {main}");
+        }
+    }
+}
+
 #[test]
 fn sources_contain_no_forbidden_strings() {
     let mut violations = Vec::new();

@@ -4,10 +4,12 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+use crate::ports::free_port;
 
 /// Capacity of a pipe.
 const PIPE_BYTES: usize = 64 << 10;
@@ -26,9 +28,7 @@ impl Server {
     /// Starts a node and waits until it accepts a write. `redirections` uses shell syntax.
     fn start(redirections: &str, stdout: impl Into<Stdio>, stderr: impl Into<Stdio>) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [client, peer, admin] = listeners.each_ref().map(|listener| listener.local_addr().unwrap().port());
-        drop(listeners);
+        let [client, peer, admin] = [(); 3].map(|()| free_port());
         let file = format!(
             "[node]\n\
              data_dir = \"data\"\n\

@@ -34,7 +34,7 @@ fn seed_gives_same_digest_in_two_processes() {
     let local_output = digests();
     let program = std::env::current_exe().expect("the test binary's path is available");
     let mut child = Command::new(program);
-    child.args(["child_prints_its_digests", "--exact", "--nocapture"]).env(CHILD, "1");
+    child.args(["determinism::child_prints_its_digests", "--exact", "--nocapture"]).env(CHILD, "1");
     let output = child.output().expect("the test binary runs");
     let child_output = String::from_utf8_lossy(&output.stdout);
     assert!(local_output.lines().count() == 180);

@@ -1,7 +1,7 @@
 //! Pins the digests of fixed seeds in every scenario, on every machine.
 //!
 //! A move, a rename or a rewording must not change them. After an intended change in behaviour, update the snapshot with
-//! `INSTA_UPDATE=always cargo test -p quorate-sim --test digests`.
+//! `INSTA_UPDATE=always cargo test -p quorate-sim --test integration digests::`.
 
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, generate, run};

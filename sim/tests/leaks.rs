@@ -77,7 +77,7 @@ fn child_prints_its_digest() {
 
 fn digest_from_child_process(leak: &str) -> String {
     let mut child = Command::new(std::env::current_exe().expect("the test binary's path is available"));
-    child.args(["child_prints_its_digest", "--exact", "--nocapture"]).env(CHILD, leak);
+    child.args(["leaks::child_prints_its_digest", "--exact", "--nocapture"]).env(CHILD, leak);
     let output = String::from_utf8_lossy(&child.output().expect("the test binary runs").stdout).into_owned();
     let digest = output.split("digest=").nth(1).and_then(|rest| rest.get(..16));
     digest.expect("the child prints its digest").to_owned()

@@ -1,13 +1,11 @@
 //! Crash tests for the write-ahead log: randomized tests against a model, and exhaustive enumeration of crashes in a
 //! small log.
 
-mod wal_model;
-
+use crate::wal_model::{Step, TestDisk, World, steps};
 use proptest::prelude::*;
 use quorate_core::storage::wal::{Disk, DiskError};
 use quorate_core::types::id::LogPosition;
 use quorate_sim::disk::{Fault, SimDisk};
-use wal_model::{Step, TestDisk, World, steps};
 
 const DISK_CAPACITY_BYTES: u64 = 6 * 4_096;
 

@@ -1,15 +1,13 @@
 //! Corruption tests for the write-ahead log: recovery reports lost records, keeps intact ones and never returns wrong
 //! data.
 
-mod wal_model;
-
+use crate::wal_model::small_options;
 use bytes::Bytes;
 use quorate_core::storage::wal::{
     Batch, Committed, Disk, DiskError, Log, Lost, OpenError, Options, Record, Recovered, SegmentId,
 };
 use quorate_core::types::id::LogPosition;
 use quorate_sim::disk::{Fault, SECTOR_BYTES, SimDisk};
-use wal_model::small_options;
 
 const DISK_CAPACITY_BYTES: u64 = 6 * 4_096;
 

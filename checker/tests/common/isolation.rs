@@ -4,7 +4,7 @@
 use quorate_checker::Outcome;
 use quorate_checker::txn::{Isolation, Level, Order};
 
-use crate::txns::{Mop, Tx};
+use super::txns::{Mop, Tx};
 
 /// One choice of which transactions committed, and the ordering constraints that apply.
 struct Scenario<'a> {

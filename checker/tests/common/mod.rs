@@ -1,12 +1,13 @@
 //! Generators of small random histories, and a brute-force oracle that tries every order. The oracle is slow, simple,
 //! and independent of the library.
-#![allow(dead_code)]
 
 pub(crate) mod causality;
 pub(crate) mod final_state;
 pub(crate) mod generators;
+pub(crate) mod isolation;
 pub(crate) mod objects;
 pub(crate) mod reference_models;
+pub(crate) mod txns;
 
 use quorate_checker::{FailedCas, History, Kind, NEVER, Operation, OperationId, Outcome, Value};
 

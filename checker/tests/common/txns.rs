@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_checker::{History, Kind, NEVER, Operation, Outcome, Value};
 
-use crate::common::Random;
+use super::Random;
 
 /// A micro-operation. Keys and values are small numbers. A register starts at 0, which is read as nil.
 #[derive(Clone, Debug, PartialEq, Eq)]

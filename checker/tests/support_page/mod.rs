@@ -4,6 +4,9 @@ const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime/docs/checker
 
 /// Asserts that the section under `heading` equals `body`. With `QUORATE_CHECKER_PAGE=write`, rewrites it instead.
 pub(crate) fn assert_section(heading: &str, body: &str) {
+    // Both sections may be rewritten at the same time.
+    static PAGE: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _lock = PAGE.lock();
     let mut page = std::fs::read_to_string(PATH).expect("the page should be readable");
     let heading = format!("\n## {heading}\n\n");
     let start = page.find(&heading).expect("the page should have the section") + heading.len();

@@ -1,14 +1,14 @@
 //! Compares Quorate's failure detector with foca in its recommended LAN configuration.
 //!
-//! Both run under the same network conditions, crashes and durations, on the network of `core/examples/membership`.
+//! Both run under the same network conditions, crashes and durations, on the network of `core/benches/membership`.
 //! Both probe one member per second. foca waits half a second before it probes indirectly, uses a fixed suspicion
 //! timeout of `4 log10(N)` seconds, and gossips updates to three members five times per second.
 
-#[path = "../../examples/membership/host.rs"]
+#[path = "../../benches/membership/host.rs"]
 mod host;
-#[path = "../../examples/membership/member.rs"]
+#[path = "../../benches/membership/member.rs"]
 mod member;
-#[path = "../../examples/membership/runs.rs"]
+#[path = "../../benches/membership/runs.rs"]
 mod runs;
 
 use foca::{AccumulatingRuntime, Config, Foca, Identity, OwnedNotification, PostcardCodec, Timer};

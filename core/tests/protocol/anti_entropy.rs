@@ -1,7 +1,7 @@
 //! Anti-entropy tests.
 
-use crate::clocks::store_as_repair;
-use crate::harness::{TestCluster, delete, scripted_config};
+use super::clocks::store_as_repair;
+use super::harness::{TestCluster, delete, scripted_config};
 use quorate_core::io::effect::{Notice, RepairNotice};
 use quorate_core::types::config::Config;
 use quorate_core::types::id::NodeId;

@@ -1,6 +1,6 @@
 //! Chain replication tests: total order of updates, conditional writes evaluated once, and membership changes.
 
-use crate::harness::{TestCluster, delete, get, key, put, value};
+use super::harness::{TestCluster, delete, get, key, put, value};
 use bytes::Bytes;
 use quorate_core::IdentityStatus;
 use quorate_core::cluster::{Change, ClusterState};
@@ -96,7 +96,7 @@ fn unsupported_chain_requests_are_rejected() {
     let non_chain_request = ClientRequest { key: key("k"), ..attempt(Condition::Absent, Edit::Delete) };
     let refused = |cluster: &mut TestCluster, request| cluster.execute(1, request).unwrap().outcome;
     assert_eq!(refused(&mut cluster, non_chain_request), Outcome::Refused(RequestRefusal::NotAChain));
-    let expire = crate::harness::expire(KEY, None);
+    let expire = super::harness::expire(KEY, None);
     assert_eq!(refused(&mut cluster, expire), Outcome::Refused(RequestRefusal::NoExpiry));
 }
 

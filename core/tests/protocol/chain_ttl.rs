@@ -1,7 +1,7 @@
 //! TTLs and transactions on chain keys.
 
-use crate::harness::{TestCluster, expire, get, key, put, value, with_ttl};
-use crate::online_changes::finalized;
+use super::harness::{TestCluster, expire, get, key, put, value, with_ttl};
+use super::online_changes::finalized;
 use bytes::Bytes;
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::{ClientRequest, Command, Lifetime};

@@ -1,7 +1,7 @@
 //! Clock fault tests: no acknowledged write stays invisible, and writes resume automatically once the clocks are
 //! corrected.
 
-use crate::harness::{TestCluster, get, put, value, with_context, with_version};
+use super::harness::{TestCluster, get, put, value, with_context, with_version};
 use quorate_core::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::ClientRequest;
 use quorate_core::io::message::{Body, ReplicaRequest, Round, Route, TimestampRule};
@@ -51,7 +51,7 @@ pub(crate) fn store_for(
         Body::Replica(ReplicaRequest::Store {
             round,
             within,
-            key: crate::harness::key(k),
+            key: super::harness::key(k),
             record,
             stamp: timestamp,
             keep_for: targets,

@@ -1,8 +1,8 @@
 //! Request deduplication in chains: a write with a request ID takes effect once, however often and through whichever
 //! node it is retried, and no other write is acknowledged under that ID.
 
-use crate::harness::{TestCluster, delete, get, put, value, with_request_id, with_ttl};
-use crate::online_changes::{finalized, restart_all};
+use super::harness::{TestCluster, delete, get, put, value, with_request_id, with_ttl};
+use super::online_changes::{finalized, restart_all};
 use bytes::Bytes;
 use quorate_core::io::effect::{Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::{ClientRequest, Command, Lifetime};
@@ -264,7 +264,7 @@ fn put_that_the_head_does_not_apply_is_an_error() {
     let mut cluster = TestCluster::new(3);
     let [head, other, _] = cluster.replicas(A)[..] else { panic!("there are three replicas") };
     cluster.crash(head);
-    cluster.restart_with(head, Config { value_bytes_max: 4, ..crate::harness::scripted_config() });
+    cluster.restart_with(head, Config { value_bytes_max: 4, ..super::harness::scripted_config() });
     cluster.run_for(Duration::from_secs(1));
     let refused = Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 });
     assert_eq!(ask(&mut cluster, other, put(A, "too long")), refused);

@@ -1,7 +1,7 @@
 //! Write forwarding tests: a node that cannot assign a version forwards the write to a replica, and relays the result
 //! to its client.
 
-use crate::harness::{TestCluster, get, put, scripted_config, value, with_request_id};
+use super::harness::{TestCluster, get, put, scripted_config, value, with_request_id};
 use quorate_core::io::effect::{CoordinatorNotice, Notice, Outcome, Unavailable};
 use quorate_core::io::input::ClientRequest;
 use quorate_core::io::message::{Body, ForwardMessage, Message};

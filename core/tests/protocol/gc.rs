@@ -1,8 +1,8 @@
 //! Tombstone GC tests.
 
-use crate::harness::{TestCluster, delete, expire, get, key, put, value, with_context, with_ttl, with_version};
-use crate::one_partition::BATCH_BYTES;
-use crate::online_changes::{addition, amend, finalized, restart_all};
+use super::harness::{TestCluster, delete, expire, get, key, put, value, with_context, with_ttl, with_version};
+use super::one_partition::BATCH_BYTES;
+use super::online_changes::{addition, amend, finalized, restart_all};
 use quorate_core::cluster::{Change, PartitionChange, Step as Move};
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::io::input::{ClientRequest, Command, Lifetime};

@@ -1,6 +1,6 @@
 //! Tests that identity introductions from peers use bounded resources.
 
-use crate::harness::{TestCluster, value};
+use super::harness::{TestCluster, value};
 use quorate_core::types::time::Duration;
 
 #[test]

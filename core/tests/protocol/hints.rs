@@ -1,7 +1,7 @@
 //! Hinted handoff tests: writes that a replica missed are replayed to it.
 
-use crate::clocks::{store_as_repair, store_for};
-use crate::harness::{TestCluster, delete, get, key, put, scripted_config, value};
+use super::clocks::{store_as_repair, store_for};
+use super::harness::{TestCluster, delete, get, key, put, scripted_config, value};
 use quorate_core::cluster::Change;
 use quorate_core::io::effect::{HintNotice, Notice, Outcome, Unavailable};
 use quorate_core::io::input::ClientRequest;

@@ -1,7 +1,7 @@
 //! Members that were presumed lost return after a forced recovery.
 
-use crate::harness::{TestCluster, key, put, value};
-use crate::recovery::{admit, assert_recovers, cluster_with_data, forced_recovery, node, state, wipe_the_others};
+use super::harness::{TestCluster, key, put, value};
+use super::recovery::{admit, assert_recovers, cluster_with_data, forced_recovery, node, state, wipe_the_others};
 use quorate_core::IdentityStatus;
 use quorate_core::cluster::Change;
 use quorate_core::io::effect::FenceReason;

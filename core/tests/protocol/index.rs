@@ -1,6 +1,6 @@
 //! Tests of the stored Merkle leaves and the hash index: the rows that a restart and a repair read, and the backfill.
 
-use crate::harness::{TestCluster, key, scripted_config};
+use super::harness::{TestCluster, key, scripted_config};
 use quorate_core::Input;
 use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
 use quorate_core::io::effect::{Notice, RepairNotice};

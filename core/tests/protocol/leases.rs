@@ -1,6 +1,6 @@
 //! Tests of read leases: with different `lease` and `election_timeout` settings, and during moves.
 
-use crate::harness::{TestCluster, get, put, value};
+use super::harness::{TestCluster, get, put, value};
 use quorate_core::Input;
 use quorate_core::cluster::Change;
 use quorate_core::io::message::{Body, ConfigLogMessage};

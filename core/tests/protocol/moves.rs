@@ -1,7 +1,7 @@
 //! Partition moves at cluster version 2: the grace period for a target, and the paced deletion of the old copy.
 
-use crate::harness::{TestCluster, key, scripted_config, value};
-use crate::online_changes::finalized;
+use super::harness::{TestCluster, key, scripted_config, value};
+use super::online_changes::finalized;
 use quorate_core::Input;
 use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion, PartitionChange, Step};
 use quorate_core::types::config::{Config, Member};

@@ -1,6 +1,6 @@
 //! A cluster of version 2 for tests of moves and background work in partition 0, which holds the keys tagged `{p64}`.
 
-use crate::harness::{TestCluster, key};
+use super::harness::{TestCluster, key};
 use bytes::Bytes;
 use quorate_core::Input;
 use quorate_core::cluster::{Amendment, Change, ClusterVersion, PartitionChange, Step};

@@ -1,6 +1,6 @@
 //! Online change tests: amendments on a running cluster, across restarts.
 
-use crate::harness::{TestCluster, delete, get, put, value};
+use super::harness::{TestCluster, delete, get, put, value};
 use bytes::Bytes;
 use quorate_core::Input;
 use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};

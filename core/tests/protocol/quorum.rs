@@ -1,6 +1,6 @@
 //! Tests of quorum reads and writes, node identity and backpressure.
 
-use crate::harness::{
+use super::harness::{
     TestCluster, delete, get, key, put, scripted_config, value, with_context, with_request_id, with_version,
 };
 use quorate_core::io::effect::{CoordinatorNotice, FenceReason, Notice, Outcome, RequestRefusal, Unavailable};

@@ -1,6 +1,6 @@
 //! Raft tests for the configuration log: committed changes survive leader crashes and network partitions.
 
-use crate::harness::{TestCluster, value};
+use super::harness::{TestCluster, value};
 use quorate_core::cluster::{Change, ClusterRow, ClusterState, Entry};
 use quorate_core::io::message::{Body, ConfigLogMessage};
 use quorate_core::types::config::Member;

@@ -1,7 +1,7 @@
 //! Read error tests: a failed read is taken neither for a missing record nor, if it is transient, for a damaged copy.
 
-use crate::clocks::{store_as_repair, store_for};
-use crate::harness::{TestCluster, get, scripted_config, value};
+use super::clocks::{store_as_repair, store_for};
+use super::harness::{TestCluster, get, scripted_config, value};
 use quorate_core::io::effect::Outcome;
 use quorate_core::io::input::{ClientRequest, Command};
 use quorate_core::io::storage_op::StoreError;

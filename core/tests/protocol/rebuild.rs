@@ -1,6 +1,6 @@
 //! Replica rebuild and bulk replay tests: a replica gets its missing data without starving client requests.
 
-use crate::harness::{TestCluster, key, scripted_config};
+use super::harness::{TestCluster, key, scripted_config};
 use quorate_core::cluster::Change;
 use quorate_core::io::effect::Outcome;
 use quorate_core::types::config::{Config, Member};

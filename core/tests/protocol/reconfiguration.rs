@@ -1,7 +1,7 @@
 //! Reconfiguration tests: replicas are replaced and nodes return with new incarnations, without clients ever seeing an
 //! epoch.
 
-use crate::harness::{TestCluster, get, key, put, value};
+use super::harness::{TestCluster, get, key, put, value};
 use quorate_core::IdentityStatus;
 use quorate_core::cluster::{Change, ClusterState, PartitionChange, Stage, Step};
 use quorate_core::io::effect::{ConfigurationNotice, FenceReason, IdentityNotice, Notice, Outcome, Unavailable};

@@ -1,6 +1,6 @@
 //! Recovery tests: members have lost their disks or are gone, and an operator continues with the others.
 
-use crate::harness::{TestCluster, get, key, put, value};
+use super::harness::{TestCluster, get, key, put, value};
 use proptest::prelude::*;
 use quorate_core::cluster::{Change, ClusterState, ClusterVersion, Step};
 use quorate_core::io::message::{Body, ConfigLogMessage};

@@ -1,7 +1,7 @@
 //! Multi-region tests: local and global consistency levels, and cross-region traffic.
 
-use crate::clocks::store_as_repair;
-use crate::harness::{TestCluster, get, key, put, value};
+use super::clocks::store_as_repair;
+use super::harness::{TestCluster, get, key, put, value};
 use quorate_core::io::effect::{Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::ClientRequest;
 use quorate_core::io::message::{Body, HintKind, HintMessage, Kind, RepairKind, ReplicaKind};

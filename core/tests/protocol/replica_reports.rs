@@ -1,6 +1,6 @@
 //! Tests the replica information in replies, and reads of a node's own replica.
 
-use crate::harness::{TestCluster, get, value};
+use super::harness::{TestCluster, get, value};
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::ClientRequest;
 use quorate_core::types::id::NodeId;
@@ -54,6 +54,6 @@ fn local_read_does_not_fall_back_to_other_replicas() {
 #[test]
 fn write_to_own_replica_only_is_rejected() {
     let mut cluster = TestCluster::new(3);
-    let write = ClientRequest { consistency: Consistency::Own, ..crate::harness::put("k", "v") };
+    let write = ClientRequest { consistency: Consistency::Own, ..super::harness::put("k", "v") };
     assert_eq!(cluster.execute(1, write).unwrap().outcome, Outcome::Refused(RequestRefusal::LevelFixed));
 }

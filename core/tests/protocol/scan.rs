@@ -1,6 +1,6 @@
 //! Quorum scan tests: every key once, whatever single replicas have missed.
 
-use crate::harness::{TestCluster, delete, key, put, with_ttl};
+use super::harness::{TestCluster, delete, key, put, with_ttl};
 use bytes::Bytes;
 use quorate_core::Input;
 use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion};
@@ -138,7 +138,7 @@ fn replica_that_missed_writes_and_deletes_changes_nothing() {
     for k in &deleted {
         let context = cluster.get(1, k).context;
         assert_eq!(
-            cluster.execute(1, crate::harness::with_context(delete(k), context)).unwrap().outcome,
+            cluster.execute(1, super::harness::with_context(delete(k), context)).unwrap().outcome,
             Outcome::Stored
         );
     }

@@ -1,6 +1,6 @@
 //! Tests that the messages of a real node prove that it serves, and only then.
 
-use crate::harness::TestCluster;
+use super::harness::TestCluster;
 use quorate_core::IdentityStatus;
 use quorate_core::operator::ServingEvidence;
 use quorate_core::types::time::Duration;

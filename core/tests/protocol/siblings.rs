@@ -1,6 +1,6 @@
 //! Sibling tests: a value is superseded only by a write whose causal context covers it.
 
-use crate::harness::{TestCluster, delete, get, put, scripted_config, with_context, with_request_id, with_version};
+use super::harness::{TestCluster, delete, get, put, scripted_config, with_context, with_request_id, with_version};
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use quorate_core::io::input::{ClientRequest, Command};
 use quorate_core::types::config::Config;

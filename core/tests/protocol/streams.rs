@@ -1,7 +1,7 @@
 //! Streaming tests: the volume and the rate of a transfer, across crashes.
 
-use crate::harness::{TestCluster, delete, key, put};
-use crate::one_partition::BATCH_BYTES;
+use super::harness::{TestCluster, delete, key, put};
+use super::one_partition::BATCH_BYTES;
 use quorate_core::cluster::Step;
 use quorate_core::io::input::ClientRequest;
 use quorate_core::io::storage_op::StoreError;

@@ -1,6 +1,6 @@
 //! SWIM failure detection tests.
 
-use crate::harness::TestCluster;
+use super::harness::TestCluster;
 use quorate_core::io::effect::{MembershipNotice, Notice};
 use quorate_core::types::config::Config;
 use quorate_core::types::id::NodeId;

@@ -1,6 +1,6 @@
 //! Tests of value expiry (TTL).
 
-use crate::harness::{TestCluster, expire, put, with_ttl};
+use super::harness::{TestCluster, expire, put, with_ttl};
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use quorate_core::io::input::Lifetime;
 use quorate_core::types::time::Duration;

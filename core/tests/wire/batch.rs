@@ -1,6 +1,6 @@
 //! Tests of batch frames.
 
-use crate::*;
+use super::*;
 use quorate_core::io::wire::Batch;
 
 const BATCH_KIND: u8 = 3;

@@ -1,6 +1,6 @@
 //! Tests the allocations and value copies made by encoding and decoding.
 
-use crate::*;
+use super::*;
 use quorate_core::io::wire::Encoded;
 use quorate_core::types::version::VersionedValue;
 

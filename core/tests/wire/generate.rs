@@ -1,6 +1,6 @@
 //! Proptest strategies for messages of every kind, with lengths around every boundary.
 
-use crate::{PAYLOAD_MAX, chain, control, value};
+use super::{PAYLOAD_MAX, chain, control, value};
 use proptest::prelude::*;
 use quorate_core::cluster::{PartitionConfig, ReplicaSlot};
 use quorate_core::io::message::{

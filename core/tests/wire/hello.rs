@@ -1,7 +1,7 @@
 //! Tests of the connection handshake.
 
-use crate::refused::malformed;
-use crate::*;
+use super::refused::malformed;
+use super::*;
 use quorate_core::io::wire::{Fault, Hello, HelloError, Names};
 use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::keyspace::{Keyspace, Mode};

@@ -1,7 +1,7 @@
 //! Builds frames by hand from the documented header layout, independently of the code under test. This also checks the
 //! documentation.
 
-use crate::{CLUSTER, encode_to_bytes};
+use super::{CLUSTER, encode_to_bytes};
 use bytes::Bytes;
 use quorate_core::io::message::Message;
 

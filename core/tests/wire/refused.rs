@@ -1,6 +1,6 @@
 //! Tests that invalid input is rejected with the right error and with bounded allocation.
 
-use crate::*;
+use super::*;
 use quorate_core::io::wire::Fault;
 
 pub(crate) fn malformed(field: &'static str, fault: Fault) -> FrameError {

@@ -5,8 +5,9 @@ use std::net::TcpStream;
 
 use serde_json::Value;
 
-use crate::harness::{ProcessCluster, copy_directory, free_address, wait_until};
-use crate::versions::wait_until_finalized;
+use super::harness::{ProcessCluster, copy_directory, wait_until};
+use super::versions::wait_until_finalized;
+use crate::ports::free_address;
 
 /// The peer, client and admin address of a node.
 type Addresses = [String; 3];

@@ -10,8 +10,9 @@ use std::{fs, thread};
 use quorate_server::client::{Reply, reply_text};
 use redis_protocol::resp2::decode::decode;
 
-use crate::backup_restore::{assert_same_contents, call, contents, eventually, expect, put, start};
-use crate::harness::{ProcessCluster, free_address, quorate, wait_until};
+use super::backup_restore::{assert_same_contents, call, contents, eventually, expect, put, start};
+use super::harness::{ProcessCluster, quorate, wait_until};
+use crate::ports::free_address;
 
 /// A load balancer that routes each request by itself, so its clients' connections outlast a switch.
 struct Balancer {

@@ -12,7 +12,8 @@ use std::{fs, thread};
 use quorate_server::client::{Reply, encode};
 use redis_protocol::resp2::decode::decode;
 
-use crate::harness::{ProcessCluster, TIMEOUT, free_address, quorate, wait_until};
+use super::harness::{ProcessCluster, TIMEOUT, quorate, wait_until};
+use crate::ports::free_address;
 
 const FAR_FUTURE: &[u8] = b"7000000000123";
 

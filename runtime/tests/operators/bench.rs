@@ -4,9 +4,8 @@ use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use crate::harness::{ProcessCluster, quorate};
+use super::harness::{ProcessCluster, quorate, wait_until};
 
 #[test]
 fn every_workload_reads_preloaded_keys() {
@@ -59,7 +58,14 @@ fn interrupted_bench_prints_partial_stats() {
         .unwrap();
     let mut stderr_lines = BufReader::new(bench.stderr.take().unwrap()).lines();
     assert!(stderr_lines.next().unwrap().unwrap().contains("keys written"));
-    std::thread::sleep(Duration::from_secs(1));
+    let served = || -> u64 {
+        let metrics = machines.http_get(0, "/metrics");
+        let series = metrics.lines().filter(|line| line.starts_with("quorate_requests_total{"));
+        series.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()).sum()
+    };
+    let before = served();
+    // The metric may not have counted the 100 keys yet.
+    wait_until("the node has served a second of the load", || served() >= before + 300);
     assert!(Command::new("kill").args(["-INT", &bench.id().to_string()]).status().unwrap().success());
     let output = bench.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130));

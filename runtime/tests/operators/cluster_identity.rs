@@ -6,8 +6,8 @@ use std::net::TcpStream;
 
 use quorate_server::client::{Reply, map_entries, reply_text};
 
-use crate::backup_restore::{call, eventually, put, start};
-use crate::harness::{ProcessCluster, copy_directory, quorate, wait_until};
+use super::backup_restore::{call, eventually, put, start};
+use super::harness::{ProcessCluster, copy_directory, quorate, wait_until};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -7,7 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::harness::{free_address, quorate, wait_until};
+use super::harness::{quorate, wait_until};
+use crate::ports::free_address;
 
 const MEMBERS: &str = "n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::harness::{ProcessCluster, quorate, wait_until};
+use super::harness::{ProcessCluster, quorate, wait_until};
 
 fn cluster(machines: &ProcessCluster, args: &[&str]) -> (i32, String) {
     quorate(machines.folder.path(), &[&["cluster"], args, &["--admin", &machines.admins[0]]].concat())

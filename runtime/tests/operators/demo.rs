@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Instant;
 
-use crate::harness::{TIMEOUT, quorate};
+use super::harness::{TIMEOUT, quorate};
 
 struct Demo {
     process: Child,

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
+
+use crate::ports::free_address;
 
 /// Timeout for anything that must eventually happen.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -224,15 +225,6 @@ impl Drop for ProcessCluster {
             let _ = process.wait();
         }
     }
-}
-
-/// Returns an unused address. Its port is below the ephemeral range, so that no outgoing connection takes it while its
-/// node is not running.
-pub(crate) fn free_address() -> String {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let candidate = || 10_000 + (std::process::id() % 10 * 1_000 + NEXT.fetch_add(1, Ordering::Relaxed)) % 10_000;
-    let mut addresses = std::iter::repeat_with(|| format!("127.0.0.1:{}", candidate()));
-    addresses.find(|address| TcpListener::bind(address).is_ok()).unwrap()
 }
 
 /// Runs `quorate` and returns its exit code and combined output.

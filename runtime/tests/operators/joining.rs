@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::TcpStream;
 
-use crate::harness::{ProcessCluster, wait_until};
+use super::harness::{ProcessCluster, wait_until};
 
 /// Starts the node `name` with the data directory `<name>.new`, on new ports. Returns its index.
 fn start(machines: &mut ProcessCluster, name: &str, settings: &[&str]) -> usize {

@@ -1,7 +1,7 @@
 //! Tests that metrics, listings and the epoch history follow changes of the keyspaces.
 
-use crate::harness::{ProcessCluster, wait_until};
-use crate::versions::wait_until_finalized;
+use super::harness::{ProcessCluster, wait_until};
+use super::versions::wait_until_finalized;
 
 fn change(machines: &ProcessCluster, line: &str) {
     let (code, output) = machines.run_cluster_command(0, &format!("keyspace {line} --within 60s"));

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::harness::{ProcessCluster, TIMEOUT, quorate};
+use super::harness::{ProcessCluster, TIMEOUT, quorate};
 
 fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::harness::{ProcessCluster, TIMEOUT, quorate, wait_until};
+use super::harness::{ProcessCluster, TIMEOUT, quorate, wait_until};
 
 fn members(machines: &ProcessCluster, at: usize) -> Vec<Value> {
     let report: Value = serde_json::from_str(&machines.http_get(at, "/v1/status")).unwrap();

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{ProcessCluster, wait_until};
+use super::harness::{ProcessCluster, wait_until};
 
 const PREFIXES: [&str; 4] = ["", "lin:", "sib:", "cas:"];
 

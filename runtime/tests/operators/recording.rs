@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use crate::harness::{ProcessCluster, quorate};
+use super::harness::{ProcessCluster, quorate};
 
 #[test]
 fn node_recording_replays_and_divergence_is_reported() {

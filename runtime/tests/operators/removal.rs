@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use crate::harness::{ProcessCluster, quorate, wait_until};
+use super::harness::{ProcessCluster, quorate, wait_until};
 
 fn wait_until_it_knows(machines: &ProcessCluster, at: usize) {
     wait_until("the node has learned of its removal", || {

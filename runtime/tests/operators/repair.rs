@@ -1,6 +1,6 @@
 //! End-to-end tests of `quorate cluster hints`, `repair` and `merkle`: replicas converge after a member was down.
 
-use crate::harness::{ProcessCluster, TIMEOUT, quorate};
+use super::harness::{ProcessCluster, TIMEOUT, quorate};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

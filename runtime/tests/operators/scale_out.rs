@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{ProcessCluster, quorate, wait_until};
+use super::harness::{ProcessCluster, quorate, wait_until};
 
 fn ids(machines: &ProcessCluster) -> Vec<u64> {
     let report: Value = serde_json::from_str(&machines.http_get(0, "/v1/members")).unwrap();

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::harness::{ProcessCluster, wait_until};
+use super::harness::{ProcessCluster, wait_until};
 
 #[test]
 fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{ProcessCluster, quorate};
+use super::harness::{ProcessCluster, quorate};
 
 /// A keyspace with two replicas among three members, so that the third member can be a fallback replica.
 const KEYSPACE: &str = "\n[[keyspace]]\nprefix = \"loose:\"\nn = 2\nr = 2\nw = 2\nsloppy = true\n";

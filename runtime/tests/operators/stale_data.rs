@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use crate::harness::{ProcessCluster, copy_directory, quorate, wait_until};
+use super::harness::{ProcessCluster, copy_directory, quorate, wait_until};
 
 fn start_three_nodes() -> ProcessCluster {
     ProcessCluster::start_with(&["n1", "n2", "n3"], |file| file.replace("partitions = 256", "partitions = 16"))

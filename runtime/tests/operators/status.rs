@@ -1,6 +1,6 @@
 //! End-to-end tests of `quorate cluster status` while nodes are killed and restarted.
 
-use crate::harness::{ProcessCluster, quorate};
+use super::harness::{ProcessCluster, quorate};
 
 /// Splits the first line of the output into the verdict and the summary that follows the epoch.
 fn headline(output: &str) -> (&str, &str) {

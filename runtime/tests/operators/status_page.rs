@@ -3,7 +3,7 @@
 
 use std::process::{Command, Stdio};
 
-use crate::harness::ProcessCluster;
+use super::harness::ProcessCluster;
 
 const HOSTILE_NAME: &str = "<img src=x onerror=alert(1)>";
 

@@ -9,7 +9,7 @@ use quorate_core::io::wire::{Hello, Names};
 use quorate_core::types::id::ClusterId;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::harness::{ProcessCluster, TIMEOUT, wait_until};
+use super::harness::{ProcessCluster, TIMEOUT, wait_until};
 
 pub(crate) fn wait_until_finalized(machines: &ProcessCluster, nodes: Range<usize>) {
     for at in nodes {

@@ -1,9 +1,9 @@
 //! The admin port against its OpenAPI document. `wire::http` checks each response, so these tests provoke them.
 
-use crate::nodes::{SECRET, Setup};
-use crate::openapi::{DOCUMENT, KEY_PATH};
-use crate::wire::{RespClient, http, try_http};
-use crate::{eventually, scan, wait_until};
+use super::nodes::{SECRET, Setup};
+use super::openapi::{DOCUMENT, KEY_PATH};
+use super::wire::{RespClient, http, try_http};
+use super::{eventually, scan, wait_until};
 
 const METHODS: [&str; 8] = ["PUT", "GET", "HEAD", "DELETE", "POST", "PATCH", "OPTIONS", "TRACE"];
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use quorate_server::grpc::proto::PutRequest;
 
-use crate::nodes::{Ports, Setup};
-use crate::request::{Op, Outcome, Protocol, Request};
-use crate::wait_until;
-use crate::wire::{self, http, http_head};
+use super::nodes::{Ports, Setup};
+use super::request::{Op, Outcome, Protocol, Request};
+use super::wait_until;
+use super::wire::{self, http, http_head};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// HTTP/2 frame types and flags (RFC 9113, section 6).

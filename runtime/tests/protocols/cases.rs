@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::nodes::{Ports, Setup};
-use crate::request::Op::{self, BatchGet, Delete, DeleteIfVersion, Expire, Get, Increment, Ttl};
-use crate::request::Outcome::{self, Batch, Done, HasTtl, Number, Unchanged};
-use crate::request::{Protocol, Request, Response};
+use super::nodes::{Ports, Setup};
+use super::request::Op::{self, BatchGet, Delete, DeleteIfVersion, Expire, Get, Increment, Ttl};
+use super::request::Outcome::{self, Batch, Done, HasTtl, Number, Unchanged};
+use super::request::{Protocol, Request, Response};
 
 const KEY_BYTES_MAX: usize = 4_096;
 const VALUE_BYTES_MAX: usize = 1 << 20;

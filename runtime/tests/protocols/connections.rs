@@ -4,10 +4,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use crate::nodes::{Ports, Setup, sockets_of};
-use crate::request::{Op, Outcome, Protocol, Request};
-use crate::wire::{self, HttpResponse, Reply, RespClient, http};
-use crate::{eventually, in_parallel, wait_until};
+use super::nodes::{Ports, Setup, sockets_of};
+use super::request::{Op, Outcome, Protocol, Request};
+use super::wire::{self, HttpResponse, Reply, RespClient, http};
+use super::{eventually, in_parallel, wait_until};
 
 /// With this limit, the admin port has 16 connections.
 const FEW_FILES: Setup = Setup { open_files: Some(256), ..Setup::ONE };

@@ -10,9 +10,9 @@ use quorate_server::observe::metrics::Metrics;
 use quorate_server::process::{self, Serving, Stopped};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::nodes::{Ports, SECRET, write_secret};
-use crate::wait_until;
-use crate::wire::{RespClient, http, try_http};
+use super::nodes::{Ports, SECRET, write_secret};
+use super::wait_until;
+use super::wire::{RespClient, http, try_http};
 
 /// Runs a node and its admin endpoint on this thread until `stop` is dropped.
 fn serve(ports: &Ports, has_password: bool, stop: oneshot::Receiver<()>) {

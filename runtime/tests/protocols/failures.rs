@@ -1,8 +1,8 @@
 //! Without a quorum, each protocol tells an indeterminate write from one that was not applied.
 
-use crate::nodes::{Cluster, Ports, Setup};
-use crate::request::{Op, Outcome, Protocol, Request, Response};
-use crate::{eventually, in_parallel};
+use super::nodes::{Cluster, Ports, Setup};
+use super::request::{Op, Outcome, Protocol, Request, Response};
+use super::{eventually, in_parallel};
 
 const SETUP: Setup = Setup { settings: &["timeouts.request=700ms"], ..Setup::THREE };
 

@@ -8,10 +8,10 @@ use quorate_server::grpc::proto::{BatchGetRequest, CompareAndSetRequest, GetRequ
 use quorate_server::grpc::{OUTCOME_TRAILER, RETRY_TOKEN_TRAILER, is_not_applied};
 use tonic::{Code, Status};
 
-use crate::nodes::{Cluster, Setup, sockets_of};
-use crate::request::{Op, Outcome, Protocol, Request};
-use crate::wire::{self, Reply, RespClient};
-use crate::{TIMEOUT, eventually, wait_until};
+use super::nodes::{Cluster, Setup, sockets_of};
+use super::request::{Op, Outcome, Protocol, Request};
+use super::wire::{self, Reply, RespClient};
+use super::{TIMEOUT, eventually, wait_until};
 
 /// Writes the key `k` with a deadline.
 fn put(cluster: &Cluster, deadline: Duration, retry_token: &str) -> Result<PutResponse, Status> {

@@ -3,9 +3,9 @@
 use std::io::Write;
 use std::net::Shutdown;
 
-use crate::nodes::Setup;
-use crate::wire::{self, HttpResponse, RespClient, http};
-use crate::{eventually, in_parallel};
+use super::nodes::Setup;
+use super::wire::{self, HttpResponse, RespClient, http};
+use super::{eventually, in_parallel};
 
 /// The tag of the key's current value replaces this word in a header.
 const TAG: &str = "TAG";

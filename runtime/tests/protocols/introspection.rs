@@ -1,8 +1,8 @@
 //! `INFO`, `CLIENT`, `CONFIG GET` and `SLOWLOG` report true values.
 
-use crate::nodes::Setup;
-use crate::wire::{self, Reply, RespClient};
-use crate::{eventually, wait_until};
+use super::nodes::Setup;
+use super::wire::{self, Reply, RespClient};
+use super::{eventually, wait_until};
 
 fn info(client: &mut RespClient, name: &str) -> String {
     let text = client.run("INFO all").text();

@@ -1,8 +1,8 @@
 //! `SCAN`, `Q.SCAN`, `KEYS`, `DBSIZE` and `FLUSHDB`: what plain clients and cluster clients see.
 
-use crate::nodes::{Cluster, Setup};
-use crate::wire::{Reply, RespClient};
-use crate::{eventually, wait_until};
+use super::nodes::{Cluster, Setup};
+use super::wire::{Reply, RespClient};
+use super::{eventually, wait_until};
 
 const FIVE: Setup = Setup { nodes: 5, ..Setup::ONE };
 

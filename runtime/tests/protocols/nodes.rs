@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 
 use socket2::{Domain, Socket, Type};
 
-use crate::request::{Op, Outcome, Protocol, Request};
-use crate::{eventually, wait_until, wire};
+use super::request::{Op, Outcome, Protocol, Request};
+use super::{eventually, wait_until, wire};
 
 /// The content of the file that [`write_secret`] creates.
 pub(crate) const SECRET: &str = "correct-horse-battery";

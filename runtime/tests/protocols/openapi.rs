@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use crate::wire::HttpResponse;
+use super::wire::HttpResponse;
 
 pub(crate) const KEY_PATH: &str = "/v1/kv/{key}";
 

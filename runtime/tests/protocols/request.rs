@@ -6,9 +6,9 @@ use quorate_server::grpc::proto::{self, Level};
 use quorate_server::grpc::{OUTCOME_TRAILER, RETRY_TOKEN_TRAILER};
 use tonic::{Code, Status};
 
-use crate::eventually;
-use crate::nodes::Ports;
-use crate::wire::{self, Reply, RespClient};
+use super::eventually;
+use super::nodes::Ports;
+use super::wire::{self, Reply, RespClient};
 
 /// The second key of [`Op::BatchGet`]. No test writes it.
 const MISSING_KEY: &[u8] = b"missing";

@@ -7,9 +7,9 @@ use quorate_server::grpc::proto::{Level, ScanRequest, ScanResponse};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use crate::nodes::{Cluster, Ports, SECRET, Setup, write_secret};
-use crate::wire::{self, Reply, RespClient, http, try_http};
-use crate::{eventually, wait_until};
+use super::nodes::{Cluster, Ports, SECRET, Setup, write_secret};
+use super::wire::{self, Reply, RespClient, http, try_http};
+use super::{eventually, wait_until};
 
 /// Starts a cluster and waits until it has finalized the version that scans need.
 pub(crate) fn start(setup: Setup) -> Cluster {

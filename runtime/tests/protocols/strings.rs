@@ -1,8 +1,8 @@
 //! String commands, TTLs and transactions over RESP. `tests/clients/differential` compares many more with Redis.
 
-use crate::nodes::{Cluster, Setup};
-use crate::wire::{Reply, RespClient};
-use crate::{in_parallel, wait_until};
+use super::nodes::{Cluster, Setup};
+use super::wire::{Reply, RespClient};
+use super::{in_parallel, wait_until};
 
 /// Starts a cluster and waits until it has finalized its version, which TTLs on chains need.
 fn start(setup: Setup) -> (Cluster, RespClient) {

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::eventually;
-use crate::nodes::Setup;
-use crate::wire::{Reply, RespClient};
+use super::eventually;
+use super::nodes::Setup;
+use super::wire::{Reply, RespClient};
 
 /// The first and last slot of a range, and the ID and address of its master.
 type Range = (i64, i64, String, String);

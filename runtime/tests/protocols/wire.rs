@@ -8,7 +8,7 @@ use quorate_server::client::{Connector, GrpcChannel};
 use quorate_server::grpc::proto::kv_client::KvClient;
 use tonic::Status;
 
-use crate::{TIMEOUT, openapi};
+use super::{TIMEOUT, openapi};
 
 pub(crate) fn connect(port: u16) -> TcpStream {
     try_connect(port).unwrap()

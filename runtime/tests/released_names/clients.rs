@@ -3,8 +3,8 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
-use crate::TIMEOUT;
-use crate::facts::{self, Facts};
+use super::TIMEOUT;
+use super::facts::{self, Facts};
 
 /// Sends commands, separated by `;`, on one connection. Returns the last reply and its facts: its words, and `+WORD`
 /// for a status, `-PREFIX` for an error, or `reply=KIND`.

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
-use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::TIMEOUT;
-use crate::list::fixtures;
+use super::TIMEOUT;
+use super::list::fixtures;
+use crate::ports::free_address;
 
 const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -161,13 +160,4 @@ impl Addresses {
         let Self { client, admin, peer } = self;
         format!("listen = {{ client = '{client}', admin = '{admin}', peer = '{peer}' }}\n")
     }
-}
-
-/// Returns an address with a free port below the ephemeral range, so that no outgoing connection takes the port while
-/// its node is down.
-fn free_address() -> String {
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    let first = 10_000 + std::process::id() % 200 * 100;
-    let mut candidates = (0..1_000).map(|_| format!("127.0.0.1:{}", first + TAKEN.fetch_add(1, Ordering::Relaxed)));
-    candidates.find(|address| TcpListener::bind(address).is_ok()).expect("a free port")
 }

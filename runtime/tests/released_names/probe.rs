@@ -17,9 +17,9 @@
 
 use std::{fs, io};
 
-use crate::facts::{self, Facts};
-use crate::nodes::Nodes;
-use crate::{clients, source};
+use super::facts::{self, Facts};
+use super::nodes::Nodes;
+use super::{clients, source};
 
 #[derive(Default)]
 pub(crate) struct Found {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cargo_metadata::MetadataCommand;
 
-use crate::facts::{Facts, is_in_word};
+use super::facts::{Facts, is_in_word};
 
 /// Returns the first word of every string literal, plus `ev=word` where the literal is the `ev` field of a log line.
 pub(crate) fn literals() -> Facts {

@@ -8,11 +8,11 @@ use quorate_core::types::id::{ClusterId, NodeId};
 use quorate_server::tls::{Issued, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::client::{Client, run_io};
-use crate::harness::{
+use super::client::{Client, run_io};
+use super::harness::{
     ALL_KEYS, Addresses, CLUSTER, Node, assert_refused, certificate_user, members, start_all, wait_until,
 };
-use crate::pki::{Ca, YEAR, info, install};
+use super::pki::{Ca, YEAR, info, install};
 
 fn expired(ca: &Ca, role: Role, name: &str) -> Issued {
     let issued = ca.issue_for(CLUSTER, role, name, Duration::ZERO);

@@ -9,7 +9,7 @@ use quorate_server::tls::{ClientTls, Socket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::harness::{Addresses, TIMEOUT};
+use super::harness::{Addresses, TIMEOUT};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use quorate_server::tls::Role;
 
-use crate::client::{Client, Protocol};
-use crate::harness::{ALL_KEYS, Node, PASSWORD, assert_refused, certificate_user, members, start_all, wait_until};
-use crate::pki::Ca;
+use super::client::{Client, Protocol};
+use super::harness::{ALL_KEYS, Node, PASSWORD, assert_refused, certificate_user, members, start_all, wait_until};
+use super::pki::Ca;
 
 const SECRET: &str = "the cluster secret";
 const REPLACE_AFTER: Duration = Duration::from_secs(1);

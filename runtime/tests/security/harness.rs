@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::fs::{self, File, Permissions};
-use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_server::security::hash_password;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::client::Client;
+use super::client::Client;
+use crate::ports::free_address;
 
 pub(crate) const CLUSTER: &str = "shop";
 /// Timeout for anything that must eventually happen.
@@ -75,13 +74,8 @@ pub(crate) fn start_all(nodes: &mut [Node]) {
 }
 
 impl Addresses {
-    /// The ports are below the ephemeral range, so that no outgoing connection takes one before its node starts.
     fn unused() -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let candidate = || 20_000 + (std::process::id() % 40 * 300 + NEXT.fetch_add(1, Ordering::Relaxed)) % 12_000;
-        let mut addresses = std::iter::repeat_with(|| format!("127.0.0.1:{}", candidate()));
-        let mut next = || addresses.find(|address| TcpListener::bind(address).is_ok()).unwrap();
-        Self { client: next(), peer: next(), admin: next(), grpc: next() }
+        Self { client: free_address(), peer: free_address(), admin: free_address(), grpc: free_address() }
     }
 }
 

@@ -3,8 +3,8 @@
 use quorate_server::grpc::proto::ScanRequest;
 use serde_json::Value;
 
-use crate::client::{Client, Resp, run_grpc};
-use crate::harness::{ALL_KEYS, Node, PASSWORD, assert_refused, members, password_user, wait_until};
+use super::client::{Client, Resp, run_grpc};
+use super::harness::{ALL_KEYS, Node, PASSWORD, assert_refused, members, password_user, wait_until};
 
 /// The hash tag puts all keys in one partition.
 const APP: &str = "read = ['{p}c', '{p}m']\nwrite = ['{p}c', '{p}m', 'cas:']";

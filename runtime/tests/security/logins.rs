@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::client::{Client, PROTOCOLS};
-use crate::harness::{ALL_KEYS, PASSWORD, assert_refused, members, password_user};
+use super::client::{Client, PROTOCOLS};
+use super::harness::{ALL_KEYS, PASSWORD, assert_refused, members, password_user};
 
 #[test]
 fn unknown_user_and_wrong_password_give_the_same_error() {

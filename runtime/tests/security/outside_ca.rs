@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::client::{Client, Protocol};
-use crate::harness::{ALL_KEYS, Addresses, assert_refused, certificate_user, members, start_all, wait_until};
-use crate::pki::{Ca, info};
+use super::client::{Client, Protocol};
+use super::harness::{ALL_KEYS, Addresses, assert_refused, certificate_user, members, start_all, wait_until};
+use super::pki::{Ca, info};
 
 fn has_openssl() -> bool {
     let is_installed = Command::new("openssl").arg("version").output().is_ok();

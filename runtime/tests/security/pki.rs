@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_server::tls::{Authority, CertificateInfo, Identity, Issued, Role};
 
-use crate::client::Client;
-use crate::harness::{CLUSTER, Node};
+use super::client::Client;
+use super::harness::{CLUSTER, Node};
 
 pub(crate) const YEAR: Duration = Duration::from_secs(365 * 86_400);
 

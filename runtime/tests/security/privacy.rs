@@ -4,11 +4,11 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::client::{Client, Protocol, base64};
-use crate::harness::{
+use super::client::{Client, Protocol, base64};
+use super::harness::{
     ALL_KEYS, PASSWORD, PASSWORD_HASH, assert_refused, members, password_user, start_all, wait_until,
 };
-use crate::pki::Ca;
+use super::pki::Ca;
 
 const DEFAULT_PASSWORD: &str = "canary-default-password";
 const WRONG_PASSWORD: &str = "canary-wrong-password";

@@ -2,11 +2,11 @@
 
 use quorate_server::tls::Role;
 
-use crate::client::{Client, PROTOCOLS, Protocol};
-use crate::harness::{
+use super::client::{Client, PROTOCOLS, Protocol};
+use super::harness::{
     ALL_KEYS, CLUSTER, PASSWORD, assert_refused, certificate_user, members, password_user, start_all, wait_until,
 };
-use crate::pki::{Ca, YEAR, info, install};
+use super::pki::{Ca, YEAR, info, install};
 
 #[test]
 fn deny_list_closes_open_client_connections() {

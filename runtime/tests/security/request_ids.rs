@@ -1,7 +1,7 @@
 //! Request IDs belong to one user and to one write.
 
-use crate::client::{Client, Resp};
-use crate::harness::{
+use super::client::{Client, Resp};
+use super::harness::{
     ALL_KEYS, KEYSPACES, Node, PASSWORD, assert_refused, members, password_user, start_all, wait_until,
 };
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 use quorate_server::tls::Role;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::client::{Client, PROTOCOLS, Protocol, base64, run_io};
-use crate::harness::{
+use super::client::{Client, PROTOCOLS, Protocol, base64, run_io};
+use super::harness::{
     ALL_KEYS, CLUSTER, PASSWORD, assert_refused, certificate_user, members, password_user, wait_until,
 };
-use crate::pki::{Ca, install};
+use super::pki::{Ca, install};
 
 #[test]
 fn emptied_users_file_gives_default_no_rights() {

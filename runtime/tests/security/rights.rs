@@ -8,9 +8,9 @@ use quorate_server::grpc::proto::{
     ScanRequest,
 };
 
-use crate::client::{Client, Resp, run_grpc};
-use crate::harness::{ALL_KEYS, Node, PASSWORD, assert_refused, certificate_user, members, password_user};
-use crate::pki::Ca;
+use super::client::{Client, Resp, run_grpc};
+use super::harness::{ALL_KEYS, Node, PASSWORD, assert_refused, certificate_user, members, password_user};
+use super::pki::Ca;
 use Need::{Admin, Login, Nothing, Read, ReadWrite, Write};
 
 /// What a request requires of its user.

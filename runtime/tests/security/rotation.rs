@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use quorate_server::tls::Role;
 
-use crate::client::{Client, PROTOCOLS, Protocol};
-use crate::harness::{
+use super::client::{Client, PROTOCOLS, Protocol};
+use super::harness::{
     ALL_KEYS, Addresses, KEYSPACES, Node, PASSWORD, assert_refused, certificate_user, members, start_all, wait_until,
 };
-use crate::pki::{Ca, info, install};
+use super::pki::{Ca, info, install};
 
 /// Longer than a node keeps a peer connection that is no longer acceptable, so that the load runs through its end.
 const PEER_GRACE: Duration = Duration::from_secs(5);

@@ -13,9 +13,9 @@ use socket2::Socket;
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::client::Reply;
-use crate::fixture::{SHIM, local_port, reserve_port};
-use crate::node::Node;
+use super::client::Reply;
+use super::fixture::{SHIM, local_port, reserve_port};
+use super::node::Node;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-format-1");
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::fixture::{Fixture, corrupt};
+use super::fixture::{Fixture, corrupt};
 
 #[track_caller]
 fn check(fixture: &Fixture, name: &str, arguments: &str, code: i32, text: &str) {

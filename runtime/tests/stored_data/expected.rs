@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
 
-use crate::node::Node;
+use super::node::Node;
 
 /// The file `expected.json`: see `write-stored-data`.
 #[derive(Deserialize)]

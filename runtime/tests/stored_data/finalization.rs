@@ -9,9 +9,9 @@ use quorate_core::io::wire::{Hello, Names};
 use quorate_core::types::id::{ClusterId, NodeId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::client::poll;
-use crate::fixture::{Fixture, corrupt};
-use crate::node::Node;
+use super::client::poll;
+use super::fixture::{Fixture, corrupt};
+use super::node::Node;
 
 const NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 const GUARD: &str = "log/cluster-version-2.new";

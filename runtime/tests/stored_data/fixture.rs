@@ -14,9 +14,9 @@ use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::client::poll;
-use crate::expected::{Expected, now_ms};
-use crate::node::Node;
+use super::client::poll;
+use super::expected::{Expected, now_ms};
+use super::node::Node;
 
 pub(crate) static SHIM: LazyLock<PathBuf> = LazyLock::new(|| {
     let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join("stored_data_shim.so");

@@ -13,9 +13,9 @@ use quorate_core::io::wire::{self, Hello};
 use quorate_core::types::id::{ClusterId, NodeId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::client::poll;
-use crate::expected::from_hex;
-use crate::fixture::{Fixture, fixtures_dir};
+use super::client::poll;
+use super::expected::from_hex;
+use super::fixture::{Fixture, fixtures_dir};
 
 /// The fields that 8616ce8 always has in the extension of a hello.
 #[derive(Clone, PartialEq, Message)]

@@ -4,9 +4,9 @@
 
 use std::fs::{self, File};
 
-use crate::client::poll;
-use crate::fixture::Fixture;
-use crate::node::Node;
+use super::client::poll;
+use super::fixture::Fixture;
+use super::node::Node;
 
 /// Log messages that mark the end of a migration, whether or not it began in this process.
 const ENDED: [&str; 2] = ["migrated ", "finished the interrupted migration"];

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use rustix::process::Signal;
 
-use crate::fixture::Fixture;
+use super::fixture::Fixture;
 
 const SERVE: &str = "serve --config conf/n1.toml";
 const USES_OLD: &str = "only the second holds this node's data, so it is used";

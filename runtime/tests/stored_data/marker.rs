@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::fixture::Fixture;
+use super::fixture::Fixture;
 
 /// A rollback to c59d46f works only while these format numbers are unchanged.
 #[test]

@@ -5,7 +5,7 @@ use std::fs;
 
 use lsm_tree::{AbstractTree, SeqNo, SequenceNumberCounter};
 
-use crate::fixture::{Fixture, corrupt, entries};
+use super::fixture::{Fixture, corrupt, entries};
 
 /// Expects a start to fail without changing anything but the process id in the lock file.
 fn expect_refusal(fixture: &Fixture, arguments: &str, code: i32, text: &str) {

@@ -7,7 +7,7 @@ use std::process::{Child, Command};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::client::{Reply, call, poll};
+use super::client::{Reply, call, poll};
 
 /// A process that is killed when it is dropped.
 pub(crate) struct Node {

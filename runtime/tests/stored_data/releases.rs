@@ -11,9 +11,9 @@ use quorate_storage::alarms::Alarms;
 use quorate_storage::disk::FileDisk;
 use quorate_storage::{LsmOptions, LsmTree};
 
-use crate::client::poll;
-use crate::fixture::{Fixture, fixtures_dir};
-use crate::node::Node;
+use super::client::poll;
+use super::fixture::{Fixture, fixtures_dir};
+use super::node::Node;
 
 const NODE_NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 

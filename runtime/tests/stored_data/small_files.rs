@@ -3,8 +3,8 @@
 
 use std::fs;
 
-use crate::client::poll;
-use crate::fixture::{Fixture, corrupt};
+use super::client::poll;
+use super::fixture::{Fixture, corrupt};
 
 /// Starts a node until `--check-config` finds no damage and the files exist, and then stops it.
 fn run_until_intact(fixture: &Fixture, name: &str, files: &[&str]) -> String {

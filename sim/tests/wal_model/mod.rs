@@ -5,7 +5,11 @@
 //! some position at or above the acknowledged one. Records that were rejected, truncated or never sealed must never
 //! reappear.
 
-#![allow(dead_code, unreachable_pub, reason = "shared by several test binaries, each of which uses a part")]
+#![allow(
+    dead_code,
+    unreachable_pub,
+    reason = "shared with the tests of quorate-storage, each crate of which uses a part"
+)]
 
 use quorate_core::types::id::LogPosition;
 use std::collections::BTreeMap;

@@ -10,7 +10,7 @@
 //! timestamps versions, whose rules tolerate clock jumps, and a jump is noticed by the next iteration at the latest.
 //!
 //! A reading costs 25 to 40 ns if it needs no system call, as for both clocks on Linux
-//! (`cargo run --release --example clock_cost`). A replicated write takes eight inputs on three nodes.
+//! (`cargo bench -p quorate-runtime --bench clock_cost`). A replicated write takes eight inputs on three nodes.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,0 +1,29 @@
+//! The checker's integration tests, in one executable. `common`, `options` and `support_page` are support code.
+
+mod brute_force;
+mod cancellation;
+mod cases;
+mod certificates;
+mod common;
+mod counterexamples;
+mod direct;
+mod elle;
+mod elle_itself;
+mod forms;
+mod inputs;
+mod jepsen_store;
+mod levels;
+mod memory;
+mod models;
+mod multi_register;
+mod online;
+mod options;
+mod reading;
+mod register_rules;
+mod released_api;
+mod support_page;
+mod transaction_rules;
+mod transactions;
+mod weaker_levels;
+mod which;
+mod workloads;

@@ -1,0 +1,7 @@
+//! The core's integration tests, in one executable.
+
+mod membership;
+mod protocol;
+mod released_api;
+mod store;
+mod wire;

@@ -1,0 +1,12 @@
+//! Tests of the binary's commands that need no running cluster.
+
+mod cert;
+mod check;
+mod debugger;
+mod exit_codes;
+mod help;
+mod html;
+mod overwrite;
+mod recordings;
+mod sweep;
+mod trace_inputs;
