@@ -64,7 +64,7 @@ fn page() -> String {
     let default_keyspaces = KeyspaceEntry::defaults().map(|entry| format!("`{:?}` ({})", entry.prefix, entry.mode));
     let keyspaces = format!(
         "Set only in the file. The entries describe the bootstrap and must stay as they were; later \
-         [changes](changes.md) are in the Raft log. Without entries, a new cluster gets {}.",
+         [changes](operations.md#online-changes) are in the Raft log. Without entries, a new cluster gets {}.",
         default_keyspaces.join(", ")
     );
     let members = "One entry per initial member. Set only in the file, and the same on all of them, except for \
