@@ -666,7 +666,7 @@ mod tests {
              the same descriptions.\n\
              For consistency levels, sessions, regions and siblings, see [Consistency](consistency.md).\n\
              For the rights that they need, see [Security](security.md#users).\n\
-             [Listing keys](listing.md) and [Redis tools](redis-tools.md) have details. A key has 1 to 4,096 bytes: \
+             [Listing keys](listing.md) and [Redis tools](redis.md#tools) have details. A key has 1 to 4,096 bytes: \
              unlike in Redis, it cannot be empty.\n",
         );
         for group in ["string", "generic", "transactions", "quorate", "connection", "cluster", "server"] {
