@@ -159,7 +159,7 @@ sections! {
     /// `[tls]`: TLS on all ports.
     tls: TlsSection {
         /// `require`: TLS only. `off`: none. `accept` and `prefer`, for a migration: listeners take both kinds, and peers
-        /// are dialed without or with TLS. `auto`: `require` if tls.cert_file is set, otherwise `off`.
+        /// are dialed without or with TLS. `auto`: `require` if any TLS file is set, otherwise `off`.
         mode: String = "auto".to_owned(), ["auto", "off", "accept", "prefer", "require"];
         /// PEM file with this node's certificate, followed by any intermediate CAs.
         cert_file: String = String::new();
