@@ -92,11 +92,15 @@ fn replicas_out_of_space_serve_reads_and_recover_without_restart() {
             assert!(found == Reply::bulk(&large_value(key)), "node {node}: key {key}: {found:.200?}\n{}", logs());
         }
     }
-    // At least two of three replicas rejected the write, or it would have succeeded. Each logs the condition once.
-    let warning_count =
-        |node: &usize| cluster.log(*node).matches("writes are rejected, reads and deletes still work").count();
+    // At least two of three replicas rejected the write, or it would have succeeded. Each logs the condition once, and
+    // again only after it has ended, as it does for a moment when a WAL segment can be reused.
+    let has_warned_once = |node: &usize| {
+        let log = cluster.log(*node);
+        let warnings = log.matches("writes are rejected, reads and deletes still work").count();
+        (1..=1 + log.matches("disk alarm cleared").count()).contains(&warnings)
+    };
     assert!(
-        (0..3).filter(|node| warning_count(node) == 1).count() >= 2,
+        (0..3).filter(has_warned_once).count() >= 2,
         "{}",
         (0..3).map(|node| cluster.log(node)).collect::<String>()
     );
