@@ -82,7 +82,8 @@ impl Balancer {
     #[track_caller]
     fn expect(&self, line: &str, backup: &Path, expected_code: i32, text: &str) {
         let arguments = line.split(' ').chain([backup.to_str().unwrap(), "--addr", &self.address]);
-        let arguments: Vec<_> = arguments.chain(["--jobs=1", "--timeout=60s"]).collect();
+        // A resumed restore waits for this timeout, so that the writes of the earlier attempt have ended.
+        let arguments: Vec<_> = arguments.chain(["--jobs=1", "--timeout=10s"]).collect();
         let (code, output) = quorate(backup.parent().unwrap(), &arguments);
         assert!(code == expected_code && output.contains(text), "{line}: {code} {output}");
     }
@@ -261,7 +262,7 @@ fn siblings_beyond_the_limits_of_one_replica_are_restored() {
     (0..4).for_each(|value| put(&source, b"sib:large", &vec![value; 1 << 20], &[]));
     // Some of the keys have no replica on the node that the restore starts with.
     let target = start(&["n1", "n2", "n3", "n4", "n5"], |file| file);
-    expect(&target, "restore --jobs 1 --timeout 30s", &back_up(&source), 0, &["restored 7 of 7 keys"]);
+    expect(&target, "restore --jobs 1 --timeout 10s", &back_up(&source), 0, &["restored 7 of 7 keys"]);
     assert_same_contents(&source, &target);
     let refusal = source.send_command(0, "Q.PUT sib:many0 v");
     assert!(refusal.starts_with('-') && refusal.contains("70"), "{refusal}");

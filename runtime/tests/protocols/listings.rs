@@ -2,7 +2,7 @@
 
 use super::nodes::{Cluster, Setup};
 use super::wire::{Reply, RespClient};
-use super::{eventually, wait_until};
+use super::{eventually, in_parallel, wait_until};
 
 const FIVE: Setup = Setup { nodes: 5, ..Setup::ONE };
 
@@ -149,12 +149,15 @@ fn patterns_and_numbers_are_read_as_in_redis() {
 
 #[test]
 fn listing_without_a_quorum_fails() {
-    let (mut cluster, mut clients) = start(Setup { settings: &["timeouts.request=5s"], ..Setup::THREE });
+    let (mut cluster, _) = start(Setup { settings: &["timeouts.request=5s"], ..Setup::THREE });
     for node in [1, 2] {
         cluster.signal(node, "KILL");
         cluster.wait_for_exit(node);
     }
-    for line in ["SCAN 0", "Q.SCAN 0", "KEYS *", "DBSIZE", "FLUSHDB"] {
-        assert!(matches!(clients[0].run(line), Reply::Error(text) if text.starts_with("QUORUM")), "{line}");
-    }
+    let port = cluster.first().client;
+    // Each of them waits for the timeout.
+    in_parallel(["SCAN 0", "Q.SCAN 0", "KEYS *", "DBSIZE", "FLUSHDB"], |line| {
+        let reply = RespClient::connect(port).run(line);
+        assert!(matches!(&reply, Reply::Error(text) if text.starts_with("QUORUM")), "{line}: {reply:?}");
+    });
 }
