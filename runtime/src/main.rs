@@ -25,6 +25,7 @@ mod html;
 
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use cli::console::{Console, Globals};
@@ -104,6 +105,11 @@ fn main() -> ExitCode {
         Err(error) => {
             // Help and version output are not errors, and neither is a reader that has closed the pipe.
             let _ = error.print();
+            if !cfg!(feature = "store") && error.kind() == ErrorKind::InvalidSubcommand {
+                cli::console::print_stderr(
+                    "note: this build has only the offline commands; `cargo run --release` builds the others too\n",
+                );
+            }
             return if error.use_stderr() { Exit::Usage } else { Exit::Ok }.into();
         }
     };
