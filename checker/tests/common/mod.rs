@@ -1,5 +1,6 @@
 //! Generators of small random histories, and a brute-force oracle that tries every order. The oracle is slow, simple,
 //! and independent of the library.
+#![allow(dead_code, reason = "the unit tests of the search include this module, and use only a part")]
 
 pub(crate) mod causality;
 pub(crate) mod final_state;

@@ -216,7 +216,6 @@ fn best_answer(broad: Answer, deep: Answer) -> Answer {
 }
 
 #[cfg(test)]
-#[allow(dead_code, reason = "the integration tests use the rest")]
 #[path = "../../../tests/common/mod.rs"]
 mod common;
 
