@@ -1,1 +1,1 @@
-../core/build.rs
+../core/node/build.rs

@@ -6,14 +6,14 @@
 //! 100-byte record through the log, and 64 such records in one batch. They are interleaved, so that a slowdown of the
 //! disk affects all of them equally. The benchmark then measures the log's CPU cost alone, and its recovery speed.
 
-use quorate_core::types::id::LogPosition;
+use quorate_node::types::id::LogPosition;
 use std::fs::{File, OpenOptions};
 use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_core::storage::wal::{Committed, Log, Options};
+use quorate_node::storage::wal::{Committed, Log, Options};
 use quorate_storage::disk::FileDisk;
 
 const FILE_BYTES: u64 = 64 << 20;
@@ -138,7 +138,7 @@ impl FileLog {
             let _ = self.log.prepared(result);
         }
         for segment in self.log.release(self.log.synced()) {
-            quorate_core::storage::wal::Disk::delete(&mut self.disk, segment)?;
+            quorate_node::storage::wal::Disk::delete(&mut self.disk, segment)?;
         }
         Ok(time)
     }

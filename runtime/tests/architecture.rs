@@ -8,33 +8,35 @@ use cargo_metadata::{DependencyKind, MetadataCommand, TargetKind};
 
 /// For each crate: its name, its directory, the workspace crates it may depend on, and the strings forbidden in its
 /// sources.
-const CRATES: [(&str, &str, &[&str], &[&str]); 8] = [
-    ("quorate-core", "core", &[], &["std::", "tokio", "quorate_", "cfg(simulation)"]),
+const CRATES: [(&str, &str, &[&str], &[&str]); 9] = [
+    ("quorate-node", "core/node", &[], &["std::", "tokio", "quorate_", "cfg(simulation)"]),
+    ("quorate-core", "core", &["quorate-node"], &["std::", "tokio"]),
     ("quorate-checker", "checker", &[], &["quorate_core", "quorate_sim", "quorate_traces", "quorate_runtime"]),
     (
         "quorate-traces",
         "traces",
-        &["quorate-core"],
+        &["quorate-node", "quorate-core"],
         &["quorate_sim", "quorate_runtime", "quorate_checker", "std::time", "std::net", "std::thread", "tokio"],
     ),
     (
         "quorate-sim",
         "sim",
-        &["quorate-core", "quorate-traces", "quorate-checker"],
+        &["quorate-node", "quorate-core", "quorate-traces", "quorate-checker"],
         &["quorate_runtime", "tokio", "std::net", "std::time", "SystemTime", "HashMap", "HashSet"],
     ),
     ("quorate-console", "runtime/console", &[], &[]),
-    ("quorate-storage", "runtime/storage", &["quorate-core", "quorate-console"], &[]),
+    ("quorate-storage", "runtime/storage", &["quorate-node", "quorate-core", "quorate-console"], &[]),
     (
         "quorate-server",
         "runtime/server",
-        &["quorate-core", "quorate-traces", "quorate-console", "quorate-storage"],
+        &["quorate-node", "quorate-core", "quorate-traces", "quorate-console", "quorate-storage"],
         &[],
     ),
     (
         "quorate-runtime",
         "runtime",
         &[
+            "quorate-node",
             "quorate-core",
             "quorate-traces",
             "quorate-sim",
@@ -95,7 +97,7 @@ fn crates_have_only_allowed_dependencies() {
                 dependency.name
             );
         }
-        if package.name.as_str() == "quorate-core" {
+        if package.name.as_str() == "quorate-node" {
             for dependency in normal {
                 assert!(
                     CORE_LIBRARIES.contains(&dependency.name.as_str()),
@@ -152,7 +154,7 @@ fn sources_contain_no_forbidden_strings() {
 
 #[test]
 fn core_is_no_std_and_all_crates_forbid_unsafe() {
-    let core = fs::read_to_string(root().join("core/src/lib.rs")).unwrap();
+    let core = fs::read_to_string(root().join("core/node/src/lib.rs")).unwrap();
     assert!(core.lines().any(|line| line == "#![no_std]"));
     let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     assert!(workspace.contains("unsafe_code = \"forbid\""));

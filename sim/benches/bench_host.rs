@@ -13,15 +13,15 @@
 #![allow(clippy::disallowed_types, reason = "the benchmark's hash table is never iterated")]
 
 use bytes::Bytes;
-use quorate_core::io::input::{ClientRequest, Command, Lifetime};
-use quorate_core::io::storage_op::StoreError;
-use quorate_core::storage::store::{Piece, Tree, TreeBatch, execute};
-use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{CallId, ClusterId, Key, LogPosition, NodeId};
-use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
-use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_core::types::time::{Duration, Instant, Now, WallTime};
-use quorate_core::{Effect, Effects, IdentityStatus, Input, Node};
+use quorate_node::io::input::{ClientRequest, Command, Lifetime};
+use quorate_node::io::storage_op::StoreError;
+use quorate_node::storage::store::{Piece, Tree, TreeBatch, execute};
+use quorate_node::types::config::{BootstrapConfig, Config, Member};
+use quorate_node::types::id::{CallId, ClusterId, Key, LogPosition, NodeId};
+use quorate_node::types::keyspace::{Consistency, Keyspace, Mode};
+use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_node::types::time::{Duration, Instant, Now, WallTime};
+use quorate_node::{Effect, Effects, IdentityStatus, Input, Node};
 use slab::Slab;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};

@@ -11,7 +11,7 @@
 
 use crate::generate::{GenerateOptions, Scenario};
 use crate::oracle::{Property, UNDETECTED_DISK_LOSS};
-use quorate_core::coverage_points::internal::ALL_COVERAGE_POINTS;
+use quorate_node::coverage_points::internal::ALL_COVERAGE_POINTS;
 use quorate_traces::{Fault, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -277,7 +277,7 @@ mod tests {
     fn situation_counts_once_and_only_while_fault_is_active() {
         let mut faults = ActiveFaults::default();
         faults.begin(Fault::Loss { per_million: 1, until: 50 }, 10, 100);
-        faults.begin(Fault::ClockStep { n: quorate_core::types::id::NodeId(1), by: 1 }, 20, 100);
+        faults.begin(Fault::ClockStep { n: quorate_node::types::id::NodeId(1), by: 1 }, 20, 100);
         let of = |role, at| {
             let mut audit = Audit::default();
             audit.record_hit_in_situation("m".into(), role, faults.active_at(at));
@@ -305,7 +305,7 @@ mod tests {
     #[test]
     fn coverage_tables_match_instrumented_branches() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a workspace");
-        let core = sources(&root.join("core/src"));
+        let core = sources(&root.join("core/node/src"));
         let branches: BTreeSet<&str> =
             core.split("sometimes!(").skip(1).filter_map(|call| call.split('"').nth(1)).collect();
         assert_eq!(branches, ALL_COVERAGE_POINTS.iter().copied().collect());

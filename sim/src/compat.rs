@@ -3,7 +3,7 @@
 
 use crate::disk::{Fault, SimDisk};
 use crate::{Audit, EventInfo, Session, StepReport};
-use quorate_core::types::id::NodeId;
+use quorate_node::types::id::NodeId;
 use std::collections::BTreeMap;
 
 pub use crate::generate::generate as draw;

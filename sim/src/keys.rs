@@ -1,13 +1,13 @@
 //! The key table of a run: numbers each key of the plan and holds its placement and consistency rules.
 
 use bytes::Bytes;
-use quorate_core::cluster::ClusterState;
-use quorate_core::types::config::BootstrapConfig;
-use quorate_core::types::id::{GroupId, Key, PartitionId};
-use quorate_core::types::keyspace::{Keyspace, Levels, Versions};
-use quorate_core::types::row::Row;
-use quorate_core::types::shared::Shared;
-use quorate_core::types::version::{Summary, Version};
+use quorate_node::cluster::ClusterState;
+use quorate_node::types::config::BootstrapConfig;
+use quorate_node::types::id::{GroupId, Key, PartitionId};
+use quorate_node::types::keyspace::{Keyspace, Levels, Versions};
+use quorate_node::types::row::Row;
+use quorate_node::types::shared::Shared;
+use quorate_node::types::version::{Summary, Version};
 use quorate_traces::{Op, OpKind, Plan, WorkloadStep};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! Exhaustive search, up to a depth, of the schedules of a few register or chain operations and of a few elections.
 
-use quorate_core::types::id::NodeId;
+use quorate_node::types::id::NodeId;
 use quorate_sim::exhaustive::{Explored, Limits, election, key};
 use quorate_traces::OpKind;
 

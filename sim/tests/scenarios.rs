@@ -1,6 +1,6 @@
 //! Small sweeps that check that each scenario serves its purpose.
 
-use quorate_core::types::id::NodeId;
+use quorate_node::types::id::NodeId;
 use quorate_sim::generate::Scenario;
 use quorate_sim::runner::{Sweep, SweepEvent, sweep};
 use quorate_sim::shrink::shrink;

@@ -6,7 +6,7 @@
 use crate::directive::Directive;
 use crate::names;
 use crate::plan::{KeyspacePlan, Plan};
-use quorate_core::types::id::NodeId;
+use quorate_node::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// An operator's action, and its time.

@@ -5,8 +5,8 @@
 
 use std::fmt;
 
-use quorate_core::types::config::Member;
-use quorate_core::types::id::NodeId;
+use quorate_node::types::config::Member;
+use quorate_node::types::id::NodeId;
 
 /// The identity of a node that asks to join. No field contains a space, and an empty field means unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -18,9 +18,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use quorate_console::{info, warn};
-use quorate_core::io::input::Input;
-use quorate_core::types::time::Now;
-use quorate_core::{Effects, Node};
+use quorate_node::io::input::Input;
+use quorate_node::types::time::Now;
+use quorate_node::{Effects, Node};
 use quorate_traces::{NodeTrace, Step};
 
 /// Maximum size of the queue. The limit is in bytes, not steps, because startup alone produces a burst of one small
@@ -110,7 +110,7 @@ fn write_lines(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::types::time::{Instant, WallTime};
+    use quorate_node::types::time::{Instant, WallTime};
     use std::io::{BufRead, BufReader, PipeReader};
 
     /// Returns a recorder whose output is a pipe that blocks until it is read.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use quorate_core::io::scan::ScanError;
+use quorate_node::io::scan::ScanError;
 use quorate_server::client::{Connection, Reply, reply_text};
 use quorate_server::internal::ClusterIdentity;
 use quorate_server::tls::Socket;

@@ -7,7 +7,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::Path;
 use std::str::FromStr;
 
-use quorate_core::types::id::NodeId;
+use quorate_node::types::id::NodeId;
 use quorate_sim::{Condition, Difference, EVENTS_MAX, Halt, Plan, Session, TimeTravel, VerdictWord, differences};
 
 use super::console::{ignore_broken_pipe, print_stderr};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Write;
 
 use clap::Args;
-use quorate_core::types::id::NodeId;
+use quorate_node::types::id::NodeId;
 use quorate_sim::{EventInfo, Session, StepReport};
 use quorate_traces::MessageName;
 use serde_json::{Value, json};

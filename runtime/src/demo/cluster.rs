@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use futures::future::try_join_all;
-use quorate_core::cluster::ClusterVersion;
+use quorate_node::cluster::ClusterVersion;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 

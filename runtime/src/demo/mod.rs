@@ -30,7 +30,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use quorate_core::types::keyspace::Mode;
+use quorate_node::types::keyspace::Mode;
 use tokio::sync::watch;
 
 use crate::cli::console::{self, Console, Format, ResultFile, print_stderr};

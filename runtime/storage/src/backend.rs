@@ -7,7 +7,7 @@ use std::panic::RefUnwindSafe;
 
 use bytes::Bytes;
 use lsm_tree::AnyTree;
-use quorate_core::types::id::LogPosition;
+use quorate_node::types::id::LogPosition;
 
 use crate::fault::Fault;
 use crate::metadata_backup::MetadataBackup;

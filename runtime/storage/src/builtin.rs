@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, Config, SeqNo, SequenceNumberCounter, Table, TableId};
-use quorate_core::types::id::LogPosition;
+use quorate_node::types::id::LogPosition;
 
 use crate::alarms::Alarms;
 use crate::backend::{Backend, CompactionJob, OVERLAPPING_TABLES_MAX, Progress, Rows};

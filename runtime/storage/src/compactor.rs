@@ -7,7 +7,7 @@
 //! The caller must not request a compaction step while a flush runs. That gives the flush priority, and ensures that no
 //! table is both created and replaced during one operation, which its cleanup would take for partial output.
 
-use quorate_core::types::id::LogPosition;
+use quorate_node::types::id::LogPosition;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -246,10 +246,10 @@ fn fits(estimated_bytes: u64, spare_bytes: u64) -> bool {
 mod tests {
     use super::*;
     use crate::lsm::{LsmOptions, LsmTree, library_config};
-    use quorate_core::storage::store::{Tree, TreeBatch};
-    use quorate_core::types::id::{GroupId, PartitionId};
-    use quorate_core::types::row::{RowRange, RowValue};
-    use quorate_core::types::version::{Content, Record};
+    use quorate_node::storage::store::{Tree, TreeBatch};
+    use quorate_node::types::id::{GroupId, PartitionId};
+    use quorate_node::types::row::{RowRange, RowValue};
+    use quorate_node::types::version::{Content, Record};
 
     const OPTIONS: LsmOptions =
         LsmOptions { record_cache_bytes: 1 << 20, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };

@@ -5,7 +5,7 @@ use crate::alarms::{Alarm, AlarmKind, Alarms};
 use crate::disk::{DirectoryError, FileDisk};
 use crate::lsm::TreeSnapshot;
 use crate::{DiskStore, Engine, LsmTree, StartError, StorageStats};
-use quorate_core::storage::wal::Disk;
+use quorate_node::storage::wal::Disk;
 use std::path::Path;
 use std::time::Duration;
 

@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
+use quorate_node::storage::wal::{Disk, DiskError, SegmentId};
 
 use crate::alarms::{AlarmKind, Alarms};
 use crate::atomic_file::sync_parent_dir;

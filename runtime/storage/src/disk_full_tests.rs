@@ -3,8 +3,8 @@
 use crate::alarms::AlarmKind;
 use crate::tests::{TestStore, merge, row};
 use crate::{StoreOp, StoreOutcome};
-use quorate_core::io::storage_op::StoreError;
-use quorate_core::types::version::{Content, Hlc, Record, Version};
+use quorate_node::io::storage_op::StoreError;
+use quorate_node::types::version::{Content, Hlc, Record, Version};
 use std::fs;
 use std::path::Path;
 use std::process::Command;

@@ -28,11 +28,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::storage::store::{Opened, Piece, Store};
-use quorate_core::storage::wal::{Batch, Disk, DiskError, Prepared};
-use quorate_core::types::id::{LogPosition, StoreToken};
-use quorate_core::types::non_empty::NonEmpty;
+use quorate_node::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
+use quorate_node::storage::store::{Opened, Piece, Store};
+use quorate_node::storage::wal::{Batch, Disk, DiskError, Prepared};
+use quorate_node::types::id::{LogPosition, StoreToken};
+use quorate_node::types::non_empty::NonEmpty;
 
 use crate::alarms::{AlarmKind, Alarms};
 use crate::backend::{CompactionJob, Progress};

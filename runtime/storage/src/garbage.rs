@@ -12,7 +12,7 @@ use bytes::Bytes;
 use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
 use lsm_tree::{AbstractTree, AnyTree, Error, KeyRange, Result, SeqNo, Slice, Table};
-use quorate_core::types::id::LogPosition;
+use quorate_node::types::id::LogPosition;
 
 use crate::unflushed::Unflushed;
 

@@ -43,7 +43,7 @@
 //! | `memory`           | an in-memory engine without a log, for comparison                          |
 //! | `worker`           | threads that run blocking jobs                                             |
 //!
-//! The durability rules are in `quorate_core::store` and `quorate_core::wal`, which decide when a write is applied and
+//! The durability rules are in `quorate_node::store` and `quorate_node::wal`, which decide when a write is applied and
 //! acknowledged. This crate provides their files, tree and threads.
 
 pub mod alarms;
@@ -110,9 +110,9 @@ pub mod internal {
     pub use crate::small_files::describe_damage;
 }
 
-use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
-use quorate_core::storage::wal::Disk;
-use quorate_core::types::id::{LogPosition, StoreToken};
+use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_node::storage::wal::Disk;
+use quorate_node::types::id::{LogPosition, StoreToken};
 use std::time::Duration;
 
 /// A node's storage engine.

@@ -12,8 +12,8 @@ use std::fmt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use quorate_core::types::id::{GroupId, PartitionId};
-use quorate_core::types::row::{RowKind, RowRange};
+use quorate_node::types::id::{GroupId, PartitionId};
+use quorate_node::types::row::{RowKind, RowRange};
 use serde::{Deserialize, Serialize};
 
 /// A range of lost rows. See the module documentation.
@@ -100,7 +100,7 @@ impl fmt::Display for LostRange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::types::id::{GroupId, PartitionId};
+    use quorate_node::types::id::{GroupId, PartitionId};
 
     fn loss(first: (u8, u16), last: (u8, u16)) -> LostRange {
         let name = |(group, partition), key: &'static [u8]| {

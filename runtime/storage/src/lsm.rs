@@ -28,7 +28,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-use quorate_core::types::id::{LogPosition, StoreToken};
+use quorate_node::types::id::{LogPosition, StoreToken};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -38,10 +38,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, SequenceNumberCounter};
-use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
-use quorate_core::storage::store::{Piece, Tree, TreeBatch};
-use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_core::types::version::Record;
+use quorate_node::io::storage_op::{LostRows, StoreError, WrittenOff};
+use quorate_node::storage::store::{Piece, Tree, TreeBatch};
+use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_node::types::version::Record;
 
 use crate::alarms::{AlarmKind, Alarms};
 use crate::backend::{Backend, Rows};

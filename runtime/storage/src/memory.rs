@@ -12,10 +12,10 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::storage::store::{Piece, Tree, TreeBatch, execute};
-use quorate_core::types::id::LogPosition;
-use quorate_core::types::row::{Row, RowRange, RowValue};
+use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_node::storage::store::{Piece, Tree, TreeBatch, execute};
+use quorate_node::types::id::LogPosition;
+use quorate_node::types::row::{Row, RowRange, RowValue};
 
 use crate::expiring::ExpiringKeys;
 use crate::packed::{PackedKey, PackedValue, pack_key};

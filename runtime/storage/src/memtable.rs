@@ -9,7 +9,7 @@ use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_core::types::id::LogPosition;
+use quorate_node::types::id::LogPosition;
 
 use crate::index_log::IndexLogs;
 

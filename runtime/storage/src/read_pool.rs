@@ -8,11 +8,11 @@ use std::cell::RefCell;
 use std::io;
 
 use bytes::Bytes;
-use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::storage::store::{self, Piece, Tree, TreeBatch};
-use quorate_core::types::id::{LogPosition, StoreToken};
-use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_core::types::version::Record;
+use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_node::storage::store::{self, Piece, Tree, TreeBatch};
+use quorate_node::types::id::{LogPosition, StoreToken};
+use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_node::types::version::Record;
 
 use crate::lsm::{LsmTree, Prefetched, TreeSnapshot};
 use crate::worker::{Priority, Wake, Worker};

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, SeqNo};
-use quorate_core::io::storage_op::{Step, StoreOp, StoreOutcome};
-use quorate_core::storage::store::{Tree, TreeBatch};
-use quorate_core::types::id::{GroupId, LogPosition, PartitionId};
-use quorate_core::types::row::{Row, RowRange, RowValue};
-use quorate_core::types::version::{Content, Hlc, Record, Version};
+use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
+use quorate_node::storage::store::{Tree, TreeBatch};
+use quorate_node::types::id::{GroupId, LogPosition, PartitionId};
+use quorate_node::types::row::{Row, RowRange, RowValue};
+use quorate_node::types::version::{Content, Hlc, Record, Version};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use quorate_console::warn;
-use quorate_core::storage::wal::{Disk, DiskError, Prepare, SegmentId};
+use quorate_node::storage::wal::{Disk, DiskError, Prepare, SegmentId};
 
 use crate::disk::{DirectoryError, DirectoryGuard};
 use crate::reserve::{Reserve, Space};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_core::cluster::ClusterVersion;
+use quorate_node::cluster::ClusterVersion;
 
 use crate::alarms::AlarmKind;
 use crate::corruption_tests::{fill, manifest_path, read_all};

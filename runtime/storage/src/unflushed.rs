@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, Result, SeqNo, ValueType};
-use quorate_core::types::id::LogPosition;
+use quorate_node::types::id::LogPosition;
 
 use crate::index_log::IndexLog;
 use crate::memtable::{Memtable, RowVersion, SortKey};
@@ -188,7 +188,7 @@ mod tests {
     use lsm_tree::{Config, SequenceNumberCounter};
     use proptest::collection::vec;
     use proptest::prelude::*;
-    use quorate_core::types::row::RowKind;
+    use quorate_node::types::row::RowKind;
     use std::collections::BTreeMap;
 
     fn open(folder: &std::path::Path) -> AnyTree {

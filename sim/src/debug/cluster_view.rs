@@ -2,8 +2,8 @@
 
 use super::session::Session;
 use crate::world::Event;
-use quorate_core::IdentityStatus;
-use quorate_core::types::id::NodeId;
+use quorate_node::IdentityStatus;
+use quorate_node::types::id::NodeId;
 
 impl Session {
     /// Returns a node's status in one word. It is `member` while the node runs as a full member.

@@ -1,7 +1,7 @@
 //! Generates the limit on a node's write bytes in flight: either never reached, or so low that clients are rejected.
 
 use crate::rng::Stream;
-use quorate_core::types::keyspace::Mode;
+use quorate_node::types::keyspace::Mode;
 use quorate_traces::{Op, Plan};
 
 /// The maximum size of the value that the final phase writes to each key.

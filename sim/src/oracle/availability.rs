@@ -7,9 +7,9 @@
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
 use crate::keys::KeyInfo;
-use quorate_core::io::effect::{Effect, Notice, Outcome, Unavailable};
-use quorate_core::types::keyspace::{Need, Regional};
-use quorate_core::types::version::Hlc;
+use quorate_node::io::effect::{Effect, Notice, Outcome, Unavailable};
+use quorate_node::types::keyspace::{Need, Regional};
+use quorate_node::types::version::Hlc;
 use quorate_traces::{Fault, Latency, Plan, Scheduler, WorkloadStep};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -186,8 +186,8 @@ fn has_no_other_faults(plan: &Plan) -> bool {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_core::types::id::Key;
-    use quorate_core::types::keyspace::{Keyspace, Mode, Versions};
+    use quorate_node::types::id::Key;
+    use quorate_node::types::keyspace::{Keyspace, Mode, Versions};
 
     #[test]
     fn side_with_enough_replicas_must_serve_during_partition() {

@@ -6,10 +6,10 @@ use super::property::{Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
 use bytes::Bytes;
-use quorate_core::cluster::ClusterVersion;
-use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_core::types::id::{GroupId, PartitionId, RequestId};
-use quorate_core::types::version::{Hlc, Record, Version};
+use quorate_node::cluster::ClusterVersion;
+use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
+use quorate_node::types::id::{GroupId, PartitionId, RequestId};
+use quorate_node::types::version::{Hlc, Record, Version};
 
 /// A step in the life of a chain request or of its update.
 pub(crate) enum ChainEvent<'a> {

@@ -5,8 +5,8 @@
 //! configuration that any node has applied.
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
-use quorate_core::cluster::ClusterState;
-use quorate_core::types::id::{Epoch, GroupId, PartitionId};
+use quorate_node::cluster::ClusterState;
+use quorate_node::types::id::{Epoch, GroupId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

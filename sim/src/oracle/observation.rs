@@ -8,21 +8,21 @@ use super::scans::AnsweredPage;
 use super::traffic::MessageCounts;
 use crate::history::OpRecord;
 use bytes::Bytes;
-use quorate_core::cluster::{ClusterState, PartitionConfig};
-use quorate_core::io::effect::{ClientResponse, FenceReason, Outcome, PhaseKind};
-use quorate_core::io::message::ConfigLogMessage;
-use quorate_core::storage::store::MapTree;
-use quorate_core::storage::wal;
-use quorate_core::types::config::Config;
-use quorate_core::types::id::{
+use quorate_node::cluster::{ClusterState, PartitionConfig};
+use quorate_node::io::effect::{ClientResponse, FenceReason, Outcome, PhaseKind};
+use quorate_node::io::message::ConfigLogMessage;
+use quorate_node::storage::store::MapTree;
+use quorate_node::storage::wal;
+use quorate_node::types::config::Config;
+use quorate_node::types::id::{
     Boot, EntryId, Epoch, GroupId, Incarnation, LogPosition, NodeId, PartitionId, RequestId, Term,
 };
-use quorate_core::types::keyspace::Need;
-use quorate_core::types::member_state::Rumour;
-use quorate_core::types::row::Row;
-use quorate_core::types::time::{Instant, Now};
-use quorate_core::types::version::{Actor, Hlc, Record, Summary, Version};
-use quorate_core::{Effect, Input, Node};
+use quorate_node::types::keyspace::Need;
+use quorate_node::types::member_state::Rumour;
+use quorate_node::types::row::Row;
+use quorate_node::types::time::{Instant, Now};
+use quorate_node::types::version::{Actor, Hlc, Record, Summary, Version};
+use quorate_node::{Effect, Input, Node};
 use quorate_traces::{Level, Ttl};
 use serde::{Deserialize, Serialize};
 

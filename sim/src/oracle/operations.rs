@@ -10,11 +10,11 @@ use super::{OpState, Oracles, ViolationSink};
 use crate::digest::value_hash;
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
-use quorate_core::cluster::{ClusterState, PartitionConfig, ReplicaSlot};
-use quorate_core::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal};
-use quorate_core::types::id::NodeId;
-use quorate_core::types::keyspace::{Need, Regional, Versions};
-use quorate_core::types::version::{Summary, Version};
+use quorate_node::cluster::{ClusterState, PartitionConfig, ReplicaSlot};
+use quorate_node::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal};
+use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::{Need, Regional, Versions};
+use quorate_node::types::version::{Summary, Version};
 use quorate_traces::OpKind;
 
 impl Oracles {

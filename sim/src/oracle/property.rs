@@ -1,7 +1,7 @@
 //! The checked properties, and the types that report their violation.
 
-use quorate_core::types::id::NodeId;
-use quorate_core::types::version::Summary;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::version::Summary;
 use serde::{Deserialize, Serialize};
 
 /// Defines `Property` from a table. Each entry has a description (exactly one line, also shown to users), a variant,

@@ -9,8 +9,8 @@ use super::wal_loss::WalLossOracle;
 use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety};
 use crate::history::Ending;
 use crate::keys::Keys;
-use quorate_core::io::effect::PhaseKind;
-use quorate_core::types::keyspace::Versions;
+use quorate_node::io::effect::PhaseKind;
+use quorate_node::types::keyspace::Versions;
 use quorate_traces::OpKind;
 
 impl Oracles {

@@ -2,10 +2,10 @@
 
 use crate::node_settings;
 use bytes::Bytes;
-use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{ClusterId, NodeId};
-use quorate_core::types::keyspace::Keyspace;
-use quorate_core::types::time::Duration;
+use quorate_node::types::config::{BootstrapConfig, Config, Member};
+use quorate_node::types::id::{ClusterId, NodeId};
+use quorate_node::types::keyspace::Keyspace;
+use quorate_node::types::time::Duration;
 use quorate_traces::KeyspacePlan;
 use quorate_traces::{Cluster, Plan, Shape};
 use std::collections::BTreeMap;

@@ -7,13 +7,13 @@ use super::network::{DeliveryOutcome, MessageId, kind_of};
 use crate::action::{Action, describe_fields, request_of};
 use crate::oracle::Observation;
 use bytes::{Bytes, BytesMut};
-use quorate_core::Input;
-use quorate_core::cluster::ClusterState;
-use quorate_core::io::message::{
+use quorate_node::Input;
+use quorate_node::cluster::ClusterState;
+use quorate_node::io::message::{
     Body, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, ReplicaRequest, Route,
 };
-use quorate_core::io::wire;
-use quorate_core::types::id::{ClusterId, Epoch, NodeId};
+use quorate_node::io::wire;
+use quorate_node::types::id::{ClusterId, Epoch, NodeId};
 use quorate_traces::FaultKind;
 
 /// One in this many messages is decoded as it is sent, and compared with the original.

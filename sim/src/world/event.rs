@@ -3,8 +3,8 @@
 use super::network::MessageId;
 use crate::digest::value_hash;
 use bytes::Bytes;
-use quorate_core::io::effect::{ClientResponse, Outcome};
-use quorate_core::types::id::{GroupId, LogPosition, PartitionId, StoreToken};
+use quorate_node::io::effect::{ClientResponse, Outcome};
+use quorate_node::types::id::{GroupId, LogPosition, PartitionId, StoreToken};
 use quorate_traces::{FaultRecord, TriggeredFault};
 use serde::{Deserialize, Serialize};
 

@@ -7,8 +7,8 @@ use super::event::Event;
 use super::machine::host::HostVersions;
 use super::machine::hosts::Hosts;
 use super::service::ConfigService;
-use quorate_core::Input;
-use quorate_core::cluster::{Amendment, ClusterVersion};
+use quorate_node::Input;
+use quorate_node::cluster::{Amendment, ClusterVersion};
 use quorate_traces::WorkloadStep;
 
 /// The minimum interval between attempts.

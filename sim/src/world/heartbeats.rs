@@ -10,9 +10,9 @@ use super::event::Event;
 use super::machine::host::PeerLink;
 use super::machine::hosts::Hosts;
 use crate::oracle::Observation;
-use quorate_core::Input;
-use quorate_core::types::id::NodeId;
-use quorate_core::types::time::Duration;
+use quorate_node::Input;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::time::Duration;
 use quorate_traces::Plan;
 
 /// The interval between reachability checks. It corresponds to the real heartbeat interval, scaled to runs of a few

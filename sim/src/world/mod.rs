@@ -299,11 +299,11 @@ mod tests {
     use super::network::{DeliveryOutcome, MessageId, kind_of};
     use super::*;
     use crate::generate::{GenerateOptions, Scenario, generate};
-    use quorate_core::io::message::{Body, IdentityMessage, Message};
-    use quorate_core::io::wire;
-    use quorate_core::types::id::{Boot, Epoch};
-    use quorate_core::types::time::WallTime;
-    use quorate_core::types::version::Hlc;
+    use quorate_node::io::message::{Body, IdentityMessage, Message};
+    use quorate_node::io::wire;
+    use quorate_node::types::id::{Boot, Epoch};
+    use quorate_node::types::time::WallTime;
+    use quorate_node::types::version::Hlc;
 
     /// Runs a fault-free plan in which the first node sends the second a message every 5 ms, forever, with a latency of
     /// 30 ms.

@@ -7,7 +7,7 @@
 use super::context::Context;
 use super::faults::wipe;
 use super::machine::hosts::Hosts;
-use quorate_core::cluster::ClusterState;
+use quorate_node::cluster::ClusterState;
 use quorate_traces::DiskFate;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

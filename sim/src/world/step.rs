@@ -13,21 +13,21 @@ use crate::action::{Action, describe_with_variant};
 use crate::digest::content_hash;
 use crate::keys::KeyInfo;
 use crate::oracle::{ChainEvent, KeyWrite, NodeEvent, Observation, Property, is_epoch_mismatch};
-use quorate_core::cluster::{ClusterState, ClusterVersion};
-use quorate_core::io::effect::{
+use quorate_node::cluster::{ClusterState, ClusterVersion};
+use quorate_node::io::effect::{
     ChainNotice, ClientResponse, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
     MembershipNotice, Notice, Outcome,
 };
-use quorate_core::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
-use quorate_core::io::scan::ScanPage;
-use quorate_core::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
-use quorate_core::storage::store::Piece;
-use quorate_core::types::id::{CallId, Key, NodeId, Owner, StoreToken};
+use quorate_node::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
+use quorate_node::io::scan::ScanPage;
+use quorate_node::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
+use quorate_node::storage::store::Piece;
+use quorate_node::types::id::{CallId, Key, NodeId, Owner, StoreToken};
 
-use quorate_core::types::row::RowKind;
-use quorate_core::types::time::{Instant, Now};
-use quorate_core::types::version::{Actor, Content, Record, Sibling, Summary, VersionedValue};
-use quorate_core::{Effect, Effects, IdentityStatus, Input};
+use quorate_node::types::row::RowKind;
+use quorate_node::types::time::{Instant, Now};
+use quorate_node::types::version::{Actor, Content, Record, Sibling, Summary, VersionedValue};
+use quorate_node::{Effect, Effects, IdentityStatus, Input};
 use quorate_traces::names::Blob;
 use quorate_traces::{FaultKind, NodeTrace};
 use std::collections::VecDeque;

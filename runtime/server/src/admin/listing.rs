@@ -7,7 +7,7 @@ use axum::body::Bytes;
 use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
-use quorate_core::io::scan::{ScanEntry, ScanValue};
+use quorate_node::io::scan::{ScanEntry, ScanValue};
 use serde_json::{Value, json};
 
 use super::Status;

@@ -14,8 +14,8 @@ use crate::observe::log_tail::log_tail;
 use crate::observe::metrics::NodeState;
 use crate::peer::PeerState;
 use crate::view::ClusterView;
-use quorate_core::cluster::ClusterVersion;
-use quorate_core::types::keyspace::{Keyspace, Regional};
+use quorate_node::cluster::ClusterVersion;
+use quorate_node::types::keyspace::{Keyspace, Regional};
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
 

@@ -4,7 +4,7 @@
 //! here and read it from [`Sections`].
 
 use super::value::{Allowed, NonEmptyString, Setting, Share, Size, Span};
-use quorate_core::types::config::Config as NodeConfig;
+use quorate_node::types::config::Config as NodeConfig;
 use std::collections::BTreeMap;
 
 /// All single-valued settings, that is, everything except `[[member]]` and `[[keyspace]]`.

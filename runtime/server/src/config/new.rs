@@ -3,8 +3,8 @@
 use super::addresses::is_loopback;
 use super::load::{Config, KeyspaceEntry, Problems};
 use super::print::{KEYSPACES, print_keyspace};
-use quorate_core::cluster::placement::SLOTS;
-use quorate_core::types::keyspace::Mode;
+use quorate_node::cluster::placement::SLOTS;
+use quorate_node::types::keyspace::Mode;
 use std::fmt::Write;
 use std::net::IpAddr;
 

@@ -4,8 +4,8 @@
 //! move steps, so those are aggregated and logged once per second.
 
 use quorate_console::info;
-use quorate_core::cluster::ClusterState;
-use quorate_core::types::id::NodeId;
+use quorate_node::cluster::ClusterState;
+use quorate_node::types::id::NodeId;
 
 use super::amendments;
 use crate::observe::epoch_history::{EpochChange, HistoryEntry, MemberChange, PartitionSteps, is_moving};

@@ -11,12 +11,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use quorate_core::Node;
-use quorate_core::io::effect::Effects;
-use quorate_core::io::input::Input;
-use quorate_core::io::message::Message;
-use quorate_core::types::id::{Incarnation, NodeId};
-use quorate_core::types::time::{Duration, Instant, WallTime};
+use quorate_node::Node;
+use quorate_node::io::effect::Effects;
+use quorate_node::io::input::Input;
+use quorate_node::io::message::Message;
+use quorate_node::types::id::{Incarnation, NodeId};
+use quorate_node::types::time::{Duration, Instant, WallTime};
 use quorate_storage::disk::FileDisk;
 use quorate_storage::{Engine, Failure};
 use tokio::sync::{Notify, watch};

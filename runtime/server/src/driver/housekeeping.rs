@@ -2,10 +2,10 @@
 //! address changes and metrics.
 
 use quorate_console::{info, warn};
-use quorate_core::IdentityStatus;
-use quorate_core::io::input::Input;
-use quorate_core::types::time::{Duration, Instant};
-use quorate_core::types::version::Hlc;
+use quorate_node::IdentityStatus;
+use quorate_node::io::input::Input;
+use quorate_node::types::time::{Duration, Instant};
+use quorate_node::types::version::Hlc;
 
 use super::Driver;
 use super::rebuild_progress::replicas_to_come;

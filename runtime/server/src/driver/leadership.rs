@@ -3,7 +3,7 @@
 //! Every voter logs what it observes, not only the leader, because the log of a dead leader may be unavailable.
 
 use quorate_console::{info, warn};
-use quorate_core::types::id::{NodeId, Term};
+use quorate_node::types::id::{NodeId, Term};
 
 use crate::view::Cluster;
 

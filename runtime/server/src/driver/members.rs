@@ -2,7 +2,7 @@
 //! and metrics.
 
 use quorate_console::warn;
-use quorate_core::io::effect::{ConfigurationNotice, IdentityNotice};
+use quorate_node::io::effect::{ConfigurationNotice, IdentityNotice};
 
 use super::Driver;
 use crate::descriptors::Budget;

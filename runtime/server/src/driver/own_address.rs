@@ -2,9 +2,9 @@
 //! they are in effect. Only the member itself does so, and only once a majority has confirmed its identity.
 
 use quorate_console::warn;
-use quorate_core::IdentityStatus;
-use quorate_core::cluster::{Amendment, ClusterVersion};
-use quorate_core::io::input::Input;
+use quorate_node::IdentityStatus;
+use quorate_node::cluster::{Amendment, ClusterVersion};
+use quorate_node::io::input::Input;
 
 use super::Driver;
 use crate::view::MemberView;

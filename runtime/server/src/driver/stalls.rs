@@ -2,7 +2,7 @@
 //! timeouts. It also tells whether syncs are fast enough to run on the event loop.
 
 use quorate_console::warn;
-use quorate_core::types::time::{Duration, Instant};
+use quorate_node::types::time::{Duration, Instant};
 
 use crate::observe::metrics::{Metrics, StallCause};
 

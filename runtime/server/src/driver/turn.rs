@@ -1,11 +1,11 @@
 //! One turn of the event loop: feeds inputs to the node, executes its effects, writes to sockets and commits the log.
 
-use quorate_core::io::effect::{ClientResponse, Effect, Notice, Outcome, Unavailable};
-use quorate_core::io::input::{ClientRequest, Command, Input};
-use quorate_core::io::storage_op::StoreOutcome;
-use quorate_core::types::id::{CallId, Owner, StoreToken};
-use quorate_core::types::time::{Duration, Instant};
-use quorate_core::types::version::Version;
+use quorate_node::io::effect::{ClientResponse, Effect, Notice, Outcome, Unavailable};
+use quorate_node::io::input::{ClientRequest, Command, Input};
+use quorate_node::io::storage_op::StoreOutcome;
+use quorate_node::types::id::{CallId, Owner, StoreToken};
+use quorate_node::types::time::{Duration, Instant};
+use quorate_node::types::version::Version;
 use quorate_storage::Failure;
 use tokio::sync::Notify;
 

@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 
 use quorate_console::{info, warn};
-use quorate_core::cluster::{ClusterState, ClusterVersion};
-use quorate_core::io::input::Input;
-use quorate_core::types::id::Epoch;
+use quorate_node::cluster::{ClusterState, ClusterVersion};
+use quorate_node::io::input::Input;
+use quorate_node::types::id::Epoch;
 use quorate_storage::marker;
 
 use super::Driver;

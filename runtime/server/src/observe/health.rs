@@ -245,7 +245,7 @@ mod tests {
              timestamp new writes in lww keyspaces";
         assert_eq!(health.describe_problems().as_deref(), Some(expected));
         let stats = PeerLinkStats {
-            round_trip: Some(quorate_core::types::time::Duration::from_micros(80)),
+            round_trip: Some(quorate_node::types::time::Duration::from_micros(80)),
             ..Default::default()
         };
         let line = MemberHealth { name: "n2".to_owned(), way: stats, since: None }.to_string();

@@ -1,6 +1,6 @@
 //! The versions, the changed address, the port for cluster clients and the cluster identity that a node announces in its hello.
 
-use quorate_core::cluster::ClusterVersion;
+use quorate_node::cluster::ClusterVersion;
 
 use crate::cluster_identity::ClusterIdentity;
 

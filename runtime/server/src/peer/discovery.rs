@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use quorate_core::io::wire::{Hello, HelloError, Names};
-use quorate_core::operator::id_to_offer;
-use quorate_core::types::config::BootstrapConfig;
-use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_node::io::wire::{Hello, HelloError, Names};
+use quorate_node::operator::id_to_offer;
+use quorate_node::types::config::BootstrapConfig;
+use quorate_node::types::id::{ClusterId, NodeId};
 use serde_json::{Value, json};
 
 use super::handshake::{Established, Handshake, HandshakeError, Side};
@@ -167,8 +167,8 @@ pub(super) fn is_invitation_request(hello: &Hello, bootstrap: &BootstrapConfig) 
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_core::types::config::Member;
-    use quorate_core::types::keyspace::{Keyspace, Mode};
+    use quorate_node::types::config::Member;
+    use quorate_node::types::keyspace::{Keyspace, Mode};
 
     #[test]
     fn invitation_decodes_only_when_complete_and_valid() {

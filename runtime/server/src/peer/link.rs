@@ -24,12 +24,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
 use quorate_console::{info, warn};
-use quorate_core::io::message::{Body, HintMessage, Message};
-use quorate_core::io::wire::{Decoder, FrameError, Heartbeat, Limits, Names};
-use quorate_core::operator::ServingEvidence;
-use quorate_core::types::config::BootstrapConfig;
-use quorate_core::types::id::{Incarnation, NodeId};
-use quorate_core::types::time::{Duration, Instant, WallTime};
+use quorate_node::io::message::{Body, HintMessage, Message};
+use quorate_node::io::wire::{Decoder, FrameError, Heartbeat, Limits, Names};
+use quorate_node::operator::ServingEvidence;
+use quorate_node::types::config::BootstrapConfig;
+use quorate_node::types::id::{Incarnation, NodeId};
+use quorate_node::types::time::{Duration, Instant, WallTime};
 use tokio::sync::Notify;
 
 use super::handshake::Established;

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use quorate_console::format::format_duration;
 use quorate_console::warn;
-use quorate_core::types::config::Config;
-use quorate_core::types::time::Duration;
+use quorate_node::types::config::Config;
+use quorate_node::types::time::Duration;
 use quorate_storage::internal::MirroredFile;
 
 const FILE: MirroredFile = MirroredFile::LEASE_SETTINGS;

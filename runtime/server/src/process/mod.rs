@@ -45,9 +45,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_console::{error, info, warn};
-use quorate_core::Node;
-use quorate_core::io::wire::Names;
-use quorate_core::types::id::NodeId;
+use quorate_node::Node;
+use quorate_node::io::wire::Names;
+use quorate_node::types::id::NodeId;
 use quorate_storage::alarms::{AlarmKind, Alarms};
 use quorate_storage::disk::{DirectoryError, FileDisk};
 use quorate_storage::internal::describe_damage;

@@ -12,8 +12,8 @@
 use crate::security::{Right, User};
 use crate::service::token::{NotAToken, Tokens};
 use quick_cache::unsync::Cache;
-use quorate_core::types::id::Key;
-use quorate_core::types::version::CausalContext;
+use quorate_node::types::id::Key;
+use quorate_node::types::version::CausalContext;
 use std::sync::Arc;
 
 /// Approximate number of keys remembered. A `SET` of an evicted key creates a sibling.
@@ -115,7 +115,7 @@ fn take_field<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], NotAToken> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::types::version::{Summary, Version};
+    use quorate_node::types::version::{Summary, Version};
 
     #[test]
     fn resumed_session_keeps_newest_keys() {

@@ -1,10 +1,10 @@
 //! A parsed command that lists keys. Its handler leaves it in the `Exchange`, and the session runs it as a `Listing`.
 
 use bytes::Bytes;
-use quorate_core::io::scan::ScanCursor;
-use quorate_core::types::id::PartitionId;
-use quorate_core::types::keyspace::Consistency;
-use quorate_core::types::time::Duration;
+use quorate_node::io::scan::ScanCursor;
+use quorate_node::types::id::PartitionId;
+use quorate_node::types::keyspace::Consistency;
+use quorate_node::types::time::Duration;
 
 #[derive(Debug)]
 pub(super) enum ListingCommand {

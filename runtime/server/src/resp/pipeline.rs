@@ -13,13 +13,13 @@ use crate::observe::metrics::{Api, Op};
 use crate::service::outcome::{self, RequestContext};
 use crate::view::Cluster;
 use bytes::Bytes;
-use quorate_core::io::effect::{ClientResponse, Outcome};
-use quorate_core::io::input::Command;
-use quorate_core::types::id::Key;
-use quorate_core::types::keyspace::Consistency;
-use quorate_core::types::operation::TtlCondition;
-use quorate_core::types::time::{Duration, Now, WallTime};
-use quorate_core::types::version::Values;
+use quorate_node::io::effect::{ClientResponse, Outcome};
+use quorate_node::io::input::Command;
+use quorate_node::types::id::Key;
+use quorate_node::types::keyspace::Consistency;
+use quorate_node::types::operation::TtlCondition;
+use quorate_node::types::time::{Duration, Now, WallTime};
+use quorate_node::types::version::Values;
 use std::collections::VecDeque;
 
 /// Bits of a call's sequence number that identify the part of the request.

@@ -27,8 +27,8 @@ use super::unsupported;
 use crate::security::{Remote, Right, Security, User};
 use crate::service::ServiceError;
 use bytes::{Buf, BytesMut};
-use quorate_core::io::effect::ClientResponse;
-use quorate_core::types::time::{Duration, Instant, Now};
+use quorate_node::io::effect::ClientResponse;
+use quorate_node::types::time::{Duration, Instant, Now};
 use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -319,7 +319,7 @@ impl Session {
     }
 
     /// Must precede [`Self::complete`] for a `WATCH` of a missing key to notice writes whose tombstone is purged.
-    pub(crate) fn record_watch_position(&mut self, node: &quorate_core::Node) {
+    pub(crate) fn record_watch_position(&mut self, node: &quorate_node::Node) {
         self.exchange.client.transaction.record_position(node);
     }
 

@@ -6,7 +6,7 @@ use super::restored_puts::RestoredPuts;
 use super::slowlog::Slowlog;
 use super::stats::Stats;
 use crate::observe::process::ProcessUsage;
-use quorate_core::types::config::Config;
+use quorate_node::types::config::Config;
 use quorate_storage::ExpiringKeys;
 use std::cell::{Cell, RefCell};
 

@@ -6,13 +6,13 @@ use super::output::Output;
 use super::projection::{Projection, Reading, write_value_or_null};
 use super::reply::{Protocol, Writer};
 use bytes::Bytes;
-use quorate_core::internal::ChainPosition;
-use quorate_core::io::effect::Outcome;
-use quorate_core::types::chain_update::{Condition, Edit, parse_integer};
-use quorate_core::types::operation::{KeyState, Operation, OperationError, TtlCondition};
-use quorate_core::types::time::WallTime;
-use quorate_core::types::transaction::{OperationResult, Transaction};
-use quorate_core::types::version::{Hlc, Version};
+use quorate_node::internal::ChainPosition;
+use quorate_node::io::effect::Outcome;
+use quorate_node::types::chain_update::{Condition, Edit, parse_integer};
+use quorate_node::types::operation::{KeyState, Operation, OperationError, TtlCondition};
+use quorate_node::types::time::WallTime;
+use quorate_node::types::transaction::{OperationResult, Transaction};
+use quorate_node::types::version::{Hlc, Version};
 
 /// One parsed command on one key.
 #[derive(Clone, Debug)]

@@ -6,10 +6,10 @@
 
 use super::step::{Step, Watched};
 use bytes::{Bytes, BytesMut};
-use quorate_core::Node;
-use quorate_core::internal::ChainPosition;
-use quorate_core::io::effect::{ClientResponse, Outcome};
-use quorate_core::types::id::Key;
+use quorate_node::Node;
+use quorate_node::internal::ChainPosition;
+use quorate_node::io::effect::{ClientResponse, Outcome};
+use quorate_node::types::id::Key;
 
 #[derive(Debug, Default)]
 pub(super) struct TransactionState {

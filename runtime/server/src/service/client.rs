@@ -6,13 +6,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_core::io::input::{ClientRequest, Command, Lifetime};
-use quorate_core::types::chain_update::{Attempt, Condition, Edit};
-use quorate_core::types::id::Key;
-use quorate_core::types::keyspace::{Consistency, Mode};
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::{CausalContext, Version};
+use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
+use quorate_node::io::input::{ClientRequest, Command, Lifetime};
+use quorate_node::types::chain_update::{Attempt, Condition, Edit};
+use quorate_node::types::id::Key;
+use quorate_node::types::keyspace::{Consistency, Mode};
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::{CausalContext, Version};
 
 use super::checks;
 use super::error::ServiceError;

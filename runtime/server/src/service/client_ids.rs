@@ -14,8 +14,8 @@
 //!
 //! Release 0.2.0 issued unsigned ids, under the node's own incarnation. Any user may use those.
 
-use quorate_core::io::effect::RequestRefusal;
-use quorate_core::types::id::{ClientId, Incarnation, OperationId};
+use quorate_node::io::effect::RequestRefusal;
+use quorate_node::types::id::{ClientId, Incarnation, OperationId};
 
 use super::error::ServiceError;
 use super::outcome;
@@ -72,7 +72,7 @@ fn first_bits(hash: &blake3::Hash, bits: u32) -> u64 {
 mod tests {
     use super::*;
     use crate::secret::Secret;
-    use quorate_core::types::id::Boot;
+    use quorate_node::types::id::Boot;
 
     fn tokens() -> Tokens {
         Tokens::of("fruit", Some(&Secret::new("hunter2")))

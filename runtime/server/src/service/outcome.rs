@@ -9,8 +9,8 @@ use crate::observe::metrics::{Api, Level, Metrics, Op, RequestResult};
 use crate::view::describe_clock_problem;
 use bytes::Bytes;
 use quorate_console::failure_counts::{FailureKind, SIBLINGS_MANY};
-use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use quorate_core::types::keyspace::{Consistency, Keyspace, Levels, Mode, Need, Regional, Versions};
+use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_node::types::keyspace::{Consistency, Keyspace, Levels, Mode, Need, Regional, Versions};
 
 /// The consistency level and keyspace of a request, as needed for its reply and its metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -324,8 +324,8 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_core::types::time::Duration;
-    use quorate_core::types::version::Version;
+    use quorate_node::types::time::Duration;
+    use quorate_node::types::version::Version;
 
     fn line(outcome: Outcome, version: &str, is_read: bool) -> String {
         let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]);

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use quorate_core::io::effect::ClientResponse;
-use quorate_core::io::input::{ClientRequest, Command};
-use quorate_core::io::scan::ScanQuery;
+use quorate_node::io::effect::ClientResponse;
+use quorate_node::io::input::{ClientRequest, Command};
+use quorate_node::io::scan::ScanQuery;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 

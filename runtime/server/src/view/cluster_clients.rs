@@ -1,6 +1,6 @@
 //! The routing advice for cluster clients: the master of each slot, and the port to which they should connect.
 
-use quorate_core::types::id::NodeId;
+use quorate_node::types::id::NodeId;
 
 use super::{Cluster, MemberView};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::types::id::{NodeId, PartitionId};
-use quorate_core::types::keyspace::Levels;
+use quorate_node::types::id::{NodeId, PartitionId};
+use quorate_node::types::keyspace::Levels;
 
 use super::ClusterView;
 

@@ -1,10 +1,10 @@
 //! Tests of reachability and partition health as members fail, join and leave.
 
 use super::*;
-use quorate_core::cluster::{Amendment, Change};
-use quorate_core::types::config::{BootstrapConfig, Member};
-use quorate_core::types::id::{ClusterId, EntryId, Epoch, Incarnation, Term};
-use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_node::cluster::{Amendment, Change};
+use quorate_node::types::config::{BootstrapConfig, Member};
+use quorate_node::types::id::{ClusterId, EntryId, Epoch, Incarnation, Term};
+use quorate_node::types::keyspace::{Keyspace, Mode};
 
 fn member(id: u32) -> MemberView {
     let (name, host, peer) = (format!("n{id}"), "127.0.0.1".to_owned(), format!("127.0.0.1:{}", 8000 + id));

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_console::format::{format_duration, format_elapsed};
-use quorate_core::cluster::{Amendment, AmendmentError, ClusterState, ClusterVersion};
-use quorate_core::operator::{Command, Outcome, Procedure, Refusal, Survey, Timeouts};
-use quorate_core::types::id::{EntryId, Epoch, NodeId};
-use quorate_core::types::time::Instant;
+use quorate_node::cluster::{Amendment, AmendmentError, ClusterState, ClusterVersion};
+use quorate_node::operator::{Command, Outcome, Procedure, Refusal, Survey, Timeouts};
+use quorate_node::types::id::{EntryId, Epoch, NodeId};
+use quorate_node::types::time::Instant;
 use serde_json::{Value, json};
 
 use super::procedure::{self, Ending, refused};

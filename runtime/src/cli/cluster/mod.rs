@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `query` | queries every node's admin endpoint |
 //! | `report` | merges the nodes' reports and renders the status screen |
-//! | `survey` | converts the reports into the types of `quorate_core::operator` |
+//! | `survey` | converts the reports into the types of `quorate_node::operator` |
 //! | `layout` | describes the keyspaces, weights and versions |
 //! | `table` | formats tables |
 //! | `settings` | finds the settings that differ between members |

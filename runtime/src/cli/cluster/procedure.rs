@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_core::cluster::{AmendmentError, ClusterVersion};
-use quorate_core::operator::{Command, Instruction, Order, Outcome, Procedure, Refusal, Reply, Survey, Timeouts};
-use quorate_core::types::time;
+use quorate_node::cluster::{AmendmentError, ClusterVersion};
+use quorate_node::operator::{Command, Instruction, Order, Outcome, Procedure, Refusal, Reply, Survey, Timeouts};
+use quorate_node::types::time;
 
 use super::query::ControlArgs;
 use super::report::Report;

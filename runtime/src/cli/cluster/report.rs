@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_console::format::{format_duration, format_elapsed, grouped, size};
-use quorate_core::operator::{Advice, Survey, advice};
+use quorate_node::operator::{Advice, Survey, advice};
 use quorate_server::internal::ClusterIdentity;
 use quorate_storage::alarms::AlarmKind;
 use serde_json::Value;

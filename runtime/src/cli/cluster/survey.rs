@@ -1,10 +1,10 @@
 //! Converts the documents of the admin endpoint into the core's types. Fields that release 0.1.0 lacks get defaults.
 
-use quorate_core::cluster::{ClusterRow, ClusterState, ClusterVersion};
-use quorate_core::operator::{Condition, Link, MemberReport, Newcomer, NodeReport, Survey};
-use quorate_core::types::config::BootstrapConfig;
-use quorate_core::types::id::{Epoch, NodeId};
-use quorate_core::types::time::Duration;
+use quorate_node::cluster::{ClusterRow, ClusterState, ClusterVersion};
+use quorate_node::operator::{Condition, Link, MemberReport, Newcomer, NodeReport, Survey};
+use quorate_node::types::config::BootstrapConfig;
+use quorate_node::types::id::{Epoch, NodeId};
+use quorate_node::types::time::Duration;
 use serde_json::Value;
 
 use super::replica_status::{str_field, u64_field};

@@ -1,7 +1,7 @@
 //! `quorate cluster upgrade`: finalizes a rolling upgrade.
 
 use clap::Args;
-use quorate_core::cluster::{Amendment, ClusterVersion};
+use quorate_node::cluster::{Amendment, ClusterVersion};
 
 use super::change::{ChangeArgs, Plan};
 use crate::cli::console::Console;

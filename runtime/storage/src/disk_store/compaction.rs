@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::storage::wal::Disk;
+use quorate_node::storage::wal::Disk;
 
 use super::DiskStore;
 use crate::backend::{Backend, CompactionJob, Progress};

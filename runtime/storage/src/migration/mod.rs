@@ -20,9 +20,9 @@ use std::time::Instant;
 
 use quorate_console::format::{format_duration, grouped, size};
 use quorate_console::info;
-use quorate_core::io::storage_op::IdentityRecord;
-use quorate_core::storage::store::OpenError;
-use quorate_core::storage::wal::{self, Lost};
+use quorate_node::io::storage_op::IdentityRecord;
+use quorate_node::storage::store::OpenError;
+use quorate_node::storage::wal::{self, Lost};
 
 use crate::disk::{DirectoryError, DirectoryLock, is_transient};
 use crate::format_1::{OldStore, Summary};

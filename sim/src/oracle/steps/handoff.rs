@@ -7,14 +7,14 @@
 use super::{Check, fact_in, is_in_sync};
 
 use crate::oracle::property::Property::{DurableAck, HintsArrive};
-use quorate_core::Effect;
+use quorate_node::Effect;
 
-use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind, RepairNotice};
-use quorate_core::io::message::{Body, HintMessage, Route};
-use quorate_core::io::storage_op::{Fact, HintBacklog, HintTarget, Step, StoreOp};
-use quorate_core::types::id::NodeId;
-use quorate_core::types::row::{Row, RowKind, RowRange};
-use quorate_core::types::version::{Hlc, Summary};
+use quorate_node::io::effect::{CoordinatorNotice, Notice, PhaseKind, RepairNotice};
+use quorate_node::io::message::{Body, HintMessage, Route};
+use quorate_node::io::storage_op::{Fact, HintBacklog, HintTarget, Step, StoreOp};
+use quorate_node::types::id::NodeId;
+use quorate_node::types::row::{Row, RowKind, RowRange};
+use quorate_node::types::version::{Hlc, Summary};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -3,10 +3,10 @@
 use super::Check;
 use super::raft::Voters;
 use crate::oracle::property::Property::{Liveness, MembersAlone, VotesWait};
-use quorate_core::Effect;
-use quorate_core::io::effect::Notice;
-use quorate_core::io::message::{Body, ConfigLogMessage};
-use quorate_core::types::id::{Epoch, NodeId};
+use quorate_node::Effect;
+use quorate_node::io::effect::Notice;
+use quorate_node::io::message::{Body, ConfigLogMessage};
+use quorate_node::types::id::{Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -3,11 +3,11 @@
 
 use super::Check;
 use crate::oracle::property::Property::ReadsRepair;
-use quorate_core::io::effect::{CoordinatorNotice, Notice, Outcome, PhaseKind};
-use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest, Round};
-use quorate_core::types::id::{CallId, NodeId, RequestId};
-use quorate_core::types::version::{Hlc, Summary};
-use quorate_core::{Effect, Input};
+use quorate_node::io::effect::{CoordinatorNotice, Notice, Outcome, PhaseKind};
+use quorate_node::io::message::{Body, ReplicaReply, ReplicaRequest, Round};
+use quorate_node::types::id::{CallId, NodeId, RequestId};
+use quorate_node::types::version::{Hlc, Summary};
+use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

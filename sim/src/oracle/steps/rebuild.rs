@@ -2,9 +2,9 @@
 
 use super::Check;
 use crate::oracle::property::Property::WholeCopies;
-use quorate_core::cluster::{Change, PartitionChange, Step};
-use quorate_core::io::message::{Body, ConfigLogMessage, HintMessage};
-use quorate_core::types::id::{Epoch, GroupId, NodeId, PartitionId};
+use quorate_node::cluster::{Change, PartitionChange, Step};
+use quorate_node::io::message::{Body, ConfigLogMessage, HintMessage};
+use quorate_node::types::id::{Epoch, GroupId, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -7,11 +7,11 @@ use super::raft::RaftOracle;
 use super::raft_timing::LeaseOracle;
 use super::{Check, is_in_sync};
 use crate::oracle::property::Property::{OneOrder, QuorumsMeet, WholeCopies};
-use quorate_core::Effect;
-use quorate_core::cluster::{Change, ClusterState, PartitionConfig, ReplicaSlot};
-use quorate_core::io::effect::{ConfigurationNotice, Notice};
-use quorate_core::io::message::{Body, HintMessage};
-use quorate_core::types::id::{NodeId, Owner};
+use quorate_node::Effect;
+use quorate_node::cluster::{Change, ClusterState, PartitionConfig, ReplicaSlot};
+use quorate_node::io::effect::{ConfigurationNotice, Notice};
+use quorate_node::io::message::{Body, HintMessage};
+use quorate_node::types::id::{NodeId, Owner};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -6,10 +6,10 @@
 
 use super::Check;
 use crate::oracle::property::Property::OneOrder;
-use quorate_core::Input;
-use quorate_core::cluster::{Change, ClusterState};
-use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage};
-use quorate_core::types::id::{Epoch, Incarnation, NodeId};
+use quorate_node::Input;
+use quorate_node::cluster::{Change, ClusterState};
+use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage};
+use quorate_node::types::id::{Epoch, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

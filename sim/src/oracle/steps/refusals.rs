@@ -5,10 +5,10 @@
 
 use super::Check;
 use crate::oracle::property::Property::Available;
-use quorate_core::io::effect::{MembershipNotice, Notice, Outcome, Unavailable};
-use quorate_core::io::input::Command;
-use quorate_core::types::id::NodeId;
-use quorate_core::{Effect, Input};
+use quorate_node::io::effect::{MembershipNotice, Notice, Outcome, Unavailable};
+use quorate_node::io::input::Command;
+use quorate_node::types::id::NodeId;
+use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

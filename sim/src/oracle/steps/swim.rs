@@ -5,11 +5,11 @@
 
 use super::Check;
 use crate::oracle::property::Property::{DetectionBound, NoFlapping};
-use quorate_core::Effect;
-use quorate_core::io::effect::{MembershipNotice, Notice};
-use quorate_core::io::message::{Body, MembershipMessage};
-use quorate_core::types::id::NodeId;
-use quorate_core::types::member_state::{MemberState, Rank, Rumour};
+use quorate_node::Effect;
+use quorate_node::io::effect::{MembershipNotice, Notice};
+use quorate_node::io::message::{Body, MembershipMessage};
+use quorate_node::types::id::NodeId;
+use quorate_node::types::member_state::{MemberState, Rank, Rumour};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

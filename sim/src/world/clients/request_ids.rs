@@ -4,7 +4,7 @@ use super::Clients;
 use crate::oracle::Observation;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
-use quorate_core::types::id::{Boot, ClientId, Incarnation, OperationId};
+use quorate_node::types::id::{Boot, ClientId, Incarnation, OperationId};
 use quorate_traces::{Op, OpKind};
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,8 @@
 //! the node is down, as on a real machine. The *wall clock* shows calendar time. It is subject to drift, skew, steps in
 //! either direction, coarse ticks, and freezes during which the monotonic clock keeps running.
 
-use quorate_core::types::time::{Instant, Now, WallTime};
-use quorate_core::types::version::Hlc;
+use quorate_node::types::time::{Instant, Now, WallTime};
+use quorate_node::types::version::Hlc;
 use quorate_traces::ClockPlan;
 use serde::{Deserialize, Serialize};
 

@@ -12,15 +12,15 @@ use crate::oracle::KeyWrite;
 use crate::rng::{Purpose, Stream};
 use crate::world::event::Event;
 use crate::world::machine::votes::RaftPromise;
-use quorate_core::cluster::{ClusterState, ClusterVersion};
-use quorate_core::io::storage_op::StoreOutcome;
-use quorate_core::storage::store::{OpenError, Store};
-use quorate_core::storage::wal::{self, Batch, DiskError, Prepare};
-use quorate_core::types::config::{BootstrapConfig, Config};
-use quorate_core::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
-use quorate_core::types::row::Row;
-use quorate_core::types::time::Duration;
-use quorate_core::{Effect, IdentityStatus, Node};
+use quorate_node::cluster::{ClusterState, ClusterVersion};
+use quorate_node::io::storage_op::StoreOutcome;
+use quorate_node::storage::store::{OpenError, Store};
+use quorate_node::storage::wal::{self, Batch, DiskError, Prepare};
+use quorate_node::types::config::{BootstrapConfig, Config};
+use quorate_node::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
+use quorate_node::types::row::Row;
+use quorate_node::types::time::Duration;
+use quorate_node::{Effect, IdentityStatus, Node};
 use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -447,7 +447,7 @@ impl Running {
 
     /// Completes a flush of the tree, and deletes the WAL segments that it made obsolete.
     pub(crate) fn flushed(&mut self, position: LogPosition, disk: &mut SimDisk) {
-        use quorate_core::storage::wal::Disk;
+        use quorate_node::storage::wal::Disk;
         self.flushing = false;
         self.store.tree_mut().flushed(position);
         for segment in self.store.flushed(position) {

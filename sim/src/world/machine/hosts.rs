@@ -10,11 +10,11 @@ use crate::world::context::Context;
 use crate::world::event::Event;
 use crate::world::network::Network;
 use crate::world::rollback_detection::RollbackDetection;
-use quorate_core::types::config::{BootstrapConfig, Config};
-use quorate_core::types::id::{Epoch, NodeId, Term};
-use quorate_core::types::row::{Row, RowKind, RowRange};
-use quorate_core::types::version::Hlc;
-use quorate_core::{Effects, IdentityStatus};
+use quorate_node::types::config::{BootstrapConfig, Config};
+use quorate_node::types::id::{Epoch, NodeId, Term};
+use quorate_node::types::row::{Row, RowKind, RowRange};
+use quorate_node::types::version::Hlc;
+use quorate_node::{Effects, IdentityStatus};
 use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, NodeTrace, Plan, TriggerPlan, WorkloadStep};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -334,7 +334,7 @@ impl Hosts {
     }
 
     /// Completes a flush of a node's tree.
-    pub(crate) fn flushed(&mut self, cx: &mut Context, node: usize, position: quorate_core::types::id::LogPosition) {
+    pub(crate) fn flushed(&mut self, cx: &mut Context, node: usize, position: quorate_node::types::id::LogPosition) {
         let Host { process, disk, generation, .. } = &mut self.all[node];
         if let Process::Up(running) = process {
             if disk.is_full() {

@@ -4,11 +4,11 @@ use super::fleet::{Fleet, index};
 use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
-use quorate_core::IdentityStatus;
-use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion, PartitionConfig, ReplicaSlot};
-use quorate_core::operator::Command;
-use quorate_core::types::id::NodeId;
-use quorate_core::types::row::{RowKind, RowRange};
+use quorate_node::IdentityStatus;
+use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion, PartitionConfig, ReplicaSlot};
+use quorate_node::operator::Command;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::row::{RowKind, RowRange};
 use std::collections::BTreeSet;
 
 /// Returns whether the cluster is in the state that a command reports when it succeeds.

@@ -6,13 +6,13 @@ use crate::world::bootstrap::member;
 use crate::world::context::Context;
 use crate::world::faults::{mark_disk_damaged, wipe};
 use crate::world::machine::hosts::Hosts;
-use quorate_core::cluster::{ClusterState, ClusterVersion};
-use quorate_core::operator::{
+use quorate_node::cluster::{ClusterState, ClusterVersion};
+use quorate_node::operator::{
     Action, Condition, Instruction, Joiner, Link, MemberReport, Newcomer, NodeReport, NodeView, Order, Peer, Reply,
     Survey,
 };
-use quorate_core::types::id::NodeId;
-use quorate_core::{IdentityStatus, Input, Node};
+use quorate_node::types::id::NodeId;
+use quorate_node::{IdentityStatus, Input, Node};
 use quorate_traces::{DiskFate, OperatorAction, OperatorStep};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,9 +4,9 @@ use super::fleet::Fleet;
 use crate::world::bootstrap::{keyspace_of, replicas_by_region};
 use crate::world::context::Context;
 use bytes::Bytes;
-use quorate_core::cluster::{Amendment, ClusterVersion};
-use quorate_core::operator::Command;
-use quorate_core::types::keyspace::Keyspace;
+use quorate_node::cluster::{Amendment, ClusterVersion};
+use quorate_node::operator::Command;
+use quorate_node::types::keyspace::Keyspace;
 use quorate_traces::{OperatorAction, OperatorStep};
 
 /// Rejects steps that the oracles cannot follow, and lowers the default levels that they assume to the weakest of the

@@ -4,11 +4,11 @@ use crate::oracle::{KeyWrite, Leftover, Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::clock::correct_time;
 use crate::world::machine::hosts::Hosts;
-use quorate_core::cluster::ClusterVersion;
-use quorate_core::io::storage_op::Step;
-use quorate_core::types::row::{RowKind, RowRange};
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::Record;
+use quorate_node::cluster::ClusterVersion;
+use quorate_node::io::storage_op::Step;
+use quorate_node::types::row::{RowKind, RowRange};
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::Record;
 
 impl Hosts {
     /// Lets the nodes start GC rounds, or keeps them from it. The final checks need a cluster at rest.

@@ -3,10 +3,10 @@
 use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::host::Host;
-use quorate_core::cluster::ClusterVersion;
-use quorate_core::storage::store::{IndexStatus, check_index};
-use quorate_core::types::id::{GroupId, PartitionId};
-use quorate_core::types::row::{RowKind, RowRange};
+use quorate_node::cluster::ClusterVersion;
+use quorate_node::storage::store::{IndexStatus, check_index};
+use quorate_node::types::id::{GroupId, PartitionId};
+use quorate_node::types::row::{RowKind, RowRange};
 
 impl Host {
     /// Checks the indexes of `count` of the partitions that clients use, starting at number `from`.

@@ -4,14 +4,14 @@ use super::chain_log::update_of;
 use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
-use quorate_core::cluster::ClusterVersion;
-use quorate_core::io::message::{Body, ChainMessage, ForwardMessage, Message};
-use quorate_core::io::storage_op::{Fact, Step};
-use quorate_core::types::chain_update::{Attempt, Condition, Update};
-use quorate_core::types::config::BootstrapConfig;
-use quorate_core::types::id::NodeId;
-use quorate_core::types::keyspace::Need;
-use quorate_core::types::version::Hlc;
+use quorate_node::cluster::ClusterVersion;
+use quorate_node::io::message::{Body, ChainMessage, ForwardMessage, Message};
+use quorate_node::io::storage_op::{Fact, Step};
+use quorate_node::types::chain_update::{Attempt, Condition, Update};
+use quorate_node::types::config::BootstrapConfig;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Need;
+use quorate_node::types::version::Hlc;
 
 /// Returns whether an update has the form that only cluster version 2 understands.
 fn has_deadline(update: &Update) -> bool {

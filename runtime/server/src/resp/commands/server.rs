@@ -5,9 +5,9 @@ use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::glob::matches;
 use crate::security::{CLIENT_KEEPALIVE, Right};
 use crate::service::client_ids;
-use quorate_core::cluster::Change;
-use quorate_core::types::chain_update::parse_integer;
-use quorate_core::types::id::ClientId;
+use quorate_node::cluster::Change;
+use quorate_node::types::chain_update::parse_integer;
+use quorate_node::types::id::ClientId;
 
 /// Handles `PING`.
 pub(super) fn ping(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {

@@ -8,8 +8,8 @@ use crate::resp::pipeline::ReplyShape;
 use crate::service::checks::key;
 use crate::service::outcome::RequestContext;
 use crate::service::{ServiceError, client_ids};
-use quorate_core::io::input::{ClientRequest, Command};
-use quorate_core::types::id::{Key, OperationId};
+use quorate_node::io::input::{ClientRequest, Command};
+use quorate_node::types::id::{Key, OperationId};
 
 /// A command on one key.
 pub(super) struct SingleKeyCommand {

@@ -14,11 +14,11 @@ use crate::resp::pipeline::{JoinKind, ReplyShape, TtlChange};
 use crate::resp::step::{Plan, Step, StepReply};
 use crate::security::Right;
 use crate::service::checks::{key, version};
-use quorate_core::io::input::{Command, Lifetime};
-use quorate_core::types::chain_update::{Condition, Edit};
-use quorate_core::types::id::Key;
-use quorate_core::types::operation::{Operation, TtlCondition};
-use quorate_core::types::time::Duration;
+use quorate_node::io::input::{Command, Lifetime};
+use quorate_node::types::chain_update::{Condition, Edit};
+use quorate_node::types::id::Key;
+use quorate_node::types::operation::{Operation, TtlCondition};
+use quorate_node::types::time::Duration;
 
 /// Handles `SET`.
 pub(super) fn set(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {

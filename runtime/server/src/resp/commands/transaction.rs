@@ -17,7 +17,7 @@ use crate::resp::transaction::{Queue, Watch};
 use crate::security::Right;
 use crate::service::checks::key;
 use bytes::Bytes;
-use quorate_core::types::operation::Operation;
+use quorate_node::types::operation::Operation;
 use std::mem;
 
 const NOT_ATOMIC: &str = "EXECABORT Transaction discarded: MULTI is atomic only for string commands on one key of a \

@@ -7,9 +7,9 @@ use crate::resp::exchange::{CallRequest, Exchange};
 use crate::security::{Right, User};
 use crate::service::outcome::{self, RequestContext};
 use bytes::Bytes;
-use quorate_core::io::input::{ClientRequest, Command};
-use quorate_core::types::id::Key;
-use quorate_core::types::keyspace::{Consistency, Levels};
+use quorate_node::io::input::{ClientRequest, Command};
+use quorate_node::types::id::Key;
+use quorate_node::types::keyspace::{Consistency, Levels};
 use std::mem;
 
 /// Maximum number of keys that are read or deleted at once.

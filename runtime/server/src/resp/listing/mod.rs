@@ -32,7 +32,7 @@ use flush::Flush;
 use full::{FullPass, Tally};
 use local::{LocalPage, LocalPass};
 use page::{CursorForm, Page};
-use quorate_core::io::scan::ScanError;
+use quorate_node::io::scan::ScanError;
 use round::{Job, Reply, Step};
 use scope::{Partitions, Source};
 use std::mem;

@@ -12,7 +12,7 @@ use crate::resp::glob;
 use crate::resp::listing_command::PageOptions;
 use crate::security::{Right, User};
 use crate::service::scan_budget::{EXAMINED_KEYS_MAX, ScanBudget};
-use quorate_core::io::scan::{ScanEntry, ScanPage, ScanQuery};
+use quorate_node::io::scan::{ScanEntry, ScanPage, ScanQuery};
 use std::{iter, mem};
 
 /// A reply ends with the entry that takes it beyond this size.

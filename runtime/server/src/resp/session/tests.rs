@@ -6,14 +6,14 @@ use crate::service::token::Tokens;
 use crate::view::{Cluster, ClusterView, MemberView, NodeStats};
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_core::cluster::Change;
-use quorate_core::io::effect::{Outcome, Unavailable};
-use quorate_core::io::input::{ClientRequest, Command as NodeCommand, Lifetime};
-use quorate_core::types::config::{BootstrapConfig, Member};
-use quorate_core::types::id::{ClusterId, NodeId};
-use quorate_core::types::keyspace::{Keyspace, Mode};
-use quorate_core::types::time::WallTime;
-use quorate_core::types::version::{CausalContext, Content, Summary, Values, Version};
+use quorate_node::cluster::Change;
+use quorate_node::io::effect::{Outcome, Unavailable};
+use quorate_node::io::input::{ClientRequest, Command as NodeCommand, Lifetime};
+use quorate_node::types::config::{BootstrapConfig, Member};
+use quorate_node::types::id::{ClusterId, NodeId};
+use quorate_node::types::keyspace::{Keyspace, Mode};
+use quorate_node::types::time::WallTime;
+use quorate_node::types::version::{CausalContext, Content, Summary, Values, Version};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -408,7 +408,7 @@ fn options_reach_the_node() {
     let ClientRequest { id, timeout, consistency, command, .. } = test.in_flight[0].node_request();
     assert_eq!(id.as_ref().unwrap().sequence, 7);
     assert_eq!(*timeout, Some(Duration::from_millis(250)));
-    assert_eq!(*consistency, quorate_core::types::keyspace::Consistency::Homes(2));
+    assert_eq!(*consistency, quorate_node::types::keyspace::Consistency::Homes(2));
     let value = Bytes::from_static(b"v");
     assert_eq!(
         *command,
@@ -418,7 +418,7 @@ fn options_reach_the_node() {
 
 #[test]
 fn connection_levels_apply_only_to_keyspaces_with_levels() {
-    use quorate_core::types::keyspace::{Consistency, Regional};
+    use quorate_node::types::keyspace::{Consistency, Regional};
     let mut test = TestSession::new();
     for (line, expected) in [
         ("", "*4 $4 read $8 keyspace $5 write $8 keyspace"),

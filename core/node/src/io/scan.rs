@@ -8,8 +8,8 @@
 //! before it began is never listed. A scan is not a snapshot. It needs cluster version 2.
 //!
 //! ```
-//! use quorate_core::io::scan::{ScanCursor, ScanQuery};
-//! use quorate_core::types::keyspace::Consistency;
+//! use quorate_node::io::scan::{ScanCursor, ScanQuery};
+//! use quorate_node::types::keyspace::Consistency;
 //!
 //! let cursor: ScanCursor = "0".parse().unwrap();
 //! let request = ScanQuery::new(cursor).with_limit(100).into_request(Consistency::Keyspace, None);

@@ -38,7 +38,7 @@ pub(crate) const VALUE: Bytes = Bytes::from_static(b"red");
 /// Asserts that a section of the file has exactly these lines.
 #[track_caller]
 pub(crate) fn assert_golden<'a>(section: &str, examples: impl IntoIterator<Item = (&'a str, Bytes)>) {
-    let file = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/8616ce8.txt")).unwrap();
+    let file = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/8616ce8.txt")).unwrap();
     let is_in_section = |line: &&str| line.split('.').next() == Some(section);
     let golden: String = file.split_inclusive('\n').filter(is_in_section).collect();
     let encoded: String = examples.into_iter().map(|(name, bytes)| format!("{section}.{name} {bytes:x}\n")).collect();

@@ -1,7 +1,7 @@
 //! Sets `QUORATE_SOURCE_HASH` to a hash of the Rust files in this crate's `src` directory.
 //!
 //! Each crate hashes its own sources, so the value is the same in a checkout and in a package. `sim/build.rs` and
-//! `traces/build.rs` are symbolic links to `core/build.rs`.
+//! `traces/build.rs` are symbolic links to `core/node/build.rs`.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

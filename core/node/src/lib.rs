@@ -1,0 +1,68 @@
+//! The protocol core of Quorate: a deterministic, sans-I/O state machine that turns inputs into effects.
+//!
+//! Design rules:
+//!
+//! 1. **One entry point**: [`Node::handle`] is the only way to change a node, so a run is a list of inputs.
+//! 2. **One-way data flow**: an input goes to the node and on to one protocol, which emits effects. The host executes
+//!    them and later delivers the results as new inputs.
+//! 3. **Thin, replaceable hosts**: the simulator and the TCP runtime both deliver inputs, execute effects and wake the
+//!    node at [`Node::next_deadline`].
+//! 4. **No hidden state**: clock readings and storage completions are inputs, and the RNG is a field. A node is
+//!    `Clone + Serialize`, so a snapshot plus the inputs after it replays exactly.
+//! 5. **Acknowledged means durable**: storage completions are inputs, so a crash can fall between issuing a write and
+//!    its becoming durable.
+//!
+//! The crate is layered. A module imports only from its own layer and the rows above it:
+//!
+//! | layer | contents |
+//! |---|---|
+//! | [`types`] | ids, time, configuration, keyspaces, versions, rows |
+//! | [`cluster`] | cluster metadata, replica placement, quorum rules |
+//! | [`io`] | inputs, effects, timers, storage operations, peer messages and their wire format |
+//! | [`storage`] | the write-ahead log and the store built on it; used by hosts |
+//! | `state` | state that the protocols share: clocks, reachability, read leases, Merkle hashes |
+//! | `protocol` | Raft, SWIM, quorum reads and writes, chain replication, hinted handoff, anti-entropy, rebuild |
+//! | `router`, [`node`] | dispatch of each input to its protocol, and the public [`Node`] |
+//! | [`operator`] | operator commands and status advice, as state machines; used by tools and hosts |
+//!
+//! [`coverage_points`] lists the rare branches that a simulator sweep should reach. The module paths and names of
+//! release 0.1.0 remain available as hidden aliases.
+//!
+//! To write a host, start with [`Node`], [`Input`] and [`Effect`]. To follow a request, read `node.rs`, `router.rs` and
+//! `protocol/coordinator/mod.rs`, in that order.
+#![no_std]
+extern crate alloc;
+
+pub mod cluster;
+mod compat;
+pub mod coverage_points;
+pub mod io;
+pub mod node;
+pub mod operator;
+mod protocol;
+mod router;
+mod state;
+pub mod storage;
+pub mod types;
+
+#[doc(hidden)]
+pub use compat::*;
+pub use io::effect::{Effect, Effects};
+pub use io::input::Input;
+pub use node::Node;
+pub use protocol::gc::GcStatus;
+pub use protocol::hints::hint_target;
+pub use protocol::identity::IdentityStatus;
+
+/// Items that only the other crates of this workspace use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::types::chain_position::ChainPosition;
+}
+
+/// A hash of this crate's sources. It is part of the simulator's build fingerprint.
+#[doc(hidden)]
+pub const SOURCE_HASH: &str = env!("QUORATE_SOURCE_HASH");
+
+#[cfg(test)]
+mod tests;
